@@ -5,7 +5,9 @@ What: ``keep_newest`` is what a store in a namespace of mode `last_write_wins` m
 Invariant: the newest is a maximum in one total order, (no fill, time, dot), and what is left out stays covered by the
 context, so that it counts as superseded everywhere. Replicas therefore end with equal records in whatever order they
 merged and reduced, also while some of them do not know the mode yet. Deletes compete by time like values. Counter cells
-and collections are left alone: they merge, and none of them replaces another.
+and collections are left alone: they merge, and none of them replaces another. So is what their end leaves, unless it
+hides by time: in the place of a delete it would let back what that had hidden, and take a value with it that it never
+replaced.
 
 Why the flag: a version that wins may end before one it has beaten, and a replica that never met the winner would then
 bring the loser back. MAY_BE_OUTLIVED makes the winner leave a tombstone when it ends, as it does for a version that a
@@ -18,7 +20,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import may_lack_a_tag
 from dynacache.versioning.collected import is_collected, opened, sealed
-from dynacache.versioning.kernel import COUNTER, EXPIRED, FILL, MAY_BE_OUTLIVED, REGISTER, TAGGED, State, Version
+from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, MAY_BE_OUTLIVED, REGISTER, TAGGED, State, Version
 from dynacache.versioning.layout import decode, encode
 
 __all__ = ["keep_newest", "newest_of"]
@@ -36,16 +38,21 @@ def keep_newest(record: bytes) -> tuple[bytes, int]:
 
 
 def newest_of(state: State) -> tuple[State, int]:
-    """Return the state with its newest version and the counter cells, and how many values are left out; the same state
-    if it holds no more than that."""
-    rivals = {dot: version for dot, version in state.dots.items() if version.kind < COUNTER}
+    """Return the state with its newest version and all that does not compete, and how many values are left out; the
+    same state if it holds no more than that."""
+    rivals = {dot: version for dot, version in state.dots.items() if _competes(version)}
     if len(rivals) < 2:
         return state, 0
     winner = max(rivals, key=lambda dot: _order(dot, rivals[dot]))
     losers = {dot: version for dot, version in rivals.items() if dot != winner}
-    kept = {dot: version for dot, version in state.dots.items() if version.kind >= COUNTER}
+    kept = {dot: version for dot, version in state.dots.items() if dot not in rivals}
     kept[winner] = _marked(rivals[winner], losers)
     return State(state.context, state.cloud, kept), sum(version.kind == REGISTER for version in losers.values())
+
+
+def _competes(version: Version) -> bool:
+    hides_nothing = version.flags & EXPIRED and not version.flags & BLIND
+    return version.kind < COUNTER and not hides_nothing
 
 
 def _order(dot: Dot, version: Version) -> tuple[bool, int, Dot]:

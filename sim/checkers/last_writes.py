@@ -5,7 +5,8 @@ is later than which: by time and dot, and any write before a fill. ``winners`` r
 its place, in a store that had it or on its way into one.
 
 Invariant: a version that nobody superseded may end so only by a later one, in a namespace of this mode, and only if it
-is a value or a delete: counters and collections merge there as anywhere.
+is a value or a delete: counters and collections merge there as anywhere. What an ended collection leaves competes like
+a delete if it hides older versions in any mode.
 
 Why any node's mode: settings spread, and who met both versions first may have told the result to one that had not heard
 of them yet.
@@ -14,7 +15,7 @@ of them yet.
 import attrs
 
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import COUNTER, FILL, Version
+from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, Version
 from dynacache.versioning.layout import decode
 
 from ..evidence import Evidence
@@ -63,6 +64,18 @@ class LastWrites:
             self._winners[name] = tuple(dict.fromkeys(found))
         return self._winners[name]
 
+    def successors(self, key: bytes, dot: Dot) -> set[Dot]:
+        """Return all that took the place of a version, first hand or through others: by having seen it, or by winning
+        over it (seed 819)."""
+        found: set[Dot] = set()
+        left = [dot]
+        while left:
+            each = left.pop()
+            fresh = {*self.ledger.superseders.get((key, each), ()), *self.winners(key, each)} - found
+            found |= fresh
+            left += fresh
+        return found
+
     def taken_by(self, event: StoreEvent, dot: Dot) -> tuple[Dot, ...]:
         """Return the later versions that were known to a record which a store kept without this one, although it had
         seen it; empty where it may not lose its place so."""
@@ -76,6 +89,7 @@ class LastWrites:
         if dot in state.dots or not covered(seen, dot):
             return ()
         rivals = {each: self.ledger.mints[key, each].version for each in self.ledger.dots(key) if covered(seen, each)}
+        rivals |= {each: left for each, left in state.dots.items() if each in rivals and not is_rival(rivals[each])}
         return tuple(each for each, version in rivals.items() if is_rival(version) and _order(each, version) > order)
 
     def _ruled(self, key: bytes, begin: int, end: int) -> bool:
@@ -88,7 +102,7 @@ class LastWrites:
 
 def is_rival(version: Version) -> bool:
     """Return whether a version is one of those of which the newest alone is kept."""
-    return version.kind < COUNTER
+    return version.kind < COUNTER and version.flags & (EXPIRED | BLIND) != EXPIRED
 
 
 def _order(dot: Dot, version: Version) -> tuple[bool, int, Dot]:

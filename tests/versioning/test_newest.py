@@ -1,13 +1,26 @@
 """Last write wins: one value is left, the newest, the same everywhere; what it has beaten never comes back."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.kernel import COUNTER, FILL, MAY_BE_OUTLIVED, REGISTER
+from dynacache.versioning.fates import ALIVE, DEAD, invalidate
+from dynacache.versioning.kernel import (
+    BLIND,
+    COLLECTION,
+    COUNTER,
+    EXPIRED,
+    FILL,
+    MAY_BE_OUTLIVED,
+    REGISTER,
+    TOMBSTONE,
+    State,
+    Version,
+)
 from dynacache.versioning.layout import MANY, VALUE, decode
-from dynacache.versioning.newest import keep_newest
+from dynacache.versioning.newest import keep_newest, newest_of
 from tests.strategies import record_lists
 
 NOW = 1_000_000
@@ -35,7 +48,7 @@ def test_replicas_converge_whatever_the_order(records: list[bytes], random: obje
                 replicas[one] = taken(replicas[one], replicas[other])
     assert len(set(replicas)) == 1
     versions = [version for version in decode(replicas[0]).dots.values() if version.kind != COUNTER]
-    assert len(versions) <= 1
+    assert sum(version.flags & (EXPIRED | BLIND) != EXPIRED for version in versions) <= 1
 
 
 @given(record_lists(2))
@@ -83,3 +96,13 @@ def test_a_winner_that_ends_first_leaves_a_tombstone() -> None:
     longer = written(b"longer", 7, by=4, ttl_ms=20)
     reduced, _ = keep_newest(packed.merge(short, longer))
     assert not reduced[2] & MAY_BE_OUTLIVED
+
+
+@pytest.mark.parametrize("kind", [COUNTER, COLLECTION])
+@pytest.mark.parametrize("older", [Version(TOMBSTONE, BLIND, 5, 0, 0, b""), Version(REGISTER, 0, 5, 0, 0, b"\x01")])
+def test_what_merges_does_not_begin_to_win_by_being_invalidated(kind: int, older: Version) -> None:
+    """Seed 468: a delete was dropped for what a tag had left of a set, which hides nothing."""
+    first, second = ((1, 1), 1), ((2, 1), 1)
+    both = State({first[0]: 1, second[0]: 1}, frozenset(), {first: older, second: Version(kind, 0, 6, 0, 0, b"")})
+    reduced, lost = newest_of(invalidate(both, lambda version: DEAD if version.kind == kind else ALIVE))
+    assert (reduced.dots.get(first), lost) == (older, 0)
