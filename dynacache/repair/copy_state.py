@@ -1,12 +1,13 @@
 """What a node says of its copies: which partitions are warming, which are stale.
 
-What: the field ``state`` of the messages between repair cores, a list of two roaring bitmaps as bytes, empty bytes for
-none; packed here and checked here.
+What: the field ``state`` of the messages between repair cores, a list of two sets of partitions as bytes; packed here
+and checked here. A set is a roaring bitmap, or a zero byte and one bit a partition if that is shorter; empty for none.
 
 Invariant: what is unpacked names only partitions that exist; anything else is a ``ValueError``.
 
 Why in every exchange: a copy that is not complete is no witness of what is missing elsewhere, and the two sides must
-leave out the same partitions, or they would compare different things.
+leave out the same partitions, or they would compare different things. Why two forms: roaring takes two bytes for each
+of up to 4,096 scattered numbers, and a node that was away names hundreds in every message.
 """
 
 from pyroaring import BitMap
@@ -16,10 +17,22 @@ __all__ = ["STATE_LIMIT_BYTES", "pack_partitions", "pack_state", "unpack_partiti
 STATE_LIMIT_BYTES = 16_384
 """Longest bitmap that is read: 65,536 partitions take 8 KiB at worst."""
 
+_PLAIN = b"\0"
+"""No roaring bitmap begins with it."""
+_BITS_OF = [[bit for bit in range(8) if byte >> bit & 1] for byte in range(256)]
+
 
 def pack_partitions(partitions: BitMap) -> bytes:
     """Return a set of partitions as bytes, none of them for the empty set."""
-    return bytes(partitions.serialize()) if partitions else b""
+    if not partitions:
+        return b""
+    roaring, plain_bytes = bytes(partitions.serialize()), partitions.max() // 8 + 1
+    if len(roaring) <= plain_bytes:
+        return roaring
+    bits = bytearray(plain_bytes)
+    for partition in partitions:
+        bits[partition >> 3] |= 1 << (partition & 7)
+    return _PLAIN + bits
 
 
 def unpack_partitions(packed: object, partition_count: int) -> BitMap:
@@ -28,7 +41,10 @@ def unpack_partitions(packed: object, partition_count: int) -> BitMap:
         raise ValueError(f"partitions: got {packed!r:.80}, expected at most {STATE_LIMIT_BYTES} bytes")
     if not packed:
         return BitMap()
-    partitions = BitMap.deserialize(packed)
+    if packed.startswith(_PLAIN):
+        partitions = BitMap([8 * place + bit for place, byte in enumerate(packed[1:]) for bit in _BITS_OF[byte]])
+    else:
+        partitions = BitMap.deserialize(packed)
     if partitions and partitions.max() >= partition_count:
         raise ValueError(f"partitions: got {partitions.max()}, expected numbers below {partition_count}")
     return partitions

@@ -111,7 +111,7 @@ CATALOGUE_PAGE        request_id, clock, incarnation, number up to which the ask
 TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...]; never answered
 ====================  ==================================================================================================
 
-``state`` is a list: bytes of the roaring bitmap of the sender's partitions that are warming, the same of those that are
+``state`` is a list: the sender's partitions that are warming, as ``repair.copy_state`` packs them, and those that are
 stale, empty for none. ``u16s``, ``u32s`` and ``u64s`` are big-endian numbers packed in bytes. Nodes are numbered as in
 a heap (``repair.exchange_nodes``), entries packed by ``repair.differences``.
 

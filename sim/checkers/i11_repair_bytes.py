@@ -14,7 +14,9 @@ Why the figures: some 260 bytes a difference were measured for a walk down the t
 values; 79 bytes are sent for an exchange of equal copies.
 """
 
+from collections.abc import Mapping
 from math import comb
+from typing import Any
 
 from dynacache.versioning.collected import flat, is_collected
 from dynacache.versioning.kernel import SIBLING_LIMIT
@@ -23,13 +25,25 @@ from dynacache.versioning.sketches import is_large
 from ..evidence import Evidence, Traffic, Violation
 from ..history import StoreCause
 
-__all__ = ["BYTES_AN_EXCHANGE", "BYTES_AT_REST", "BYTES_A_DIFFERENCE", "FIXED_BYTES", "RECORD_MESSAGES", "check"]
+__all__ = [
+    "BYTES_AN_EXCHANGE",
+    "BYTES_AT_REST",
+    "BYTES_A_DIFFERENCE",
+    "BYTES_A_STALE_PARTITION",
+    "FIXED_BYTES",
+    "RECORD_MESSAGES",
+    "check",
+]
 
 BYTES_A_DIFFERENCE = 600
 """Bytes of repair for one difference, values left out."""
 
 BYTES_AN_EXCHANGE = 400
 BYTES_AT_REST = 150
+
+BYTES_A_STALE_PARTITION = 3 * 12
+"""No marks say where a stale copy differs, so each of its partitions is asked for by number and root: to find, to make
+sure, and after the repair (seed 1247)."""
 
 FIXED_BYTES = 40_000
 """Bytes of repair in a phase without any difference: walks through copies that were never compared."""
@@ -61,6 +75,7 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     if traffic.phase != "rest" or any(snapshot.evicted for snapshot in evidence.snapshots.values()):
         allowed += FIXED_BYTES  # what was evicted differs until it is settled, and is looked at until then
     allowed += _sent_whole_bytes(evidence, traffic, value_bytes) + _brought_bytes(evidence, traffic)
+    allowed += BYTES_A_STALE_PARTITION * sum(about["partitions"] for _, about in _caught_up(evidence, traffic))
     if traffic.phase not in _WITHOUT_ENDS or traffic.repair_bytes <= allowed:
         return []
     text = (
@@ -104,12 +119,16 @@ def _brought_bytes(evidence: Evidence, traffic: Traffic) -> int:
 def _stale_copies(evidence: Evidence, traffic: Traffic) -> tuple[set[str], list[set[str]]]:
     """Return the nodes that have had stale copies, and each two of which one caught up with the other in a phase."""
     stale = {node_id for at_s, node_id, event, _ in evidence.notes if event == "copy.stale" and at_s <= traffic.end_s}
-    have_met = [
-        {node_id, about["peer"]}
+    return stale, [{node_id, about["peer"]} for node_id, about in _caught_up(evidence, traffic)]
+
+
+def _caught_up(evidence: Evidence, traffic: Traffic) -> list[tuple[str, Mapping[str, Any]]]:
+    """Return who had stale copies brought up to date in a phase, and what it noted of that."""
+    return [
+        (node_id, about)
         for at_s, node_id, event, about in evidence.notes
         if event == "copy.caught_up" and traffic.begin_s <= at_s <= traffic.end_s
     ]
-    return stale, have_met
 
 
 def _rest(evidence: Evidence, traffic: Traffic) -> list[Violation]:

@@ -39,3 +39,12 @@ def test_a_malformed_state_is_refused(state: object) -> None:
 def test_a_partition_that_does_not_exist_is_refused() -> None:
     with pytest.raises(ValueError, match="got 1024, expected numbers below 1024"):
         unpack_partitions(pack_partitions(BitMap([1024])), 1024)
+
+
+def test_scattered_partitions_cost_a_bit_each() -> None:
+    """Seed 1247: most bytes of a repair were these lists."""
+    scattered = BitMap(range(0, 1024, 3))
+    assert len(pack_partitions(scattered)) == 1 + 1024 // 8
+    assert unpack_partitions(pack_partitions(scattered), 1024) == scattered
+    with pytest.raises(ValueError, match="got 1023, expected numbers below 512"):
+        unpack_partitions(pack_partitions(scattered), 512)

@@ -7,7 +7,14 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.collected import flat
 from dynacache.versioning.collection_writes import Edit
 from dynacache.versioning.kernel import SIBLING_LIMIT
-from sim.checkers.i11_repair_bytes import BYTES_A_DIFFERENCE, BYTES_AN_EXCHANGE, BYTES_AT_REST, FIXED_BYTES, check
+from sim.checkers.i11_repair_bytes import (
+    BYTES_A_DIFFERENCE,
+    BYTES_A_STALE_PARTITION,
+    BYTES_AN_EXCHANGE,
+    BYTES_AT_REST,
+    FIXED_BYTES,
+    check,
+)
 from sim.evidence import Evidence, NodeSnapshot, Traffic
 from sim.history import StoreCause, StoreEvent
 from sim.options import Options
@@ -82,6 +89,7 @@ def test_stale_copies_may_send_each_other_a_large_collection_whole(
     ]
     notes.append((met_at_s, "a", "copy.caught_up", {"peer": peer, "partitions": 1}))
     allowed = ALLOWED + 2 * BYTES_AN_EXCHANGE  # of two nodes that may have had one under way
+    allowed += BYTES_A_STALE_PARTITION if met_at_s > 9.0 else 0
     for cost, found in ((allowed + 2 * len(record), not is_excused), (allowed + 2 * len(record) + 1, True)):
         seen = evidence(Traffic("drain", 9.0, 10.0, {}, {}, cost, 3, 2))
         seen = attrs.evolve(seen, notes=tuple(notes), snapshots=snapshots, owners={b"set": ("a", "b")})
