@@ -88,10 +88,12 @@ def _hidden(held: dict[str, bytes | None], ghosts: dict[str, int]) -> bool:
 def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
     """Return whether who holds nothing was filled by an owner that had evicted what others hold, and has taken over
     what that one remembers of it: then their trees are equal, and nobody brings the rest. The one that evicted it may
-    have lost its place to the one that it filled (seed 491)."""
+    have lost its place to the one that it filled (seed 491). Owners that compare tell each other whole milliseconds
+    only (seed 1139)."""
     newest = max((_time(record) for record in held.values() if record is not None), default=0)
     remembered = case.evidence.snapshots[node_id].remembered.get(key, 0)
-    return held[node_id] is None and remembered >= max(newest, 1) and remembered in case.evicted_times(key)
+    is_newest = remembered >= newest or remembered == newest >> 16 << 16
+    return held[node_id] is None and remembered > 0 and is_newest and remembered in case.evicted_times(key)
 
 
 def _refused(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:

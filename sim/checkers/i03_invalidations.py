@@ -162,14 +162,14 @@ def _fills(case: Case) -> Iterator[Violation]:
 def _seen_by(case: Case, key: bytes, value: bytes, mints: list[Mint]) -> bool:
     """Return whether a fill followed some version that an operation minted."""
     fills = {mint.dot for mint in case.minted_value(key, value)}
-    return any(not fills.isdisjoint(case.ledger.successors(key, mint.dot)) for mint in mints)
+    return any(not fills.isdisjoint(case.last_writes.successors(key, mint.dot)) for mint in mints)
 
 
 def _lasts(case: Case, operation: OperationRecord, mints: list[Mint]) -> bool:
     """Return whether what an operation wrote is still known wherever it was acknowledged."""
     key = operation.key
     for mint in mints:
-        for dot in (mint.dot, *case.ledger.successors(key, mint.dot)):
+        for dot in (mint.dot, *case.last_writes.successors(key, mint.dot)):
             if case.evicted(key, dot) or case.unprotected(key, dot) or case.ledger.life_ms.get((key, dot)):
                 return False
             if _reaped(case, key, dot) or case.invalidated(key, dot, case.ledger.mints[key, dot].version):

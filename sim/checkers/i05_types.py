@@ -221,7 +221,7 @@ class _Collection:
         def knows(collection: Collection) -> bool:
             return any(self._stands(each, value, older) for each in kept(self.type_name, collection, item))
 
-        tags = self._tags(writer)
+        tags = self._ending_tags(item, writer)
         if Trace.ended(self.case, self.key, knows, tags):
             return ""
         trace = Trace.of(self.case, self.key, knows)
@@ -233,6 +233,12 @@ class _Collection:
             return ""
         holders = ", ".join(trace.holders())
         return f"{holders} still had, and the last reading does not show" if holders else "is gone for no lawful reason"
+
+    def _ending_tags(self, item: Item, writer: OperationRecord) -> tuple[bytes, ...]:
+        """Return the tags by which an item may have ended since a call wrote it: those of this call, and of any that
+        may have written over it (seeds 328 and 857)."""
+        since = [record for record, _ in self.writers[item] if not _is_before(record, writer)]
+        return tuple(sorted({tag for record in since for tag in self._tags(record)}))
 
     def _tags(self, writer: OperationRecord) -> tuple[bytes, ...]:
         """Return the tags that what a call wrote may have: those that it named, or any that others had named. Bits and

@@ -22,6 +22,7 @@ SEEDS: tuple[int, ...] = (8, 16, 17, 21, 22, 28, 41, 45, 70, 101, 128, 307, 366,
 SEEDS += (680, 683, 704, 833, 879, 904, 932, 994, 1094, 1147, 1272, 1301, 1326, 1411, 1886, 1948, 2092, 2100, 2101)
 SEEDS += (2127, 2191, 2252, 2269, 2326, 2386, 2550, 2636, 2659, 2667, 2676, 2750, 2808, 3016, 3057, 3181, 3266, 3550)
 SEEDS += (3866, 4161, 4225, 4537, 4578, 4940, 4986, 5223, 5776, 7001, 7078, 7112, 7256, 50143, 50165)
+SEEDS += (328, 468, 819, 857, 1139, 1247)
 """Seeds that were violated once, or broke a judge, under the draws of their day."""
 RUN_ANYWAY = 300
 """`just sim`, which `just check` does before it comes to the tests, runs the seeds up to this one."""

@@ -104,6 +104,18 @@ def test_what_was_invalidated_is_not_lost_if_it_had_the_tag(tag: bytes) -> None:
     assert told(evidence) == ([] if tag == b"t" else ["wrote b'u1', which is gone for no lawful reason"])
 
 
+@pytest.mark.parametrize("tag", [b"first", b"second"])
+def test_what_was_written_over_ends_by_the_later_tag_and_not_by_the_earlier(tag: bytes) -> None:
+    story = Story()
+    for each in (b"first", b"second"):
+        story.perform("a", "hash.set", [b"u1", 1, each], others=("b", "c"), tags=(each,))
+    for name in ALL:
+        story.drop(name, StoreCause.INVALIDATE)
+    epoch = CatalogueEvent(story.step(), 9.0, "a", 1, epoch_name(TAG, b"", tag), story.now_ms() << 16, b"")
+    evidence = attrs.evolve(story.look("hash.get_all"), catalogue=(epoch,))
+    assert told(evidence) == ([] if tag == b"second" else ["wrote b'u1', which is gone for no lawful reason"])
+
+
 def test_a_deleted_collection_has_nothing_left_but_what_came_after() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
