@@ -43,7 +43,7 @@ __all__ = [
 ]
 
 AHEAD_COUNT: Final = 32
-"""Partitions asked for at once above level one."""
+"""Partitions asked for at once above level one, at most."""
 
 _PAGE_COUNT: Final = 1_000
 _SCAN_TIMEOUT: Final = 6
@@ -141,6 +141,9 @@ class ScanWalk:
     finished: bool = False
     _needed: dict[int, int] = attrs.field(factory=dict)
     """Answers needed of each partition of the present step."""
+    _ahead: int = 1
+    """Partitions to ask for at once. It grows while each fits into a page: answers behind one that does not are
+    lost."""
 
     @classmethod
     def of(
@@ -172,7 +175,7 @@ class ScanWalk:
             raise UnavailableError("no node has told yet who owns what; scan at level one, or again in a moment")
         self._needed = {}
         calls = []
-        for partition in range(first, min(first + AHEAD_COUNT, numbers.stop or first + AHEAD_COUNT)):
+        for partition in range(first, min(first + self._ahead, numbers.stop or first + self._ahead)):
             owners = self.owners(partition)
             if owners:
                 calls += self._ask(partition, self.cursor if partition == first else pack_cursor(partition), owners)
@@ -185,11 +188,12 @@ class ScanWalk:
             self.cursor, keys = call.result(wall_ms)
             found = list(keys)
         else:
-            found = []
+            found, self._ahead = [], min(2 * self._ahead, AHEAD_COUNT)
             for partition in self._needed:
                 asked = [call for call in calls if call.partition == partition]
                 found += self._join(partition, self._answered(partition, asked, wall_ms))
                 if unpack_cursor(self.cursor)[0] == partition:
+                    self._ahead = 1
                     break  # its page was full: the next step goes on within it
         self.finished = not self.cursor
         return [self.wanted.plain(key) for key in found]

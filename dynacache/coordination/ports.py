@@ -7,7 +7,7 @@ Invariant: packages of one rank never import each other; ``node.core`` hands the
 Why: the coordinator can then be tested on a store of ten lines, and storage can change without it.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
@@ -93,8 +93,11 @@ class StorePort(Protocol):
         """Return what is kept of several versions in the namespace of a key; counts the others."""
         ...
 
-    def live(self, partition: int) -> Mapping[bytes, bytes]:
-        """Return the entries of a partition that are no tombstones, some of which may have expired."""
+    def keys_behind(
+        self, partition: int, prefix: bytes, after: bytes, now_ms: int
+    ) -> tuple[Iterator[bytes], int] | None:
+        """Return the keys with a prefix behind one, in order, perhaps among some that have gone, and how many were
+        looked at to begin; None while a large partition is being put in order, which each call brings on."""
         ...
 
     def left(self, key: bytes, record: bytes) -> bytes | None:

@@ -5,23 +5,25 @@ and the cursor behind it. A node answers for the partitions of which its copy is
 which it is not; a question that begins there is passed on to an owner.
 
 Invariants: a key that is held throughout the scan by every copy that is asked is returned once, whatever is evicted,
-written, moved or lost meanwhile: keys are passed in one order that depends on them alone, and nothing is kept here
-about a scan. Nothing that has expired, was deleted or is invalidated is returned. One call puts about
-``LOOKED_LIMIT_COUNT`` keys in order, and returns ``PAGE_LIMIT_COUNT`` keys or ``PAGE_LIMIT_BYTES`` at most; beyond that
-it only lists the keys of one partition, which costs some 50 nanoseconds a key.
+written, moved or lost meanwhile: keys are passed in one order that depends on them alone, and the cursor says all about
+a scan. Nothing that has expired, was deleted or is invalidated is returned. One call looks at about
+``LOOKED_LIMIT_COUNT`` keys, and returns ``PAGE_LIMIT_COUNT`` keys or ``PAGE_LIMIT_BYTES`` at most. While a large
+partition is put in order (``storage.key_orders``) the call waits, and others are served; after half of its time it is
+answered with no keys and its own cursor.
 
-Why sort in every call: an order that is kept would cost each entry some 60 bytes for what is asked rarely; to sort what
-is left of a partition of a thousand keys takes a fifth of a millisecond. Looking marks nothing as used, so that a scan
-does not push out what is. What one owner lacks, since a write reached only the others, a scan at level one does not
-see; the client asks more of them (``client.scanning``).
+Why looking marks nothing as used: a scan must not push out what is. What one owner lacks, since a write reached only
+the others, a scan at level one does not see; the client asks more of them (``client.scanning``).
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import attrs
 
 from dynacache.coordination.forward import Forwarder
+from dynacache.coordination.in_parts import later
+from dynacache.coordination.ports import StorePort
 from dynacache.coordination.shared import Shared
 from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
@@ -41,11 +43,7 @@ PAGE_LIMIT_BYTES = 1024 * 1024
 """Bytes of keys in a page after which it ends."""
 
 LOOKED_LIMIT_COUNT = 5_000
-"""Entries looked at in one call after which it ends with its partition; keys of one partition, at most, that one call
-puts in order."""
-
-_SAMPLE_COUNT = 256
-"""Keys by which the place of others is judged."""
+"""Keys looked at in one call, to sort them or to judge them, after which it ends."""
 
 
 @attrs.define(eq=False)
@@ -56,8 +54,7 @@ class _Page:
     match: Callable[[bytes], object] | None
     count: int
     now_ms: int
-    left: Callable[[bytes, bytes], bytes | None]
-    """What invalidations leave of the record of a key."""
+    store: StorePort
     keys: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     looked: int = 0
@@ -67,42 +64,32 @@ class _Page:
         """Whether it shall end here."""
         return len(self.keys) >= self.count or self.size_bytes >= PAGE_LIMIT_BYTES or self.looked >= LOOKED_LIMIT_COUNT
 
-    def take(self, entries: Mapping[bytes, bytes], after: bytes) -> bytes | None:
-        """Take the keys of a partition behind one; return the last one looked at, None if that was the partition."""
-        self.looked += len(entries)
-        prefix = self.prefix
-        if prefix:
-            wanted = [key for key in entries if key.startswith(prefix) and key > after]
-        else:  # the default namespace: keys of others begin with a zero byte and the length of a name
-            wanted = [key for key in entries if key > after and (key[0] or key[1:2] == b"\0")]
-        # A pattern may leave out any number of them, so more are put in order for it.
-        most = LOOKED_LIMIT_COUNT if self.match is not None else 2 * (self.count - len(self.keys)) + _SAMPLE_COUNT
-        last = None
-        if len(wanted) > most:
-            last = _about_the_first(wanted, most)
-            wanted = [key for key in wanted if key <= last]
-        for key in sorted(wanted):
-            if self._is_wanted(key, entries[key]):
+    def take(self, partition: int, after: bytes) -> bytes | None:
+        """Take the keys of a partition behind one. Return the last one looked at, which is ``after`` itself while they
+        are not in order yet; None at the end of the partition."""
+        ordered = self.store.keys_behind(partition, self.prefix, after, self.now_ms)
+        if ordered is None:
+            return after
+        keys, looked = ordered
+        self.looked += looked
+        for key in keys:
+            self.looked += 1
+            if self._is_wanted(partition, key):
                 self.keys.append(key)
                 self.size_bytes += len(key)
-            if len(self.keys) >= self.count or self.size_bytes >= PAGE_LIMIT_BYTES:
+            if self.is_full:
                 return key
-        return last
+        return None
 
-    def _is_wanted(self, key: bytes, record: bytes) -> bool:
+    def _is_wanted(self, partition: int, key: bytes) -> bool:
         if self.match is not None and not self.match(key if key[0] else key[2 + key[1] :]):
             return False
-        left = self.left(key, record)
+        record = self.store.peek(partition, key)
+        left = None if record is None else self.store.left(key, record)
         if left is None or left[1] != VALUE:
             return left is not None and read(left, self.now_ms).found
         expire_ms: int = HEADER.unpack_from(left)[6]
         return not 0 < expire_ms <= self.now_ms
-
-
-def _about_the_first(keys: list[bytes], count: int) -> bytes:
-    """Return a key up to which there are about so many of the keys."""
-    sample = sorted(keys[:: max(1, len(keys) // _SAMPLE_COUNT)])
-    return sample[len(sample) * count // len(keys)]
 
 
 @attrs.define(eq=False)
@@ -112,8 +99,11 @@ class Scanner:
     shared: Shared
     forwarder: Forwarder
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Answer with a page, or pass it on. Raises ``InvalidRequest``, ``NotReady``, ``NotEnoughReplicas``."""
+    def serve(self, connection: ConnectionId, message: Message, hops: int, until_s: float = 0.0) -> None:
+        """Answer with a page, or pass it on. Raises ``InvalidRequest``, ``NotReady``, ``NotEnoughReplicas``.
+
+        ``until_s`` is the monotonic second up to which it waits for an order of keys, 0 at first.
+        """
         shared = self.shared
         rid, cursor, prefix, pattern, count, timeout_ms, flags = _fields(message)
         partition, after = unpack_cursor(cursor)
@@ -128,12 +118,17 @@ class Scanner:
                 raise NotEnoughReplicas(f"scan: this copy of partition {partition} is not complete")
             self.forwarder.forward(connection, message, timeout_ms or shared.settings.read_timeout_ms, hops)
             return
-        shared.counters.scans += 1
         factor = partition // shared.routes.placement.partition_count
         if factor:
             prefix, after = with_factor(prefix, factor), with_factor(after, factor) if after else after
-        page = _Page(prefix, match, count or PAGE_COUNT, shared.now_ms, shared.store.left)
+        page = _Page(prefix, match, count or PAGE_COUNT, shared.now_ms, shared.store)
         following = self._fill(page, partition, after, flags & FLAG_ONE_PARTITION, numbers.stop)
+        until_s = until_s or shared.now_s + (timeout_ms or shared.settings.read_timeout_ms) / 1000 / 2
+        may_wait = shared.now_s < until_s and len(shared.pending) < shared.settings.pending_limit
+        if following == message[2] and may_wait:
+            later(shared, connection, rid, partial(self.serve, connection, message, hops, until_s))
+            return
+        shared.counters.scans += 1
         keys = [without_factor(key) for key in page.keys] if factor else page.keys
         shared.effects.send(connection, (SCANNED, rid, following, keys))
 
@@ -158,11 +153,11 @@ class Scanner:
 
     def _fill(self, page: _Page, partition: int, after: bytes, one: int, stop: int) -> bytes:
         """Fill a page from a place on, before the partition ``stop``; return the cursor behind it."""
-        routes, store = self.shared.routes, self.shared.store
+        routes = self.shared.routes
         while True:
-            reached = page.take(store.live(partition), after)
+            reached = page.take(partition, after)
             if reached is not None:
-                return pack_cursor(partition, without_factor(reached))
+                return pack_cursor(partition, without_factor(reached) if reached else b"")
             partition, after = partition + 1, b""
             if partition == stop:
                 return b""

@@ -12,7 +12,7 @@ Why hot calls repeat lines of each other: a call to a helper costs a fifth of a 
 """
 
 import struct
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator
 
 import attrs
 
@@ -238,12 +238,11 @@ class Engine(Replica):
         self.expired += 1
         return None
 
-    def live(self, partition: int) -> Mapping[bytes, bytes]:
-        """Return the entries of a partition that are no tombstones, some of which may have expired; to be read before
-        anything else is called."""
-        if self._unswept:
-            self._sweep_shard(partition)
-        return self._tables[partition].entries
+    def keys_behind(
+        self, partition: int, prefix: bytes, after: bytes, now_ms: int
+    ) -> tuple[Iterator[bytes], int] | None:
+        """Return keys of a partition in order, as ``KeyOrders.behind`` does; ``peek`` tells which are still there."""
+        return self._key_orders.behind(partition, self._tables[partition].entries, prefix, after, now_ms)
 
     def remove(self, partition: int, key: bytes) -> bool:
         """Drop the record without a trace, as for a partition that moved away; False if there was none."""
@@ -270,6 +269,7 @@ class Engine(Replica):
         """
         budget = self.settings.collect_count if budget_count is None else budget_count
         self._now_ms = now_ms
+        self._key_orders.tend(now_ms)
         done = self._collect_expired(now_ms, budget)
         for step in (self._reap, self._tend, self._divide):
             if done < budget:

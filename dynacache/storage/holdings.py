@@ -71,6 +71,8 @@ class Holdings(Reserving):
             self._live.count += 1
         else:
             growth += self._live.insert(shard, key, record)
+        if shard in self._key_orders.kept:
+            self._key_orders.arrived(shard, key)
         self._live_bytes += objects
         if not key[0]:
             tenant = self.census.tenant(key)

@@ -28,6 +28,7 @@ from dynacache.storage.expiry import ExpiryWheel
 from dynacache.storage.ghost_shard import Ghost
 from dynacache.storage.ghosts import GHOST_BYTES, Ghosts
 from dynacache.storage.gone import GoneKeys, cells_of
+from dynacache.storage.key_orders import KeyOrders
 from dynacache.storage.reaper import SHARD_REAPER_BYTES, Reaper
 from dynacache.storage.records import due_of
 from dynacache.storage.tables import TABLE_BYTES, Table, TableSet
@@ -105,6 +106,7 @@ class Shape:
     _live: TableSet = attrs.field(init=False, factory=TableSet)
     _tables: list[Table[bytes]] = attrs.field(init=False)
     _tombstones: TableSet = attrs.field(init=False, factory=TableSet)
+    _key_orders: KeyOrders = attrs.field(init=False, factory=KeyOrders)
     _wheel: ExpiryWheel = attrs.field(init=False)
     _trees: Trees = attrs.field(init=False)
     _pending: dict[bytes, bytes] = attrs.field(init=False, factory=dict)

@@ -10,16 +10,13 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dynacache.config import Config
-from dynacache.coordination.scan import PAGE_COUNT, PAGE_LIMIT_BYTES, _Page
+from dynacache.coordination.scan import LOOKED_LIMIT_COUNT, PAGE_COUNT, PAGE_LIMIT_BYTES
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
-from dynacache.placement.partitions import key_hash
+from dynacache.placement.partitions import key_hash, partition_of_key
 from dynacache.types import Level
-from dynacache.versioning import packed
-from dynacache.versioning.actors import ActorIssuer
-from dynacache.wire.cursors import CURSOR_LIMIT_BYTES, PAGE_LIMIT_COUNT, pack_cursor
-from dynacache.wire.epoch_names import TAG
+from dynacache.wire.cursors import CURSOR_LIMIT_BYTES, PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
+from dynacache.wire.epoch_names import FLUSH, TAG
 from dynacache.wire.messages import DELETE, ERROR, FLAG_ONE_PARTITION, INCREMENT, INVALIDATE, SCAN, SCANNED, SET
-from dynacache.wire.patterns import compile_pattern
 from tests.fake_cluster import FakeCluster
 
 
@@ -83,23 +80,52 @@ def test_what_is_deleted_or_expired_is_not_returned() -> None:
     assert sorted(scan(cluster, "n1")) == [b"counter", b"kept"]
 
 
+def gathered(count: int) -> tuple[FakeCluster, int, list[bytes]]:
+    """One node, the partition of one hash tag, and so many keys in it, sorted."""
+    cluster = FakeCluster(1)
+    keys = [b"\0\0{tag}%08d" % number for number in Random(3).sample(range(10**8), count)]
+    fill(cluster, keys[:1])
+    engine, partition = cluster.nodes["n1"].engine, partition_of_key(keys[0], 22)
+    record = engine.peek(partition, keys[0])
+    assert record is not None
+    for key in keys[1:]:
+        engine.put(partition, key, record)
+    return cluster, partition, sorted(keys)
+
+
 @pytest.mark.parametrize("pattern", [None, b"*7*"])
 def test_a_large_partition_is_passed_in_pieces(pattern: bytes | None) -> None:
-    record, _ = packed.write(None, ActorIssuer(1), 1 << 16, 0, 0, b"v", 1, None, False)
-    random = Random(3)
-    entries = {b"%08d" % random.randrange(10**8): record for _ in range(40_000)}
-    match = None if pattern is None else compile_pattern(pattern)
-    found: list[bytes] = []
-    after: bytes | None = b""
-    pieces = 0
-    while after is not None:
-        piece = _Page(b"", match, 500, 0, lambda _, held: held)
-        after = piece.take(entries, after)
-        assert len(piece.keys) <= 500
-        found += piece.keys
-        pieces += 1
-    assert found == sorted(key for key in entries if match is None or match(key))
-    assert pieces >= len(found) / 500
+    cluster, _, keys = gathered(20_000)
+    assert scan(cluster, "n1", b"", pattern, 500) == [key for key in keys if pattern is None or b"7" in key]
+
+
+def test_a_call_that_finds_nothing_ends_all_the_same() -> None:
+    cluster, partition, keys = gathered(20_000)
+    cursor, found = page(cluster, "n1", pack_cursor(partition), b"", b"*none")
+    assert found == []
+    assert LOOKED_LIMIT_COUNT // 2 < keys.index(unpack_cursor(cursor)[1]) < LOOKED_LIMIT_COUNT
+
+
+def test_a_later_scan_of_a_large_partition_sees_what_came_and_went() -> None:
+    cluster, _, keys = gathered(10_000)
+    scan(cluster, "n1")
+    cluster.ask_many("n1", [[DELETE, key] for key in keys[:2]], 0.05)
+    fill(cluster, [keys[1], b"\0\0{tag}new"])
+    assert scan(cluster, "n1") == [*keys[1:], b"\0\0{tag}new"]
+
+
+def test_who_cannot_wait_for_the_order_gets_an_empty_page_and_goes_on() -> None:
+    cluster, partition, keys = gathered(20_000)
+    pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(5)]
+    assert pages[0] == (pack_cursor(partition), [])
+    assert pages[-1][1] == keys[:3]
+
+
+def test_a_scan_does_not_sweep_a_partition_in_one_turn() -> None:
+    cluster, partition, _ = gathered(20_000)
+    cluster.ask("n1", [INVALIDATE, FLUSH, b"", b"", Level.ONE, 900], 0.0)
+    assert page(cluster, "n1", pack_cursor(partition))[1] == []
+    assert cluster.nodes["n1"].engine.invalidated < 10_000
 
 
 def test_what_is_invalidated_is_not_returned() -> None:

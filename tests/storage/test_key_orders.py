@@ -1,0 +1,71 @@
+"""Orders of keys: what a sort would give, whatever arrives meanwhile, in bounded steps and bounded number."""
+
+from collections.abc import Collection
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dynacache.storage import key_orders
+from dynacache.storage.key_orders import IDLE_MS, ORDERS_LIMIT_COUNT, RUN_COUNT, KeyOrders
+
+KEYS = st.lists(st.sampled_from([0, 1, 2, 255]), min_size=2, max_size=4).map(bytes)
+MANY = [b"%06d" % number for number in range(3 * RUN_COUNT)]
+
+
+def ordered(
+    orders: KeyOrders, keys: Collection[bytes], prefix: bytes = b"", after: bytes = b"", partition: int = 0
+) -> list[bytes]:
+    for _ in range(1_000):
+        if (found := orders.behind(partition, keys, prefix, after, 0)) is not None:
+            return list(found[0])
+    raise AssertionError("the order is never ready")
+
+
+@given(st.sets(KEYS), st.lists(st.tuples(KEYS, st.integers(0, 2), KEYS | st.just(b""))))
+def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, int, bytes]]) -> None:
+    orders = KeyOrders()
+    with pytest.MonkeyPatch.context() as scaled:
+        scaled.setattr(key_orders, "SMALL_COUNT", 2)
+        scaled.setattr(key_orders, "RUN_COUNT", 3)
+        for changed, length, after in steps * 3:
+            keys ^= {changed}
+            if changed in keys and orders.kept:
+                orders.arrived(0, changed)
+            prefix = changed[:length]
+            wanted = [key for key in keys if key.startswith(prefix) and (prefix or key[0] or not key[1])]
+            found = [key for key in ordered(orders, keys, prefix, after) if key in keys]
+            assert found == sorted(key for key in wanted if key > after)
+
+
+def test_a_call_sorts_one_run_and_later_ones_none() -> None:
+    orders = KeyOrders()
+    assert [orders.behind(0, MANY, b"", b"", 0) is None for _ in range(6)] == [True] * 4 + [False] * 2
+
+
+def test_more_scans_than_orders_all_get_their_turn() -> None:
+    orders, waiting = KeyOrders(), list(range(3 * ORDERS_LIMIT_COUNT))
+    for _ in range(100):
+        waiting = [each for each in waiting if orders.behind(each, MANY, b"", b"", 0) is None]
+        assert len(orders.kept) <= ORDERS_LIMIT_COUNT
+    assert waiting == []
+
+
+def test_an_order_goes_when_nobody_asks() -> None:
+    orders = KeyOrders()
+    ordered(orders, MANY)
+    orders.tend(IDLE_MS - 1)
+    assert list(orders.kept) == [0]
+    orders.tend(IDLE_MS)
+    orders.tend(IDLE_MS)
+    assert (orders.kept, orders._dropped) == ({}, [])
+
+
+def test_an_order_goes_before_it_is_more_than_twice_as_large_as_it_began() -> None:
+    orders = KeyOrders()
+    ordered(orders, MANY)
+    for key in MANY:
+        orders.arrived(0, key)
+    assert ordered(orders, MANY) == MANY
+    orders.arrived(0, b"one more")
+    assert not orders.kept
