@@ -21,7 +21,7 @@ from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.requests import LevelName, Requests
-from dynacache.client.scanning import page_call, selection
+from dynacache.client.scanning import selection
 from dynacache.client.sessions import Opened, SessionMemory, parse_token, requests_of_session
 from dynacache.client.values import Key
 from dynacache.datatypes.operations import OPERATIONS
@@ -30,7 +30,9 @@ from dynacache.wire.messages import CALL
 
 from .history import OperationKind
 from .workload import Operation
-from .world.clients import SimClient, _Running
+from .world.clients import SimClient
+from .world.running import Running
+from .world.scans import walk_of
 
 __all__ = ["TEXT_LIMIT", "Beginning", "Caller", "Pending", "SimulatedClient", "short"]
 
@@ -94,11 +96,11 @@ class Caller(SimClient):
         now_s = self.heap.now_s
         call.deadline_s = now_s + (self.timeout_s if call.timeout_s is None else call.timeout_s)
         operation = Operation(self._number, 0.0, self.index, OperationKind.GET, call.key or b"")
-        running = _Running(operation, operation.kind, call, self.recorder.next_sequence(), now_s, None)
+        running = Running(operation, operation.kind, call, self.recorder.next_sequence(), now_s, None)
         self.running[self._number] = running
         self._attempt(running)
 
-    def _finish(self, running: _Running) -> None:
+    def _finish(self, running: Running) -> None:
         del self.running[running.operation.number]
         self.recorder.hashed("finished", self.name, running.operation.number)
         running.call.waiter.ended()
@@ -251,16 +253,18 @@ class SimulatedClient(Typed[AtOnce]):
         """What the session has seen until now; for a client without one, what a new one would have."""
         return (self.memory or SessionMemory()).token()
 
-    def scan(self, prefix: Key = b"", *, pattern: Key | None = None, count: int | None = None) -> list[bytes]:
-        """Return every key of the namespace with a prefix, and of a pattern if one is given, at level one."""
-        wanted, cursor = selection(self.requests.head, prefix, pattern, count), None
+    def scan(
+        self, prefix: Key = b"", *, pattern: Key | None = None, level: LevelName | None = None, count: int | None = None
+    ) -> list[bytes]:
+        """Return every key of the namespace with a prefix, and of a pattern if one is given, as `Client.scan` does."""
+        wanted, caller = selection(self.requests.head, prefix, pattern, count), self._caller
+        walk = walk_of(caller.router, lambda: caller.heap.now_s, wanted, level)
         found: list[bytes] = []
-        while True:
-            page = self.begun(page_call(wanted, cursor, None), f"scan: {short(prefix)}").result()
-            found += page.keys
-            cursor = page.cursor
-            if cursor is None:
-                return found
+        while calls := walk.calls():
+            for pending in [self.begun(call, f"scan: {short(prefix)}") for call in calls]:
+                pending.wait()
+            found += walk.take(calls, self.wall_ms())
+        return found
 
     def get_many(self, keys: Iterable[Key], *, level: LevelName | None = None) -> dict[Key, Any]:
         """Return the values of those keys that have one, in the order asked for."""

@@ -123,6 +123,7 @@ def _invalidating(draws: Draws) -> dict[str, Any]:
         "fill_share": _stream(draws, "fill_share").choice([0.0, 0.1, 0.3]),
         "invalidate_share": _stream(draws, "invalidate_share").choice([0.02, 0.08]),
         "scan_share": _stream(draws, "scan_share").choice([0.0, 0.03]),
+        "key_orders": _stream(draws, "key_orders").chance(0.5),
     }
 
 

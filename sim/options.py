@@ -67,6 +67,8 @@ class Options:
     """Share of writes that invalidate: by tag, pattern, version, or all."""
     scan_share: float = 0.0
     """Share of writes, so to speak, that are scans."""
+    key_orders: bool = False
+    """Scans keep an order of every partition, as the product does of those with thousands of keys."""
     configure_share: float = 0.0
     """Share of writes that change settings of a namespace."""
     last_write_wins: bool = False

@@ -7,6 +7,7 @@ What: ``replaced`` does so for the length of a run, as its options say.
   differences alone, and repair leaves them to a read; sorted views are kept of all that have two pages. So collections
   of a few members take the paths of those of thousands.
 - ``looked_at_one_in`` is of how many requests a node looks at one, instead of 16, to tell which keys are read most.
+- ``key_orders`` makes every partition a large one for scans, sorted two keys at a time.
 - ``compressing`` runs have frames of their own (``frames``).
 
 Invariant: outside ``replaced`` the product is as it was, and without these options it is so inside as well.
@@ -22,6 +23,7 @@ from typing import Any, Final
 from dynacache.client import compression
 from dynacache.datatypes import orders
 from dynacache.observability import hot_keys
+from dynacache.storage import key_orders
 from dynacache.versioning import pages, sketches
 
 from .frames import Frames
@@ -60,6 +62,8 @@ def _places(options: Options) -> list[tuple[Any, str, Any]]:
             (hot_keys, "SAMPLED_ONE_IN", options.looked_at_one_in),
             (hot_keys, "_STRIDES", 2 * options.looked_at_one_in - 1),
         ]
+    if options.key_orders:
+        places += [(key_orders, "SMALL_COUNT", 0), (key_orders, "RUN_COUNT", 2)]
     if options.compressing:
         places.append((compression, "zstandard", Frames))
     return places

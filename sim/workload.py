@@ -40,6 +40,7 @@ _SUBSCRIBED_WITHIN_S = 6.0
 _FIRST_SETTINGS_NUMBER = 950_000
 """Settings with which namespaces begin are numbered from here."""
 _CONFIGURED_WITHIN_S = 1.0
+_PATTERNS = (b"k?", b"k1*", b"*2", b"k0", b"*")
 _CHANGES = (15, 15, int(KeyChange.SET | KeyChange.DELETE), int(KeyChange.EXPIRE | KeyChange.EVICT))
 
 THINK_LIMIT_S = 3.0
@@ -72,7 +73,8 @@ class Operation:
     ``changes`` of which it tells, ``lasts_s`` after which it is closed and another begun, ``settings`` of a namespace,
     ``sliding`` of a value with a time to live, as the kind needs them; the number of the ``session`` that does it. What
     concerns no single key has an empty one. A write on condition of a version uses the one its client saw last, and
-    reads instead when it has seen none. Of a subscription, ``client`` counts the subscribers.
+    reads instead when it has seen none. Of a subscription, ``client`` counts the subscribers. A scan may have a
+    ``pattern`` as well, and the ``count`` of keys in a page.
     """
 
     number: int
@@ -206,15 +208,25 @@ def _about_many(options: Options, kind: OperationKind, draws: Draws, number: int
     stream = draws.stream("about", number)
     name = stream.choice(namespaces_of(options))
     if kind is OperationKind.SCAN:
-        return {"prefix": qualify(name, stream.choice([b"", b"k", b"k1"]))}
+        return _about_scan(name, stream)
     about: dict[str, Any] = {"namespace": name.encode()} if name else {}
     if kind is OperationKind.CONFIGURE:
         about["settings"] = change_of(options, name, stream, draws.stream("wide settings", number))
     if kind is OperationKind.INVALIDATE_TAG:
         about["tag"] = stream.choice(tags_of(options))
     elif kind is OperationKind.INVALIDATE_PATTERN:
-        about["pattern"] = stream.choice([b"k?", b"k1*", b"*2", b"k0", b"*"])
+        about["pattern"] = stream.choice(_PATTERNS)
     return about
+
+
+def _about_scan(name: str, stream: Stream) -> dict[str, Any]:
+    """Most scans are at level one: the others ask every owner of every partition."""
+    about = {
+        "prefix": qualify(name, stream.choice([b"", b"k", b"k1"])),
+        "level": stream.weighted([(Level.ONE, 3), (Level.QUORUM, 2), (Level.ALL, 1)]).value,
+        "count": stream.choice([1, 3, 100]),
+    }
+    return about | ({"pattern": stream.choice(_PATTERNS)} if stream.chance(0.5) else {})
 
 
 def _skewed(options: Options, stream: Stream) -> int:

@@ -59,6 +59,7 @@ PLANTED_BUGS = tuple(
             "replication",
             "reports",
             "rules",
+            "scans",
             "sessions",
             "settings",
             "storage",

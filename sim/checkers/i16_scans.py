@@ -1,25 +1,27 @@
 """I16: a scan returns every key that was there throughout.
 
-What: for each scan that came to its end, the keys with its prefix that every reader of their partition held, as one
-value without an end to its life, from before the scan was called until after it returned. Each of them must be among
-what it returned, and nothing may be that nobody ever wrote.
+What: for each scan that came to its end, the keys with its prefix and of its pattern that enough readers of their
+partition held, as one value without an end to its life, from before the scan was called until after it returned. Each
+of them must be among what it returned. Nothing may be there twice, that was not asked for, or that nobody ever wrote.
 
-Invariant kept by: ``coordination.scan``, ``wire.cursors``.
+Invariant kept by: ``coordination.scan``, ``storage.key_orders``, ``client.scanning``, ``wire.cursors``.
 
-Why only what all owners held: a scan asks one complete owner of each partition, so what a single owner has missed it
-may miss too; what all of them have, no eviction elsewhere, change of owners or death of a node may hide. Owners are
-those of every table that any node used meanwhile.
+Enough are so many that one of them must have answered: all at level one, all but a minority at quorum, one at level
+all. No eviction elsewhere, change of owners or death of a node may hide what they have. Owners are those of every table
+that any node used meanwhile.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 
+from dynacache.types import Level
 from dynacache.versioning.layout import VALUE
 from dynacache.versioning.packed import HEADER
 
 from ..evidence import Evidence, TableEvent, Violation
 from ..history import OperationKind, OperationRecord, Outcome, StoreEvent
 from .case import Case
-from .invalidations import namespace_of
+from .invalidations import matches, namespace_of
 
 __all__ = ["check"]
 
@@ -42,22 +44,31 @@ def _judge(case: Case, scan: OperationRecord, changes: dict[bytes, dict[str, lis
     begin, end = scan.call_sequence, scan.return_sequence or 0
     returned = set(scan.result)
     tables = _tables(case.evidence, begin, end)
-    for key in sorted(returned - set(changes)):
-        yield Violation("I16", key, f"operation {scan.number} (scan) returned a key that nobody wrote", (begin, end))
-    for key in sorted(set(changes) - returned):
-        if not _asked_for(scan.arguments["prefix"], key) or key not in case.evidence.partitions:
+    wrong = {key: "returned a key twice" for key, count in Counter(scan.result).items() if count > 1}
+    wrong |= {key: "returned a key that it had not asked for" for key in returned if not _asked_for(scan, key)}
+    wrong |= dict.fromkeys(returned - set(changes), "returned a key that nobody wrote")
+    for key in set(changes) - returned:
+        if not _asked_for(scan, key) or key not in case.evidence.partitions:
             continue
         partition = case.evidence.partitions[key]
-        sets = [owners for table in tables for owners in table.owners[partition : partition + 1]]
+        sets = [owners for table in tables for owners in table.owners[partition : partition + 1] if owners]
         owners = sorted({owner for each in sets for owner in each})
-        if owners and all(_held(case, changes[key].get(owner, []), begin, end) for owner in owners):
-            text = f"operation {scan.number} (scan) left out a key that {', '.join(owners)} held throughout"
-            yield Violation("I16", key, text, (begin, end))
+        holders = [owner for owner in owners if _held(case, changes[key].get(owner, []), begin, end)]
+        if holders and len(owners) - len(holders) < _answering(scan.level, min(map(len, sets))):
+            wrong[key] = f"left out a key that {', '.join(holders)} held throughout"
+    for key, text in sorted(wrong.items()):
+        yield Violation("I16", key, f"operation {scan.number} (scan) {text}", (begin, end))
 
 
-def _asked_for(prefix: bytes, key: bytes) -> bool:
-    """Return whether a key has a prefix; none at all is that of the default namespace."""
-    return key.startswith(prefix) if prefix else namespace_of(key)[0] == b""
+def _answering(level: int, owners: int) -> int:
+    """Return how many owners have answered a scan that succeeded, at least."""
+    return 1 if level == Level.ONE else owners if level == Level.ALL else owners // 2 + 1
+
+
+def _asked_for(scan: OperationRecord, key: bytes) -> bool:
+    """Return whether a key has the prefix and the pattern of a scan; no prefix is that of the default namespace."""
+    prefix, (name, plain) = scan.arguments["prefix"], namespace_of(key)
+    return (key.startswith(prefix) if prefix else name == b"") and matches(scan.arguments.get("pattern", b"*"), plain)
 
 
 def _tables(evidence: Evidence, begin: int, end: int) -> list[TableEvent]:

@@ -11,7 +11,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordination import conditional, minting, scan
+from dynacache.coordination import conditional, minting
 from dynacache.coordination.fills import parse_fill
 from dynacache.coordination.invalidate import Invalidator
 from dynacache.node.catalogue_change import Levels
@@ -262,19 +262,6 @@ def _fast_clock() -> Scenario:
     return script.scenario(6.0)
 
 
-def _behind_the_page(original: Callable[..., bytes]) -> Callable[..., bytes]:
-    return lambda partition, after=b"": original(partition, after + bytes([255]) if after else after)
-
-
-def _scanned() -> Scenario:
-    """Keys of one partition, more than a page, are scanned."""
-    script = Script.of(partition_count=16, **_TAGGED)
-    for number in range(60):
-        script.set(0.5 + number / 100, key=b"k%d" % number, level=_ALL)
-    script.at(2.0, OperationKind.SCAN, key=b"", prefix=b"k")
-    return script.scenario(4.0)
-
-
 def _many_tags() -> Scenario:
     """More tags are invalidated than are remembered one by one."""
     script = Script.of(tag_epochs_limit=2, **_TAGGED)
@@ -356,11 +343,6 @@ BUGS = (
         "an epoch is dated by one clock", "I3",
         "an invalidation does not ask the members for their clocks",
         (Patch(CatalogueSync, "hear_clocks", _without_asking),), _fast_clock,
-    ),
-    Bug(
-        "a scan goes on behind its page", "I16",
-        "the cursor of a page stands behind all keys that begin with its last one",
-        (Patch(scan, "pack_cursor", _behind_the_page),), _scanned,
     ),
     Bug(
         "catalogues are never compared", "I2",

@@ -2,7 +2,7 @@
 
 What: ``first_call`` builds the call with which an operation begins. ``following`` looks at the answer to a call and
 returns what comes next, and after how long: a fill is a read whose miss gives a token, a pause in which the value is
-loaded, and a set with that token; a scan is as many calls as it has pages.
+loaded, and a set with that token. Scans make several calls at once, and are in ``scans``.
 
 Invariant: an operation whose ``following`` is None has ended. Calls are those of ``dynacache.client.requests``, where
 it has one of the kind.
@@ -20,19 +20,16 @@ from dynacache.errors import ProtocolError
 from dynacache.namespaces.names import split
 from dynacache.types import WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
-from dynacache.wire.messages import CALL, INVALIDATE, MISS, RESULT, SCAN, SCANNED, SET
+from dynacache.wire.messages import CALL, INVALIDATE, MISS, RESULT, SET
 
 from ..batches import Write, writes_of
 from ..history import OperationKind
 from ..workload import Operation
 
-__all__ = ["LEVELS", "PAGE_KEYS", "first_call", "following"]
+__all__ = ["LEVELS", "first_call", "following"]
 
 LEVELS = {1: "one", 2: "quorum", 3: "strict_quorum", 4: "all", 5: "strong"}
 """Levels by number, as the client names them."""
-
-PAGE_KEYS = 3
-"""Keys of a page of a scan; few, so that a scan takes several calls."""
 
 _EPOCHS = {
     OperationKind.INVALIDATE_TAG: TAG, OperationKind.INVALIDATE_PATTERN: PATTERN, OperationKind.FLUSH: FLUSH,
@@ -43,7 +40,6 @@ _CONDITION_AT = 6
 _INVALIDATE_TIMEOUT = 6
 _TAGS_AT = 12
 _FILL_AT = 13
-_SCAN_TIMEOUT = 6
 
 
 def first_call(requests: Requests, operation: Operation, kind: OperationKind, version: bytes | None) -> Call[Any]:
@@ -71,8 +67,6 @@ def first_call(requests: Requests, operation: Operation, kind: OperationKind, ve
         return requests.touch(key, given["ttl_s"], level=level)
     if kind is OperationKind.INCREMENT:
         return requests.increment(key, given["delta"], level=level)
-    if kind is OperationKind.SCAN:
-        return _scan_page(given["prefix"], b"")
     if kind is OperationKind.CALL:
         return _call(operation)
     if kind is OperationKind.CONFIGURE:
@@ -155,15 +149,9 @@ def _attach(call: Call[Any], tags: Any, token: bytes | None = None) -> None:
 
 
 def following(requests: Requests, operation: Operation, call: Call[Any]) -> tuple[Call[Any], float] | None:
-    """Return the next call after one that was answered, and after how many seconds; None if there is none.
-
-    The result of a scan gathers in the ``default`` of its calls, of a fill's set nothing does.
-    """
+    """Return the next call after one that was answered, and after how many seconds; None if there is none."""
     reply = call.reply
     assert reply is not None
-    if operation.kind is OperationKind.SCAN and reply[0] == SCANNED:
-        call.default.extend(reply[3])
-        return (_scan_page(operation.arguments["prefix"], reply[2], call.default), 0.0) if reply[2] else None
     if operation.kind is OperationKind.FILL and reply[0] == MISS:
         told = reply[3] if len(reply) > 3 and type(reply[3]) is dict else {}
         token = told.get("f")
@@ -193,15 +181,3 @@ def _configure(requests: Requests, given: Mapping[str, Any]) -> Call[Any]:
 def _version_of(reply: Any, default: Any, wall_ms: int) -> int:
     version: int = read_report(reply, default, wall_ms)["version"]
     return version
-
-
-def _scan_page(prefix: bytes, cursor: bytes, found: list[bytes] | None = None) -> Call[Any]:
-    message = [SCAN, 0, cursor, prefix, None, PAGE_KEYS, 0]
-    return Call(message, _SCAN_TIMEOUT, None, _scanned, True, False, default=[] if found is None else found)
-
-
-def _scanned(reply: Any, default: Any, wall_ms: int) -> list[bytes]:
-    if reply[0] != SCANNED:
-        raise ProtocolError(f"an answer of kind {reply[0]!r} to a scan")
-    keys: list[bytes] = default
-    return keys

@@ -10,19 +10,18 @@ Why a record is made at the end: until then nobody knows whether the call was lo
 ``unfinished`` with an unknown outcome.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from random import Random
 from typing import Any
 
 import attrs
 
-from dynacache.client.calls import Call
 from dynacache.client.options import Options as ClientOptions
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.requests import Requests
-from dynacache.client.results import Fetched, Written
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle
 from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Router
+from dynacache.client.scanning import page_call
 from dynacache.errors import (
     ConnectionLost,
     DynacacheError,
@@ -31,7 +30,7 @@ from dynacache.errors import (
     TimedOut,
     UnavailableError,
 )
-from dynacache.types import Level, Role
+from dynacache.types import Role
 from dynacache.wire.handshake import NONCE_BYTES, Initiator
 from dynacache.wire.messages import ERROR, GET, MISS
 
@@ -45,15 +44,13 @@ from .counts import reads_collection
 from .heap import Heap
 from .network import Address, End, Network
 from .recorder import Recorder
-from .sessions import SimSession, SimSessions
+from .running import OF_A_VERSION, Running
+from .scans import SimScan
+from .sessions import SimSessions
 
 __all__ = ["SimClient"]
 
 _SILENCE_LIMIT_S = 10.0
-_NOT_RECORDED = ("level", "full", "session")
-_OF_A_VERSION = frozenset({
-    OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
-})  # fmt: skip
 
 
 @attrs.define(eq=False, repr=False)
@@ -64,21 +61,6 @@ class _Link:
     protocol: ClientProtocol
     end: End | None = None
     closed: bool = False
-
-
-@attrs.define(eq=False, repr=False)
-class _Running:
-    """One operation under way."""
-
-    operation: Operation
-    kind: OperationKind
-    call: Call[Any]
-    call_sequence: int
-    call_s: float
-    version: bytes | None
-    session: SimSession | None = None
-    token_sequence: int = 0
-    """When a fill was given its token."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -103,7 +85,7 @@ class SimClient:
     policy: RetryPolicy = attrs.field(factory=RetryPolicy)
     versions: dict[bytes, bytes] = attrs.field(factory=dict)
     """The last version seen of each key."""
-    running: dict[int, _Running] = attrs.field(factory=dict)
+    running: dict[int, Running] = attrs.field(factory=dict)
     _links: dict[Endpoint, _Link] = attrs.field(factory=dict)
     _random: Random = attrs.field(init=False)
     _nonces: int = 0
@@ -120,9 +102,12 @@ class SimClient:
 
     def start(self, operation: Operation) -> None:
         """Begin one operation now."""
+        if operation.kind is OperationKind.SCAN:
+            self._start_scan(operation)
+            return
         version = self.versions.get(operation.key)
         kind = operation.kind
-        if version is None and kind in _OF_A_VERSION:
+        if version is None and kind in OF_A_VERSION:
             kind = OperationKind.GET
         session = self.sessions.take(operation)
         if session is not None:
@@ -132,16 +117,31 @@ class SimClient:
             session.begin(call)
         now_s = self.heap.now_s
         call.deadline_s = now_s + self.timeout_s
-        running = _Running(operation, kind, call, self.recorder.next_sequence(), now_s, version, session)
+        running = Running(operation, kind, call, self.recorder.next_sequence(), now_s, version, session)
         self.running[operation.number] = running
         self._attempt(running)
 
     def unfinished(self) -> list[OperationRecord]:
         """Return records of what has not ended: its fate is unknown."""
-        lost = [(each.operation, self._record(each, None, Outcome.UNKNOWN, None, {})) for each in self.running.values()]
+        lost = [(each.operation, each.record(None, None, Outcome.UNKNOWN, None, {})) for each in self.running.values()]
         return [each for operation, record in lost for each in records_of(operation, record)]
 
-    def _attempt(self, running: _Running) -> None:
+    def _start_scan(self, operation: Operation) -> None:
+        scan = SimScan.of(operation, self.router, lambda: self.heap.now_s)
+        call, sequence = page_call(scan.walk.wanted, None, None), self.recorder.next_sequence()
+        running = Running(operation, operation.kind, call, sequence, self.heap.now_s, None, scan=scan)
+        self.running[operation.number] = running
+        self._scan_on(running, scan)
+
+    def _scan_on(self, running: Running, scan: SimScan) -> None:
+        calls = scan.step(self.clock.now_ms(self.heap.now_s))
+        for call in calls:
+            call.deadline_s = self.heap.now_s + self.timeout_s
+            self._attempt(attrs.evolve(running, call=call))
+        if not calls:
+            self._conclude(running)
+
+    def _attempt(self, running: Running) -> None:
         call, now_s = running.call, self.heap.now_s
         endpoint = self.router.choose_for(call, now_s)
         call.endpoint = endpoint
@@ -155,7 +155,7 @@ class SimClient:
         self._flush(link)
         self.heap.at(deadline_s, self._expire, link)
 
-    def _ended(self, running: _Running, error: DynacacheError | None) -> None:
+    def _ended(self, running: Running, error: DynacacheError | None) -> None:
         """An attempt is over: with a reply, or with an error of our own."""
         call = running.call
         is_unheard = error is not None and call.message[0] == GET
@@ -176,7 +176,7 @@ class SimClient:
             self.recorder.coverage["write tried again under its operation id"] += 1
         self.heap.after(delay_s, self._attempt, running)
 
-    def _goes_on(self, running: _Running) -> bool:
+    def _goes_on(self, running: Running) -> bool:
         """Begin the next call of an operation that has several; False after the last."""
         reply, step = running.call.reply, None
         if running.call.error is None and reply is not None and reply[0] != ERROR:
@@ -194,23 +194,31 @@ class SimClient:
             self._attempt(running)
         return True
 
-    def _finish(self, running: _Running) -> None:
-        if self._goes_on(running):
-            return
+    def _finish(self, running: Running) -> None:
+        """A call is over."""
+        if running.scan is not None:
+            if running.scan.ended():
+                self._scan_on(running, running.scan)
+        elif not self._goes_on(running):
+            self._conclude(running)
+
+    def _conclude(self, running: Running) -> None:
         del self.running[running.operation.number]
         if running.session is not None:
             self.sessions.leave(running.session, self.index)
         sequence = self.recorder.next_sequence()
         metadata: dict[str, Any] = {"attempts": running.call.attempts + 1}
         try:
-            result = running.call.result(self.clock.now_ms(self.heap.now_s))
+            result = (running.scan or running.call).result(self.clock.now_ms(self.heap.now_s))
             outcome = Outcome.OK
         except DynacacheError as error:
             metadata["error"] = [type(error).__name__, str(error)]
             result, outcome = None, Outcome.FAILED if error.definite else Outcome.UNKNOWN
             if type(error).__name__ in ("TimedOut", "ConnectionLost") and not running.call.changes:
                 outcome = Outcome.FAILED
-        record = self._record(running, sequence, outcome, result, metadata)
+        record = running.record(sequence, self.heap.now_s, outcome, result, metadata)
+        if "version" in metadata:
+            self.versions[record.key] = metadata["version"]
         self.recorder.hashed("finished", record.number, record.outcome, record.result)
         if record.kind is OperationKind.BATCH:
             self.recorder.coverage[
@@ -218,53 +226,6 @@ class SimClient:
             ] += 1
         for each in records_of(running.operation, record):
             self.finished(each)
-
-    def _record(
-        self, running: _Running, sequence: int | None, outcome: Outcome, result: Any, metadata: dict[str, Any]
-    ) -> OperationRecord:
-        operation, kind, session = running.operation, running.kind, running.session
-        if kind is OperationKind.FILL and not running.token_sequence:
-            kind = OperationKind.GET  # it found something, or never came to the point of writing
-        arguments = {name: value for name, value in operation.arguments.items() if name not in _NOT_RECORDED}
-        if kind is OperationKind.GET:
-            arguments.clear()
-        if kind in _OF_A_VERSION:
-            arguments["version"] = running.version
-        if session is not None:
-            metadata["session"] = session.number
-        elif not operation.arguments.get("level"):
-            metadata["unnamed"] = True
-        reply = running.call.reply
-        told = reply[-1] if outcome is Outcome.OK and reply is not None and type(reply[-1]) is dict else {}
-        if kind is OperationKind.FILL:
-            metadata["token_sequence"] = running.token_sequence
-        if isinstance(result, Fetched):
-            metadata["siblings"] = [sibling.value for sibling in result.siblings]
-            metadata["miss_reason"] = None if result.miss_reason is None else int(result.miss_reason)
-            result = result.value if result.found else None
-        elif isinstance(result, Written):
-            metadata["previous"] = result.previous
-            result = result.applied
-        for name, short in (("version", "c"), ("expiry_ms", "e"), ("updated_ms", "t"), ("receipt", "r")):
-            if short in told:
-                metadata[name] = told[short]
-        if "version" in metadata:
-            self.versions[operation.key] = metadata["version"]
-        return OperationRecord(
-            number=operation.number,
-            client=operation.client,
-            kind=kind,
-            key=operation.key,
-            level=_level(operation, told) if session is None else session.level(kind),
-            call_sequence=running.call_sequence,
-            call_s=running.call_s,
-            return_sequence=sequence,
-            return_s=None if sequence is None else self.heap.now_s,
-            outcome=outcome,
-            result=result,
-            arguments=arguments,
-            metadata=metadata,
-        )
 
     # Streams
 
@@ -376,9 +337,3 @@ class SimClient:
         definite = type(failure) if isinstance(failure, ProtocolError) else UnavailableError
         for running in unsent:
             self._ended(running, definite(str(failure)))
-
-
-def _level(operation: Operation, told: Mapping[str, Any]) -> int:
-    """Return the level of an operation; where it named none, what its receipt says, or if it has none the least."""
-    level: int = operation.arguments.get("level") or (told.get("r") or {}).get("level") or Level.ONE.value
-    return level

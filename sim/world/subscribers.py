@@ -25,7 +25,8 @@ from dynacache.wire.messages import HAPPENED, SUBSCRIBED, UNSUBSCRIBE
 from ..evidence import Subscriber, Told
 from ..history import OperationKind
 from ..workload import Operation
-from .clients import SimClient, _Running
+from .clients import SimClient
+from .running import Running
 
 __all__ = ["SimSubscriber"]
 
@@ -126,12 +127,12 @@ class SimSubscriber(SimClient):
         call.deadline_s = now_s + (self.timeout_s if call.timeout_s is None else call.timeout_s)
         sequence = self.recorder.next_sequence()
         operation = Operation(self._number, 0.0, self.index, OperationKind.SUBSCRIBE, b"")
-        running = _Running(operation, operation.kind, call, sequence, now_s, None)
+        running = Running(operation, operation.kind, call, sequence, now_s, None)
         self.running[self._number] = running
         self._attempt(running)
         return sequence
 
-    def _finish(self, running: _Running) -> None:
+    def _finish(self, running: Running) -> None:
         del self.running[running.operation.number]
         call = running.call
         following, one = call.waiter

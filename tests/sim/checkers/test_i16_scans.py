@@ -2,6 +2,9 @@
 
 from typing import Any
 
+import pytest
+
+from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from sim.checkers.i16_scans import check
 from sim.evidence import CatalogueEvent, Evidence, TableEvent
@@ -11,8 +14,16 @@ from tests.sim.story import KEY, Story
 OTHER = b"k1"
 
 
-def scanned(story: Story, *keys: bytes, prefix: bytes = b"", begun: int | None = None, **more: Any) -> Evidence:
-    story.call(OperationKind.SCAN, b"", result=list(keys), begun=begun, prefix=prefix)
+def scanned(
+    story: Story,
+    *keys: bytes,
+    level: Level = Level.ONE,
+    prefix: bytes = b"",
+    pattern: bytes = b"*",
+    begun: int | None = None,
+    **more: Any,
+) -> Evidence:
+    story.call(OperationKind.SCAN, b"", level=level, result=list(keys), begun=begun, prefix=prefix, pattern=pattern)
     tables = (TableEvent(0, 0.0, "a", 1, (), (("a", "b", "c"),)),)
     return story.evidence(tables=tables, partitions={KEY: 0, OTHER: 0}, **more)
 
@@ -60,3 +71,21 @@ def test_a_scan_that_failed_promises_nothing() -> None:
     story.set("a", b"1:", "b", "c")
     story.call(OperationKind.SCAN, b"", outcome=Outcome.FAILED, result=None, prefix=b"")
     assert check(story.evidence()) == []
+
+
+@pytest.mark.parametrize(("level", "enough"), [(Level.ONE, 3), (Level.QUORUM, 2), (Level.ALL, 1)])
+@pytest.mark.parametrize("holders", [1, 2, 3])
+def test_the_higher_the_level_the_fewer_holders_are_enough(level: Level, enough: int, holders: int) -> None:
+    story = Story()
+    story.set("a", b"1:", *"bc"[: holders - 1])
+    assert len(check(scanned(story, level=level))) == (holders >= enough)
+
+
+@pytest.mark.parametrize(
+    ("keys", "pattern", "found"),
+    [([], b"x*", []), ([KEY], b"x*", ["that it had not asked for"]), ([KEY, KEY], b"*", ["twice"])],
+)
+def test_what_matches_is_returned_once_and_nothing_else(keys: list[bytes], pattern: bytes, found: list[str]) -> None:
+    story = Story()
+    story.set("a", b"1:", "b", "c")
+    assert [each.text.split("a key ")[1] for each in check(scanned(story, *keys, pattern=pattern))] == found

@@ -17,14 +17,12 @@ from dynacache.wire.messages import (
     MISS,
     PAYLOAD_SLIDING,
     REPORTED,
-    SCAN,
-    SCANNED,
     SET,
     VALUE,
 )
 from sim.history import OperationKind
 from sim.workload import Operation
-from sim.world.calls import PAGE_KEYS, first_call, following
+from sim.world.calls import first_call, following
 
 
 def operation(kind: OperationKind, key: bytes = b"k", **given: Any) -> Operation:
@@ -79,19 +77,6 @@ def test_a_fill_is_a_read_and_after_a_pause_a_write_with_the_token_of_its_miss()
     assert (step[0].message[0], step[0].message[12:], step[1]) == (SET, [[b"a"], b"token"], 1.5)
     step[0].reply = [VALUE, 0, 1, b""]
     assert following(requests(), filling, step[0]) is None
-
-
-def test_a_scan_goes_on_with_its_cursor_until_there_is_none() -> None:
-    scan = operation(OperationKind.SCAN, key=b"", prefix=b"k")
-    call = first_call(requests(), scan, OperationKind.SCAN, None)
-    assert call.message == [SCAN, 0, b"", b"k", None, PAGE_KEYS, 0]
-    call.reply = [SCANNED, 0, b"cursor", [b"k1", b"k2"]]
-    step = following(requests(), scan, call)
-    assert step is not None
-    assert (step[0].message[2], step[1]) == (b"cursor", 0.0)
-    step[0].reply = [SCANNED, 0, b"", [b"k3"]]
-    assert following(requests(), scan, step[0]) is None
-    assert step[0].result(0) == [b"k1", b"k2", b"k3"]
 
 
 def test_settings_are_ordered_of_the_namespace_named() -> None:

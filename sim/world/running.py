@@ -1,0 +1,98 @@
+"""An operation while a client carries it out, and the record that it leaves.
+
+What: ``Running`` holds its present call; ``record`` turns it into what the judges read.
+
+Invariant: a record says what was really done: a fill that never had a token is a read, and a level that was left to the
+namespace is the one of the receipt.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.results import Fetched, Written
+from dynacache.types import Level
+
+from ..history import OperationKind, OperationRecord, Outcome
+from ..workload import Operation
+from .scans import SimScan
+from .sessions import SimSession
+
+__all__ = ["OF_A_VERSION", "Running"]
+
+_NOT_RECORDED = ("level", "full", "session")
+OF_A_VERSION = frozenset({
+    OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
+})  # fmt: skip
+"""Operations that name the version which their client saw last."""
+
+
+@attrs.define(eq=False, repr=False)
+class Running:
+    """One operation under way."""
+
+    operation: Operation
+    kind: OperationKind
+    call: Call[Any]
+    call_sequence: int
+    call_s: float
+    version: bytes | None
+    session: SimSession | None = None
+    token_sequence: int = 0
+    """When a fill was given its token."""
+    scan: SimScan | None = None
+    """Of a scan each call runs as a copy of this."""
+
+    def record(
+        self, sequence: int | None, now_s: float | None, outcome: Outcome, result: Any, metadata: dict[str, Any]
+    ) -> OperationRecord:
+        """Return what the judges see of it; without a moment if it has not ended. Adds to ``metadata``."""
+        operation, kind, session = self.operation, self.kind, self.session
+        if kind is OperationKind.FILL and not self.token_sequence:
+            kind = OperationKind.GET  # it found something, or never came to the point of writing
+        arguments = {name: value for name, value in operation.arguments.items() if name not in _NOT_RECORDED}
+        if kind is OperationKind.GET:
+            arguments.clear()
+        if kind in OF_A_VERSION:
+            arguments["version"] = self.version
+        if session is not None:
+            metadata["session"] = session.number
+        elif not operation.arguments.get("level"):
+            metadata["unnamed"] = True
+        reply = self.call.reply
+        told = reply[-1] if outcome is Outcome.OK and reply is not None and type(reply[-1]) is dict else {}
+        if kind is OperationKind.FILL:
+            metadata["token_sequence"] = self.token_sequence
+        if isinstance(result, Fetched):
+            metadata["siblings"] = [sibling.value for sibling in result.siblings]
+            metadata["miss_reason"] = None if result.miss_reason is None else int(result.miss_reason)
+            result = result.value if result.found else None
+        elif isinstance(result, Written):
+            metadata["previous"] = result.previous
+            result = result.applied
+        for name, short in (("version", "c"), ("expiry_ms", "e"), ("updated_ms", "t"), ("receipt", "r")):
+            if short in told:
+                metadata[name] = told[short]
+        return OperationRecord(
+            number=operation.number,
+            client=operation.client,
+            kind=kind,
+            key=operation.key,
+            level=_level(operation, told) if session is None else session.level(kind),
+            call_sequence=self.call_sequence,
+            call_s=self.call_s,
+            return_sequence=sequence,
+            return_s=now_s,
+            outcome=outcome,
+            result=result,
+            arguments=arguments,
+            metadata=metadata,
+        )
+
+
+def _level(operation: Operation, told: Mapping[str, Any]) -> int:
+    """Return the level of an operation; where it named none, what its receipt says, or if it has none the least."""
+    level: int = operation.arguments.get("level") or (told.get("r") or {}).get("level") or Level.ONE.value
+    return level

@@ -1,0 +1,78 @@
+"""A scan of the workload, walked by the product's own client.
+
+What: ``SimScan`` is one scan under way: ``step`` returns the calls to make at once, ``ended`` is told of each of them,
+and ``result`` returns the keys of all steps.
+
+Invariant: whom to ask, how many must answer and how their pages are joined is decided by ``client.scanning``.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.routing import Endpoint, Router
+from dynacache.client.scanning import ScanWalk, Selection, qualified_prefix, selection
+from dynacache.errors import DynacacheError
+from dynacache.namespaces.names import qualify
+from dynacache.types import Level
+
+from ..checkers.invalidations import namespace_of
+from ..workload import Operation
+
+__all__ = ["PAGE_KEYS", "SimScan", "walk_of"]
+
+PAGE_KEYS = 3
+"""Keys of a page unless the operation names a ``count``; few, so that a scan takes several calls."""
+
+
+def walk_of(router: Router, now_s: Callable[[], float], wanted: Selection, level: Level | str | None) -> ScanWalk:
+    """Begin a walk among the nodes that a router knows. Raises InvalidRequest for a level that scans do not have."""
+
+    def owners(partition: int) -> list[tuple[Endpoint, bool]]:
+        return [(endpoint, endpoint.usable(now_s())) for endpoint in router.owners_of(partition)]
+
+    return ScanWalk.of(wanted, level, None, owners, router.numbers_of)
+
+
+@attrs.define(eq=False)
+class SimScan:
+    """One scan."""
+
+    walk: ScanWalk
+    _calls: list[Call[Any]] = attrs.field(factory=list)
+    _waiting: int = 0
+    _keys: list[bytes] = attrs.field(factory=list)
+    _error: DynacacheError | None = None
+
+    @classmethod
+    def of(cls, operation: Operation, router: Router, now_s: Callable[[], float]) -> "SimScan":
+        """Begin the scan that an operation asks for. A scan's quorum is always a strict one."""
+        given = operation.arguments
+        name, prefix = namespace_of(given["prefix"])
+        wanted = selection(qualify(name.decode(), b""), prefix, given.get("pattern"), given.get("count", PAGE_KEYS))
+        level = Level.QUORUM if given["level"] == Level.STRICT_QUORUM else Level(given["level"])
+        return cls(walk_of(router, now_s, wanted, level))
+
+    def step(self, wall_ms: int) -> list[Call[Any]]:
+        """Take what the last step found and return the calls of the next; none when the scan is over or has failed."""
+        try:
+            if self._calls:
+                self._keys += self.walk.take(self._calls, wall_ms)
+            self._calls = self.walk.calls()
+        except DynacacheError as error:
+            self._calls, self._error = [], error
+        self._waiting = len(self._calls)
+        return self._calls
+
+    def ended(self) -> bool:
+        """Take note that a call has ended; return whether it was the last of its step."""
+        self._waiting -= 1
+        return not self._waiting
+
+    def result(self, wall_ms: int) -> list[bytes]:
+        """Return the keys as they came, qualified; raises what ended the scan."""
+        if self._error is not None:
+            raise self._error
+        return [qualified_prefix(self.walk.wanted.head, key) for key in self._keys]
