@@ -16,6 +16,7 @@ a longer life.
 """
 
 from collections.abc import Callable
+from itertools import starmap
 from typing import Final
 
 import attrs
@@ -23,7 +24,7 @@ import attrs
 from dynacache.versioning import fates, kernel
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
-from dynacache.versioning.cells import Cells, cell_dot, cell_origin, cell_time, listed
+from dynacache.versioning.cells import Cells, cell_dot, cell_origin, cell_parts, cell_time, listed
 from dynacache.versioning.collected import Collection
 from dynacache.versioning.fates import ALIVE, DEAD, Fate
 from dynacache.versioning.kernel import BLIND, COLLECTION, TAGGED, TOMBSTONE, UNEVEN, YIELDING, State, Version
@@ -182,8 +183,7 @@ def _judge(fate: Fate) -> Callable[[bytes], bool]:
     ended have as well, so that few meet their fate themselves."""
     borders: dict[bytes, tuple[int, int]] = {}
 
-    def is_dead(cell: bytes) -> bool:
-        oldest, tags = cell_origin(cell)
+    def has_ended(oldest: int, tags: bytes) -> bool:
         ended, alive = borders.get(tags, (-1, NEVER_OLD))
         if ended < oldest < alive:
             if fate(_with_tags(oldest, tags)) == ALIVE:
@@ -193,7 +193,7 @@ def _judge(fate: Fate) -> Callable[[bytes], bool]:
             borders[tags] = ended, alive
         return oldest <= ended
 
-    return is_dead
+    return lambda cell: any(starmap(has_ended, cell_parts(cell)))
 
 
 def _with_tags(time: int, tags: bytes) -> Version:

@@ -20,8 +20,8 @@ import attrs
 
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
-from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, united, value_start
-from dynacache.versioning.cells import Cells, cell_dot, cell_origin, listed, make_cell
+from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
+from dynacache.versioning.cells import Cells, cell_dot, continued_cell, listed, make_cell
 from dynacache.versioning.collected import Collection, delta, flat, opened, sealed
 from dynacache.versioning.collecting import without_hidden
 from dynacache.versioning.kernel import (
@@ -184,9 +184,7 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
     assert edit.payload is not None, "only a payload has a dot"
     if not (edit.takes_over and edit.replaces):
         return make_cell(dot, time, edit.payload, tags)
-    origins = [cell_origin(cell) for cell in held if cell_dot(cell) in edit.replaces]
-    tags = united([tags, *(each for _, each in origins)])
-    return make_cell(dot, time, edit.payload, tags, min([oldest for oldest, _ in origins], default=time))
+    return continued_cell(dot, time, edit.payload, tags, [cell for cell in held if cell_dot(cell) in edit.replaces])
 
 
 def _still_hides(version: Version, now_ms: int) -> bool:

@@ -58,7 +58,7 @@ def _named_last(original: Callable[..., bytes]) -> Callable[..., bytes]:
 
 
 def _all_new(original: Callable[..., bytes]) -> Callable[..., bytes]:
-    return lambda dot, time, payload, tags=b"", oldest=None: make_cell(dot, time, payload, tags)
+    return lambda dot, time, payload, tags, taken_over: make_cell(dot, time, payload, tags)
 
 
 def _latest(original: Callable[[Version], int]) -> Callable[[Version], int]:
@@ -66,7 +66,7 @@ def _latest(original: Callable[[Version], int]) -> Callable[[Version], int]:
 
 
 def _any_tag(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda cell: (cell_time(cell), b"\0\1\0")
+    return lambda cell: [(cell_time(cell), b"\0\1\0")]
 
 
 BUGS = (
@@ -79,7 +79,7 @@ BUGS = (
     Bug(
         "what is added to is as new as what is added", "I3",
         "bits that were invalidated come back with the next one that is set beside them",
-        (Patch(collection_writes, "make_cell", _all_new),),
+        (Patch(collection_writes, "continued_cell", _all_new),),
         lambda: _unheard([("bitmap.set", 5, True)], [("bitmap.set", 6, True)]),
     ),
     Bug(
@@ -90,7 +90,7 @@ BUGS = (
     Bug(
         "any tag ends every member", "I5",
         "members end with whatever tag of their collection is invalidated, whichever they have",
-        (Patch(collecting, "cell_origin", _any_tag),),
+        (Patch(collecting, "cell_parts", _any_tag),),
         lambda: _unheard(
             [("hash.set", [b"f", 1, b"1"]), ("hash.set", [b"h", 1, b"1"])], [("hash.set", [b"g", 1, b"2"])], b"b"
         ),

@@ -1,7 +1,7 @@
 """Members and their tags: copies that write, merge and learn of invalidations in any order hold what a model says.
 
-The model knows of each write its tags, what it replaced, and the time of the oldest that it took over. A copy shows a
-write that it has heard of, unless it has heard of one that replaced it, of an invalidation of one of its tags that is
+The model knows of each write its tags, since when it or what it took over has each, and what it replaced. A copy shows
+a write that it has heard of, unless it has heard of one that replaced it, of an invalidation of one of its tags that is
 not older, or from another copy that it has ended there. A copy that holds nothing at all has forgotten everything.
 """
 
@@ -9,6 +9,7 @@ from random import Random
 from typing import Any
 
 import attrs
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,6 +36,8 @@ class Write:
     tags: frozenset[bytes]
     replaced: frozenset[Dot]
     oldest: int
+    since: dict[bytes, int]
+    """Of each tag, when it was first given to anything that is in the write."""
 
 
 @attrs.define(eq=False)
@@ -72,7 +75,7 @@ class Copy:
         taken_over = [writes[each] for each in replaced] if name.endswith("increment") else []
         assert had == {ANY_TAG} or had >= {*tags}.union(*[each.tags for each in taken_over])
         assert oldest == min([time, *[each.oldest for each in taken_over]])
-        writes[dot] = Write(had, replaced, oldest)
+        writes[dot] = Write(had, replaced, oldest, {tag: self.since(tag, taken_over) for tag in had})
         self.heard.add(dot)
         self.change = change, *(({dot}, set()) if packed.is_partial(change) else self.told())
         self.judge()
@@ -88,6 +91,10 @@ class Copy:
         assert done.replica is not None
         self.record = done.local
         return done.replica
+
+    def since(self, tag: bytes, taken_over: list[Write]) -> int:
+        """Return since when what is written now has a tag."""
+        return min([self.world.time, *[each.since[tag] for each in taken_over if tag in each.tags]])
 
     def take(self, record: bytes | None, heard: set[Dot], over: set[Dot]) -> None:
         """Merge what another copy sends; a change alone means something only beside the rest."""
@@ -136,12 +143,18 @@ class Copy:
         """Return what it has by the model."""
         writes = {dot: self.world.writes[dot] for dot in self.heard}
         gone = self.over.union(*[write.replaced for write in writes.values()])
-        ended = {dot for dot, write in writes.items() for tag in write.tags if write.oldest <= self.epochs.get(tag, 0)}
+        ended = {
+            dot for dot, write in writes.items() for tag in write.tags if write.since[tag] <= self.epochs.get(tag, 0)
+        }
         return writes.keys() - gone - ended
 
 
 class Number(Copy):
     """A copy of a number that is set, and counted on by all."""
+
+    def since(self, tag: bytes, taken_over: list[Write]) -> int:
+        """A counter's cell has one time for all its tags."""
+        return min([self.world.time, *[each.oldest for each in taken_over]])
 
     def carry_out(self, name: str, arguments: list[Any], tags: tuple[bytes, ...], time: int) -> bytes:
         """An increment has no tags but those of what it adds to."""
@@ -247,3 +260,16 @@ def test_a_sum_of_more_tags_than_a_value_can_have_ends_with_any() -> None:
     copy.call("hash.increment", [b"n", 1], (b"t",))
     *_, newest = copy.world.writes.values()
     assert newest.tags == {ANY_TAG}
+
+
+@pytest.mark.parametrize("first_tags", [(), (b"y",)])
+def test_a_tag_that_was_invalidated_before_a_member_got_it_does_not_end_it(first_tags: tuple[bytes, ...]) -> None:
+    """Seed 1461: the write was acknowledged and lost, and with it all that it had added to."""
+    copy = Copy(World(), ActorIssuer(1))
+    copy.call("hash.increment", [b"n", 5], first_tags)
+    copy.learn({b"x": copy.world.time + 1})
+    for _ in range(2):
+        copy.call("hash.increment", [b"n", 1], (b"x",))
+        assert len(copy.cells()) == 1
+    copy.learn({b"x": copy.world.time - 1})
+    assert not copy.cells(), "an invalidation between the two, heard of late, ends the first and so the sum"

@@ -3,20 +3,23 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.versioning.attachments import join_tags
+from dynacache.versioning.attachments import join_tags, tags_of
 from dynacache.versioning.cells import (
     CELL_BYTES,
     TIME_LIMIT,
     cell_dot,
     cell_head,
     cell_origin,
+    cell_parts,
     cell_payload,
     cell_time,
+    continued_cell,
     is_cell,
     listed,
     make_cell,
     newest_payload,
 )
+from dynacache.versioning.kernel import TAGGED
 
 DOT = (7, 3), 2
 times = st.integers(0, TIME_LIMIT - 1)
@@ -40,11 +43,19 @@ def test_most_cells_have_no_origin() -> None:
 def test_what_is_taken_for_a_cell_can_be_read_and_packed_again(data: bytes) -> None:
     if is_cell(data):
         oldest, tags = cell_origin(data)
-        assert make_cell(cell_dot(data), cell_time(data), cell_payload(data), tags, oldest) == data
+        since = [time for time, _ in cell_parts(data)[1:]]
+        assert make_cell(cell_dot(data), cell_time(data), cell_payload(data), tags, oldest, since) == data
 
 
 def test_what_is_no_cell() -> None:
-    for marks, rest in ((0x80, b""), (0x80, b"\x00\x05\x01a"), (0x40, b"short"), (0x40, b"\xff" * 8)):
+    for marks, rest in (
+        (0x20, b""),
+        (0x60, bytes(8)),
+        (0x80, b""),
+        (0x80, b"\x00\x05\x01a"),
+        (0x40, b"short"),
+        (0x40, b"\xff" * 8),
+    ):
         cell = bytearray(make_cell(DOT, 5, b""))
         cell[16] |= marks
         assert not is_cell(bytes(cell) + rest)
@@ -56,3 +67,21 @@ def test_the_newest_of_several_counts() -> None:
     cells = [make_cell(((1, 1), n), time, b"at %d" % time, b"\0\2\1x") for n, time in ((1, 5), (2, 9), (3, 7))]
     assert newest_payload(cells) == b"at 9"
     assert (listed(cells), listed(cells[0]), listed(None)) == (cells, cells[:1], [])
+
+
+@given(st.lists(st.sets(st.sampled_from([b"x", b"y", b"z"])), min_size=1), st.binary(max_size=9))
+def test_each_tag_is_as_old_as_the_first_write_that_gave_it(writes: list[set[bytes]], payload: bytes) -> None:
+    held: list[bytes] = []
+    first: dict[bytes, int] = {}
+    for time, tags in enumerate(writes, 1):
+        cell = continued_cell(DOT, time, payload, join_tags(tags) if tags else b"", held)
+        held, first = [cell], dict.fromkeys(tags, time) | first
+        assert {tag: since for since, block in cell_parts(cell) if block for tag in tags_of(TAGGED, block)} == first
+        assert (min(cell_parts(cell))[0], cell_time(cell), cell_payload(cell)) == (1, time, payload)
+        assert is_cell(cell)
+        assert not is_cell(cell[: -len(payload) - 1])
+
+
+def test_no_tag_is_older_or_younger_than_its_cell() -> None:
+    for since in ([4, 7], [5, 10]):
+        assert not is_cell(make_cell(DOT, 9, b"", join_tags([b"x", b"y"]), 5, since))

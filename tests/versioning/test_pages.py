@@ -97,5 +97,5 @@ def test_more_members_than_a_byte_says_are_counted() -> None:
 
 
 def test_a_cell_keeps_its_dot_and_time() -> None:
-    cell = make_cell(((2**64 - 1, 2**32 - 1), 7), 2**61, b"payload")
-    assert (cell_dot(cell), cell_time(cell)) == (((2**64 - 1, 2**32 - 1), 7), 2**61)
+    cell = make_cell(((2**64 - 1, 2**32 - 1), 7), 2**60, b"payload")
+    assert (cell_dot(cell), cell_time(cell)) == (((2**64 - 1, 2**32 - 1), 7), 2**60)
