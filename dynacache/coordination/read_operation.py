@@ -336,12 +336,9 @@ class ReadOperation:
         """Bring this node's own copy up to date; what it evicted stays evicted."""
         shared, merged = self.shared, self.merged
         own = shared.node_id
-        if (
-            merged is None
-            or not self.route.is_owner
-            or own in self.evicted
-            or packed.same(self.records.get(own), merged)
-        ):
+        # It may have handed the partition over while it waited: nothing would ever replace or drop the record then.
+        is_owner = self.route.is_owner and shared.routes.route(self.partition).is_owner
+        if merged is None or not is_owner or own in self.evicted or packed.same(self.records.get(own), merged):
             return
         try:
             shared.merge(self.partition, self.key, merged)

@@ -5,6 +5,7 @@ import pytest
 from dynacache.coordination.read_repair import RepairGroup
 from dynacache.coordination.routes import Target
 from dynacache.datatypes.operations import OPERATIONS
+from dynacache.placement.table import MemberState
 from dynacache.types import Level, MissReason
 from dynacache.versioning import packed
 from dynacache.wire.messages import CALL, DELETE, GET, MISS, REPORT, SET, WRITE
@@ -89,3 +90,16 @@ def test_of_a_large_collection_an_owner_gets_what_it_lacks_and_a_stand_in_all(st
     RepairGroup(shared, 0, b"key", after, [Target("n2", 0, stands_for)], 500, held={"n2": before}).start()
     (sent,) = [each for messages in shared.effects.sends.values() for each in messages if each[0] == WRITE]
     assert packed.is_partial(sent[6][1]) is (stands_for == "n2")
+
+
+def test_a_read_that_ends_after_its_node_gave_the_partition_away_leaves_nothing_there() -> None:
+    """Seed 358: no later delete came to that copy."""
+    cluster = FakeCluster(4)
+    asked, _, silent = cluster.owners(b"key")
+    cluster.ask(asked, [SET, b"key", 1, b"old", Level.ALL])
+    cluster.nodes[asked].engine.remove(cluster.partition(b"key"), b"key")
+    cluster.paused.add(silent)
+    assert cluster.ask(asked, [GET, b"key", Level.ALL, 2_000], 0.05) is None
+    cluster.set_state(asked, MemberState.LEFT)
+    cluster.run(2.5)
+    assert cluster.record(asked, b"key") is None
