@@ -99,6 +99,11 @@ class JudgedStore(Protocol):
         """Partitions that have not been compared with a complete copy for nearly the grace limit."""
         ...
 
+    @property
+    def warming(self) -> BitMap:
+        """Partitions that are being filled."""
+        ...
+
     def epochs_risen(self) -> int:
         """Take note of a new epoch; return its number."""
         ...
@@ -336,7 +341,7 @@ class Invalidator:
             self._retire()
 
     def _retire(self) -> None:
-        if self.store.stale:
+        if self._takes_from_stale_copies():
             return
         entries = self.shared.catalogue.entries
         latest = self.shared.now_ms - self.retention_ms << 16
@@ -365,6 +370,10 @@ class Invalidator:
         return {"invalidations": self.invalidations, "epochs_folded": self.folded}
 
     def _is_over(self, stamp: int) -> bool:
-        """Tell whether nobody can bring what an epoch ended any more. While a copy of ours is stale we may be the only
-        ones who know it, and copies that are all stale bring each other everything (seed 716)."""
-        return self.shared.now_ms - (stamp >> 16) > self.retention_ms and not self.store.stale
+        """Tell whether nobody can bring what an epoch ended any more."""
+        return self.shared.now_ms - (stamp >> 16) > self.retention_ms and not self._takes_from_stale_copies()
+
+    def _takes_from_stale_copies(self) -> bool:
+        """Tell whether values of any age may still come here. Copies that are all stale bring each other everything
+        (seed 716), and fill a warming one where no complete copy is left (seed 301)."""
+        return bool(self.store.stale or self.store.warming)

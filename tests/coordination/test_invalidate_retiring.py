@@ -1,6 +1,7 @@
 """The end of epochs: when nodes forget that something was invalidated."""
 
 import attrs
+import pytest
 
 from dynacache.config import Config
 from dynacache.wire.epoch_names import TAG, epoch_name
@@ -25,20 +26,22 @@ def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
         assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"t"), 1 << 16, b""), "too old to be taken again"
 
 
-def test_an_epoch_does_not_retire_where_a_copy_is_stale() -> None:
-    """Seed 716: with all nodes apart for longer than the grace limit, only one knew the epoch, and forgot it."""
+@pytest.mark.parametrize("state", ["stale", "warming"])
+def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> None:
+    """Seed 716: with all nodes apart for longer than the grace limit, only one knew the epoch, and forgot it.
+    Seed 301: a node that two such copies filled took the value from one, and refused the epoch from the other."""
     cluster = FakeCluster(1, copies=1)
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     node = cluster.nodes["n1"]
     node.invalidator.retention_ms = 60_000
-    node.engine.stale.add(3)
+    getattr(node.engine, state).add(3)
     node.shared.now_ms += 90_000
     node.invalidator.tick()
     assert node.engine.epochs
     assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"u"), node.shared.now_ms - 70_000 << 16, b"")
     while not node.engine.is_swept:
         node.engine.collect(node.shared.now_ms)
-    node.engine.stale.clear()
+    getattr(node.engine, state).clear()
     node.invalidator.tick()
     assert not node.engine.epochs
     assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"v"), node.shared.now_ms - 70_000 << 16, b"")
