@@ -51,10 +51,13 @@ class BenchOptions:
     soak_memory: Annotated[bool, Parameter(negative=())] = False
     """Fill a node with values of mixed sizes to four times its --limit, then delete and rewrite for --seconds (600):
     what the operating system sees of it, pauses, throughput against that of a second node, which is half full."""
+    shift_sizes: Annotated[bool, Parameter(negative=())] = False
+    """Fill a node of --limit with small values, then write larger ones, large ones and small ones again, each for
+    --seconds (30): what the operating system sees of it."""
     expiry: Annotated[bool, Parameter(negative=())] = False
     """Let --entries entries expire within ten seconds on a node under load: how late they are freed, pauses, p99."""
     limit: str = "512MiB"
-    """Memory of each of the two nodes of --soak-memory."""
+    """Memory of each node of --soak-memory and --shift-sizes."""
     invalidate: Annotated[bool, Parameter(negative=())] = False
     """Invalidate a tag with no entry and with --entries tagged entries: the time of the answer, and of the sweep that
     follows, with its longest slice."""

@@ -51,6 +51,11 @@ class MemoryConfig:
     interval_s: float = 0.1
     """Seconds between measurements. Less follows faster; a measurement takes some 10 microseconds."""
 
+    @property
+    def pressing_bytes(self) -> int:
+        """Resident memory from which on the limit goes before speed: a hundredth beyond it."""
+        return self.limit_bytes + self.limit_bytes // 100
+
     def __attrs_post_init__(self) -> None:
         """Check ranges."""
         if self.limit_bytes < 0:

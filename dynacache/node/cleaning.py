@@ -2,7 +2,8 @@
 
 What: ``act`` gives the engine one slice of clean-up at a time and says when the next is due; ``measured`` takes what
 the operating system counts for the process, asks the governor, and moves the store's limit. Every turn the engine may
-fill its reserve up.
+fill its reserve up. Beyond the limit the governor may ask for a compaction: then every turn does a slice, busy or not,
+and memory is given back after the last.
 
 Invariants: a slice looks at no more than ``storage.collect_count`` entries, so no turn is held up for longer than some
 two milliseconds by it. What is due when a second ends is gone ``DRAIN_S`` later, if the processor left to this process
@@ -26,6 +27,7 @@ import attrs
 from dynacache.config.memory import MemoryConfig
 from dynacache.coordination.shared import Shared
 from dynacache.events import Input, MemoryMeasured, TrimMemory
+from dynacache.storage.compaction import Compaction
 from dynacache.storage.engine import Engine
 from dynacache.storage.governor import Governor
 from dynacache.types import Instant
@@ -68,6 +70,9 @@ STEP_COUNT = 25
 """Entries of the mean size by which it is lowered, and not again until they are gone: a write that comes between may
 have to evict them all."""
 
+_HURRIED_STEP_COUNT = 100
+"""The same during a compaction, when the process is beyond its limit."""
+
 _LEAST_COUNT = 64
 _LEAST_STEP_BYTES = 16 * 1024
 _TICK_S = 0.05
@@ -88,6 +93,10 @@ class Cleaning:
     buffer_bytes: int = attrs.field(init=False, default=0)
     trims: int = attrs.field(init=False, default=0)
     at_floor: bool = attrs.field(init=False, default=False)
+    compactions: int = attrs.field(init=False, default=0)
+    _compaction: Compaction | None = attrs.field(init=False, default=None)
+    _has_gaps: bool = attrs.field(init=False, default=False)
+    """The governor has asked for a compaction since the last one began."""
     _rate: float = attrs.field(init=False, default=0.0)
     """Entries a second to be freed while there is a backlog."""
     _behind: bool = attrs.field(init=False, default=False)
@@ -106,6 +115,7 @@ class Cleaning:
         a turn in which somebody waits for an answer."""
         shared, engine = self.shared, self.engine
         engine.make_reserve()
+        busy = busy and self._compaction is None
         if (shared.now_s < self.due_s and not ticking) or (busy and shared.now_s < self.due_s + PATIENCE_S):
             return
         if not shared.clock_safe:
@@ -114,7 +124,9 @@ class Cleaning:
         count = self._next_count()
         lowering = self._lower()
         engine.collect(shared.now_ms, count)
-        if lowering:
+        if self._compact():
+            self.due_s = shared.now_s
+        elif lowering:
             self.due_s = shared.now_s + SLICE_S
         elif self._rate:
             self.due_s = shared.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
@@ -146,9 +158,10 @@ class Cleaning:
             engine.set_limit(goal_bytes)
         else:
             self.due_s = min(self.due_s, shared.now_s)
+        if verdict.compact:
+            self._has_gaps, self.due_s = True, min(self.due_s, shared.now_s)
         if verdict.trim:
-            self.trims += 1
-            shared.effects.others.append(TrimMemory())
+            self._trim()
         if verdict.at_floor != self.at_floor:
             self.at_floor = verdict.at_floor
             figures: dict[str, Any] = {"resident_bytes": item.resident_bytes, "store_limit_bytes": goal_bytes}
@@ -171,6 +184,7 @@ class Cleaning:
             "memory_store_floor_bytes": governor.floor_bytes,
             "memory_at_floor": self.at_floor,
             "memory_trims": self.trims,
+            "memory_compactions": self.compactions,
         }
 
     def _next_count(self) -> int:
@@ -187,6 +201,20 @@ class Cleaning:
         self._behind = wanted > largest
         return min(largest, max(_LEAST_COUNT, wanted))
 
+    def _compact(self) -> bool:
+        """Do a slice of a compaction if one is wanted; True while there is more of it."""
+        if self._compaction is None and self._has_gaps:
+            self._compaction, self._has_gaps = self.engine.compaction(), False
+        if self._compaction is not None and not self._compaction.step():
+            self._compaction = None
+            self.compactions += 1
+            self._trim()
+        return self._has_gaps or self._compaction is not None
+
+    def _trim(self) -> None:
+        self.trims += 1
+        self.shared.effects.others.append(TrimMemory())
+
     def _lower(self) -> bool:
         """Lower the limit by a step towards the goal; True while it has not got there.
 
@@ -202,7 +230,8 @@ class Cleaning:
         if engine.used_bytes > limit_bytes:
             return True
         count, entries_bytes = engine.held()
-        step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, STEP_COUNT * (entries_bytes // max(1, count))))
+        step_count = STEP_COUNT if self._compaction is None else _HURRIED_STEP_COUNT
+        step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, step_count * (entries_bytes // max(1, count))))
         claimed_bytes = engine.used_bytes + engine.reserve_bytes + engine.promised_bytes
         limit_bytes = max(self._goal_bytes, min(limit_bytes, claimed_bytes) - step_bytes)
         engine.set_limit(limit_bytes)

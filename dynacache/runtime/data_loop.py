@@ -56,6 +56,7 @@ __all__ = [
     "EVENT_LIMIT",
     "LAG_NOTICE_S",
     "SWEEP_INTERVAL_S",
+    "THROTTLED_BYTES",
     "Core",
     "DataLoop",
     "LoopStatistics",
@@ -64,6 +65,8 @@ __all__ = [
 
 EVENT_LIMIT: Final = 256
 """Sockets served in one turn."""
+THROTTLED_BYTES: Final = 16 * 1024
+"""What all sockets together bring in one turn of a loop that is throttled; each has an even part."""
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
@@ -110,6 +113,9 @@ class DataLoop:
     gossip: GossipSocket | None = None
     linger_s: float = 0.0
     """How long the loop itself blocks for more before it lets Trio wait; only for a process that does nothing else."""
+
+    throttled: bool = attrs.field(default=False, init=False)
+    """Little is read in a turn, so that the slices of clean-up between turns keep up with what is written."""
 
     _buffer: memoryview = attrs.field(init=False)
     """What the socket that is served now has brought."""
@@ -247,6 +253,8 @@ class DataLoop:
         received: list[tuple[ConnectionId, list[Message]]] = []
         transport = self.transport
         by_descriptor, buffer = transport.by_descriptor, self._buffer
+        if self.throttled:
+            buffer = buffer[: THROTTLED_BYTES // len(events)]
         limit_bytes = budget_bytes = self.network.turn_limit_bytes
         for descriptor, mask in events:
             connection = by_descriptor.get(descriptor)

@@ -5,7 +5,8 @@ What: `ResidentMemory` reads the resident size. `calm_allocator` sets the C allo
 sizes that the node's parts are made with.
 
 Invariants: reading costs one system call and never fails once it has worked; trims take at most a thousandth of the
-time. Where the system does not tell resident memory, a configured limit is refused at the start, not ignored.
+time, a twentieth while they are urgent. Where the system does not tell resident memory, a configured limit is refused
+at the start, not ignored.
 
 Why these settings, all measured (docs/memory.md has the figures): one arena, since one thread allocates and memory in a
 second one is never trimmed together with the first. A fixed threshold for mapped memory: by default glibc raises it to
@@ -46,6 +47,7 @@ TRIM_NOTICE_S: Final = 0.01
 _TRIM_TOP_BYTES: Final = 1024 * 1024
 _TRIM_INTERVAL_S: Final = 0.5
 _TRIM_SHARE: Final = 1 / 1000
+_URGENT_TRIM_SHARE: Final = 1 / 20
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
 _PR_SET_THP_DISABLE = 41
 _RUSAGE_INFO_V2 = 2
@@ -122,9 +124,12 @@ class Trimmer:
     note: Callable[[Note], None]
     clock: Callable[[], float] = monotonic_now
     library: Any = attrs.field(factory=_c_library)
+    is_urgent: bool = attrs.field(default=False, init=False)
+    """The process is clearly beyond its limit."""
     trims: int = attrs.field(default=0, init=False)
     longest_s: float = attrs.field(default=0.0, init=False)
     _due_s: float = attrs.field(default=0.0, init=False)
+    _urgent_due_s: float = attrs.field(default=0.0, init=False)
     _late: bool = attrs.field(default=False, init=False)
 
     def catch_up(self) -> bool:
@@ -137,12 +142,13 @@ class Trimmer:
         if not hasattr(self.library, "malloc_trim"):
             return False
         began_s = self.clock()
-        self._late = began_s < self._due_s
+        self._late = began_s < (self._urgent_due_s if self.is_urgent else self._due_s)
         if self._late:
             return False
         self.library.malloc_trim(0)
         took_s = self.clock() - began_s
         self._due_s = began_s + max(_TRIM_INTERVAL_S, took_s / _TRIM_SHARE)
+        self._urgent_due_s = began_s + took_s / _URGENT_TRIM_SHARE
         self.trims += 1
         self.longest_s = max(self.longest_s, took_s)
         if took_s > TRIM_NOTICE_S:

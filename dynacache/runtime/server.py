@@ -48,6 +48,7 @@ from dynacache.events import (
 from dynacache.membership.birth import Birth, Born, Failed, Joined
 from dynacache.node import Node
 from dynacache.placement.checks import WireValueError
+from dynacache.runtime.balloon import Balloon
 from dynacache.runtime.birth import BirthCore, BirthDriver
 from dynacache.runtime.collector import CollectorCare, calm
 from dynacache.runtime.data_loop import DataLoop, Other
@@ -115,6 +116,8 @@ class Server:
     node: Node | None = attrs.field(default=None, init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
+    _balloon: Balloon = attrs.field(factory=Balloon, init=False)
+    _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
     _links: PeerLinks | None = attrs.field(default=None, init=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -200,6 +203,7 @@ class Server:
         nursery.start_soon(self._keep_house)
         if self.config.memory.limit_bytes:
             nursery.start_soon(self._watch_memory)
+            nursery.start_soon(self._release_pools)
         cluster_id = outcome.record.cluster_id.hex()
         self.log.write(Note("node.serving", {"cluster": cluster_id, "complete": outcome.complete}))
         self.ready.set()
@@ -230,6 +234,7 @@ class Server:
             self._links.disconnect(other.node_id)
         elif isinstance(other, TrimMemory):
             self._trimmer.trim()
+            self._trim_asked.set()
         elif isinstance(other, Stopped):
             self._stopped.set()
             self._stop.set()  # not asked for here, where the node gave up its place
@@ -283,9 +288,19 @@ class Server:
         with closing(ResidentMemory()) as memory:
             while True:
                 await trio.sleep(settings.interval_s)
+                self._balloon.deflate()
+                self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
                 self._trimmer.catch_up()
                 waiting_bytes = transport.limit_output(buffers_bytes)
                 self.loop.add_input(MemoryMeasured(memory.bytes() or 0, waiting_bytes))
+
+    async def _release_pools(self) -> None:
+        """Do for Python's allocator what a trim does for that of C, in steps between which requests are served."""
+        while True:
+            await self._trim_asked.wait()
+            self._trim_asked = trio.Event()
+            for _ in self._balloon.inflate():
+                await trio.lowlevel.checkpoint()
 
 
 def _birth_of(config: Config, address: Address) -> Birth:

@@ -11,7 +11,8 @@ those below, since a hot call touches four structures and a call between objects
 Under them: ``records`` (what the bytes of a record tell), ``tables`` (dictionaries by partition), ``expiry`` (the
 wheel), ``eviction`` (who goes), ``reaper`` (which tombstones go), ``ghosts`` (who went), ``contributions`` and
 ``trees`` (what is compared), ``listing`` and ``snapshot`` (what is shown of leaves and of partitions), ``key_orders``
-(what scans read), ``accounting`` and ``statistics``.
+(what scans read), ``accounting`` and ``statistics``. Beside them ``governor``, ``waste`` and ``compaction`` make
+resident memory follow the account.
 
 Invariant: what is accounted is what a recount finds, and never exceeds the limit by more than one entry; trees are what
 a rebuild of all that is held and remembered finds.

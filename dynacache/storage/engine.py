@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 import attrs
 
 from dynacache.storage.accounting import Usage
+from dynacache.storage.compaction import Compaction
 from dynacache.storage.contributions import key_hash
 from dynacache.storage.evicting import EVICTION_COST
 from dynacache.storage.eviction.groups import GroupSettings
@@ -301,6 +302,10 @@ class Engine(Replica):
         is given; ``collect`` moves what is held. Raises InvalidOption for an unknown policy, and nothing changes."""
         name = policy or self._groups.policy_name
         self._change_groups(lambda held: held.change(name, groups))
+
+    def compaction(self) -> Compaction:
+        """Begin a pass that closes the gaps between records in the heap."""
+        return Compaction([each.tables[shard] for each in (self._live, self._tombstones) for shard in each.occupied])
 
     def set_limit(self, limit_bytes: int) -> None:
         """Change the limit in force, as when resident memory does not follow the account; ``collect`` evicts down."""

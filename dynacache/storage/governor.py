@@ -1,8 +1,8 @@
 """The governor: from what the operating system counts to what the store may hold.
 
 What: ``first_limit`` divides ``memory.limit_bytes`` when a node starts; a ``Governor`` is then told, several times a
-second, how much of the process is resident, and answers with the limit for the store and whether the allocator should
-give back what it holds for nothing.
+second, how much of the process is resident, and answers with the limit for the store, whether the allocator should
+give back what it holds for nothing, and whether records should be compacted first.
 
 Invariants: the answer lies between the floor and the whole limit. While resident memory grows beyond the aim, it falls
 at once by the growth and half of the excess, from what the store holds and keeps in reserve; by less where it hardly
@@ -47,8 +47,9 @@ _ROOM_PART = 8
 """A probe adds no more than this part of the room that is left below the whole limit: a heap keeps what it has grown
 by, and equal steps would lead it there."""
 
-_PRESSING_SHARE = 0.01
-"""So far beyond its whole limit a process has its allocator trimmed every second."""
+_GAPS_SHARE = 0.005
+"""Part of the whole limit that must have been added to the waste before the next compaction: where something else fills
+the memory, records are not copied again and again."""
 
 _FULL_SHARE = 0.97
 
@@ -76,6 +77,8 @@ class Verdict:
     store_limit_bytes: int
     trim: bool
     at_floor: bool
+    compact: bool = False
+    """Whether records should be moved together: the process is beyond its limit, and has new gaps."""
 
 
 @attrs.define(eq=False)
@@ -94,6 +97,8 @@ class Governor:
     """The resident memory up to which the limit has been lowered already."""
     _moved_s: float = attrs.field(init=False, default=0.0)
     _measured_s: float = attrs.field(init=False, default=0.0)
+    _least_waste_bytes: int = attrs.field(init=False, default=0)
+    """The least that was resident for nothing since a compaction was asked for."""
     _waste: Waste = attrs.field(init=False, factory=Waste)
 
     def __attrs_post_init__(self) -> None:
@@ -133,12 +138,16 @@ class Governor:
         self.store_limit_bytes = max(floor_bytes, min(self.store_limit_bytes, self.settings.limit_bytes))
         at_floor = excess > 0 and self.store_limit_bytes == floor_bytes
         waste_bytes = resident_bytes - self.base_bytes - used_bytes
-        is_pressing = resident_bytes > self.settings.limit_bytes * (1 + _PRESSING_SHARE)
+        is_pressing = resident_bytes > self.settings.pressing_bytes
         is_worth_it = self._waste.calls_for_trim(waste_bytes, used_bytes, now_s, is_pressing)  # below the aim as well
         trim = is_worth_it and excess > 0
         if trim:
             self._waste.trimmed(waste_bytes, now_s)
-        return Verdict(self.store_limit_bytes, trim, at_floor)
+        self._least_waste_bytes = min(self._least_waste_bytes, waste_bytes)
+        compact = is_pressing and waste_bytes - self._least_waste_bytes > self.settings.limit_bytes * _GAPS_SHARE
+        if compact:
+            self._least_waste_bytes = waste_bytes
+        return Verdict(self.store_limit_bytes, trim, at_floor, compact)
 
     def _lower(self, resident_bytes: int, excess: int, held_bytes: int, is_full: bool, now_s: float) -> None:
         """Lower the limit if that is due, or raise it a little to see whether the heap has found room."""

@@ -3,8 +3,8 @@
 What: ``pack_cursor`` and ``unpack_cursor``. To a client a cursor is opaque bytes; empty, it means the beginning in a
 question and the end in an answer.
 
-Invariant: a cursor says all there is to say, so any node can go on with it, whichever gave it out, and none keeps
-anything about a scan. It is as long as a key and five bytes at most.
+Invariant: a cursor says all there is to say, so any node can go on with it, whichever gave it out, and none has
+to remember a scan. It is as long as a key and five bytes at most.
 
 Why a key and not a position: tables change their order when they grow or evict, and another owner's has another one
 anyway; the order of the keys themselves is the same everywhere and for ever.

@@ -22,6 +22,7 @@ from dynacache.events import (
     Writable,
 )
 from dynacache.runtime.connections import Connection
+from dynacache.runtime.data_loop import THROTTLED_BYTES
 from dynacache.runtime.entropy import monotonic_now
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
@@ -248,6 +249,18 @@ async def test_one_turn_takes_a_bounded_number_of_bytes() -> None:
         after = bench.loop.statistics()
         assert after.received_bytes - before.received_bytes == 3 * len(frame)
         assert after.turns - before.turns >= 2
+
+
+async def test_a_throttled_loop_reads_a_little_of_everybody() -> None:
+    async with running_loop() as bench, calling(bench) as one, calling(bench) as two:
+        await bench.until(lambda: len(bench.core.inputs_of(Connected)) == 2)
+        bench.loop.throttled = True
+        before = bench.loop.statistics().turns
+        send_now(one, frame_of_messages([[PING, 1, bytes(3 * THROTTLED_BYTES)]]))
+        send_now(two, frame_of_messages([[PING, 2]]))
+        await bench.until(lambda: len(bench.core.received) == 2)
+        assert [messages[0][1] for _, messages in bench.core.received] == [2, 1]
+        assert bench.loop.statistics().turns - before >= 4
 
 
 async def test_large_messages_in_both_directions() -> None:

@@ -111,6 +111,17 @@ def test_a_trim_that_was_asked_for_too_early_is_done_when_its_time_has_come() ->
     assert library.trims == 2
 
 
+def test_urgent_trims_take_a_twentieth_of_the_time() -> None:
+    library = FakeLibrary(cost_s=0.008)
+    trimmer = Trimmer(lambda note: None, library.clock, library)
+    trimmer.is_urgent = True
+    assert trimmer.trim()
+    library.now_s += 0.1
+    assert trimmer.trim() is False
+    library.now_s += 0.1
+    assert trimmer.catch_up()
+
+
 def test_a_library_without_trims_is_left_alone() -> None:
     notes: list[Note] = []
     trimmer = Trimmer(notes.append, library=None)

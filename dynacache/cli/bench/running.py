@@ -28,8 +28,9 @@ from dynacache.cli.bench.launch import run_generator
 from dynacache.cli.bench.redis_servers import start_redis
 from dynacache.cli.bench.report import memory_answer, report_answer
 from dynacache.cli.bench.rounds import Case, run_rounds
+from dynacache.cli.bench.size_shift import VALUE_SIZES, shift_sizes
 from dynacache.cli.bench.soak import soak
-from dynacache.cli.bench.soak_report import expiry_answer, soak_answer
+from dynacache.cli.bench.soak_report import expiry_answer, shift_answer, soak_answer
 from dynacache.cli.bench.topology import topology_of
 from dynacache.cli.bench.trials import run_trials
 from dynacache.cli.bench.type_report import types_answer
@@ -54,6 +55,7 @@ _NODE_MEMORY = "1GiB"
 _IDLE_KEYS = 30_000
 _IDLE_S = 30.0
 _SOAK_S = 600.0
+_SHIFT_S = 30.0
 
 
 def run(options: BenchOptions, output: Output) -> int:
@@ -64,7 +66,7 @@ def run(options: BenchOptions, output: Output) -> int:
                 return show(hit_ratio_answer(hit_ratio.measure(options.hit_ratio, _tell)), output)
             if options.memory:
                 return show(_measured_entries(options), output)
-            if options.soak_memory or options.expiry:
+            if options.soak_memory or options.shift_sizes or options.expiry:
                 return max([show(answer, output) for answer in _measured_memory(options)])
             if options.invalidate:
                 return show(invalidation_answer([invalidation.measure(each) for each in (0, options.entries)]), output)
@@ -101,6 +103,10 @@ def _measured_memory(options: BenchOptions) -> list[Answer]:
     if options.soak_memory:
         limit_bytes = parse_size(options.limit, "--limit")
         answers.append(soak_answer(soak(limit_bytes, options.seconds or _SOAK_S, (), _tell)))
+    if options.shift_sizes:
+        limit_bytes = parse_size(options.limit, "--limit")
+        stages = shift_sizes(limit_bytes, options.seconds or _SHIFT_S, VALUE_SIZES, _tell)
+        answers.append(shift_answer(limit_bytes, stages))
     return answers
 
 

@@ -32,7 +32,7 @@ from dynacache.cli.bench.soak_load import Found, Phase
 from dynacache.cli.local_cluster import LocalCluster
 from dynacache.cli.processes import ProcessGroup, StartFailed, child_environment
 
-__all__ = ["MEAN_ENTRY_BYTES", "Memory", "SoakFigures", "Watch", "merged", "run_phase", "soak"]
+__all__ = ["MEAN_ENTRY_BYTES", "Memory", "SoakFigures", "Watch", "merged", "run_phase", "soak", "started_node"]
 
 MEAN_ENTRY_BYTES = 2_750
 """What an entry of the mixture takes on the average, key and overhead included."""
@@ -153,14 +153,15 @@ def merged(founds: Sequence[Found]) -> Found:
 def soak(limit_bytes: int, seconds: float, settings: tuple[str, ...], tell: Callable[[str], None]) -> SoakFigures:
     """Start two nodes with a limit and soak one of them; raises StartFailed."""
     with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        full, half_full = (_started(group, stack, limit_bytes, settings) for _ in range(2))
+        full, half_full = (started_node(group, stack, limit_bytes, settings) for _ in range(2))
         with Watch(full.children[0].pid) as watch:
             return _soak(full, half_full, watch, limit_bytes, seconds, tell)
 
 
-def _started(
+def started_node(
     group: ProcessGroup, stack: contextlib.ExitStack, limit_bytes: int, settings: tuple[str, ...]
 ) -> LocalCluster:
+    """Return a cluster of one that serves, and ends with the stack; raises StartFailed."""
     cluster = LocalCluster(group, 1, str(limit_bytes), settings)
     stack.callback(cluster.close)
     cluster.start()

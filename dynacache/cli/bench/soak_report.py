@@ -1,6 +1,6 @@
-"""The reports of `dynacache bench --soak-memory` and `--expiry`: figures, promises, and whether they were kept.
+"""The reports of `dynacache bench --soak-memory`, `--shift-sizes` and `--expiry`: figures, and promises kept or not.
 
-What: `soak_answer` and `expiry_answer` turn what was measured into an `Answer`.
+What: `soak_answer`, `shift_answer` and `expiry_answer` turn what was measured into an `Answer`.
 
 Invariant: as for every report of the bench, whatever decides is in the JSON, and a promise that is not kept makes the
 exit code 1. Pauses of the soak are judged by what the node can have worked in them, and those of expiry by what the
@@ -13,12 +13,13 @@ import attrs
 
 from dynacache.cli.bench.expiry import WITHIN_S, ExpiryFigures
 from dynacache.cli.bench.expiry_turns import TurnFigures
+from dynacache.cli.bench.size_shift import Stage
 from dynacache.cli.bench.soak import Memory, SoakFigures
 from dynacache.cli.bench.soak_load import Found
 from dynacache.cli.bench.trial_report import Promise, broken_promises, promises_record, promises_table
 from dynacache.cli.output import Answer, Rows
 
-__all__ = ["expiry_answer", "soak_answer"]
+__all__ = ["expiry_answer", "shift_answer", "soak_answer"]
 
 _BAND = 0.05
 _SOAK_PAUSE_MS = 10
@@ -63,6 +64,24 @@ def soak_answer(figures: SoakFigures) -> Answer:
         promises,
         (_loads(title, loads), _compared(figures), _memory(memory), shares),
     )
+
+
+def shift_answer(limit_bytes: int, stages: Sequence[Stage]) -> Answer:
+    """The report of a node whose values changed their size."""
+    over = max(stage.memory.most for stage in stages) - 1
+    promises = [
+        Promise("resident memory above the limit, part of it", round(max(0.0, over), 4), _BAND),
+        Promise("failed requests", sum(stage.load.failures for stage in stages), 0),
+    ]
+    named = {f"{number}. values of {stage.value_bytes:,} bytes": stage for number, stage in enumerate(stages, 1)}
+    title = f"one node, {limit_bytes:,} bytes, values of one size after the other"
+    shares = tuple((name, f"{100 * stage.store_share:.0f} %") for name, stage in named.items())
+    tables = (
+        _loads(title, {name: stage.load for name, stage in named.items()}),
+        _memory([(name, stage.memory) for name, stage in named.items()]),
+        Rows("what the store may hold", ("after", "part of the limit"), shares),
+    )
+    return _answer(title, {"stages": [attrs.asdict(stage) for stage in stages]}, promises, tables)
 
 
 def expiry_answer(figures: ExpiryFigures) -> Answer:
