@@ -142,8 +142,8 @@ class ScanWalk:
     _needed: dict[int, int] = attrs.field(factory=dict)
     """Answers needed of each partition of the present step."""
     _ahead: int = 1
-    """Partitions to ask for at once. It grows while each fits into a page: answers behind one that does not are
-    lost."""
+    """Partitions to ask for at once. It doubles while each fits into one page, and is 1 again when one does not, as
+    those behind it must be asked anew."""
 
     @classmethod
     def of(

@@ -11,8 +11,8 @@ is written in that window. With ``strict`` off nobody is asked, and it is dated 
 
 An epoch leaves the catalogue only when its absence changes nothing: another one includes it (a flush those of its
 namespace that are not younger, all tags single ones), or no copy but a stale one can have missed it, after the time for
-which deletes are remembered. Both are functions of names and stamps, so nodes agree on what they keep; only who was
-told late keeps it until its own store has been swept.
+which deletes are remembered. Both are functions of names and stamps, so nodes agree on what they keep; a node keeps
+it longer only while its store is unswept, or while it has a stale or a warming copy.
 
 Limits: beyond ``tag_epochs_limit`` tags the oldest quarter becomes one epoch of all tags for each namespace: too much
 is invalid then, never too little. Patterns that are a prefix and a star cost as little as tags: beyond

@@ -2,7 +2,7 @@
 
 What: ``first_limit`` divides ``memory.limit_bytes`` when a node starts; a ``Governor`` is then told, several times a
 second, how much of the process is resident, and answers with the limit for the store, whether the allocator should
-give back what it holds for nothing, and whether records should be compacted first.
+give back what it holds for nothing, and whether records should be compacted.
 
 Invariants: the answer lies between the floor and the whole limit. While resident memory grows beyond the aim, it falls
 at once by the growth and half of the excess, from what the store holds and keeps in reserve; by less where it hardly

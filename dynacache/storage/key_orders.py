@@ -1,4 +1,4 @@
-"""The keys of a partition in their own order, for scans, at a cost that does not follow the size of the partition.
+"""The keys of a partition in sorted order, for scans, made in short steps.
 
 What: ``KeyOrders.behind`` yields the keys with a prefix behind a given one. Those of a small partition are sorted on
 the spot. Of a large one an *order* is kept while somebody scans it: sorted runs of its keys, made one run a call and

@@ -25,10 +25,10 @@ __all__ = [
     "CELL_BYTES",
     "TIME_LIMIT",
     "Cells",
+    "cell_dated_tags",
     "cell_dot",
     "cell_head",
     "cell_origin",
-    "cell_parts",
     "cell_payload",
     "cell_time",
     "continued_cell",
@@ -77,7 +77,7 @@ def make_cell(
 
 
 def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over: Sequence[bytes]) -> bytes:
-    """Pack a cell in whose payload is what others had: it is as old as these, and has their tags since they had."""
+    """Pack a cell whose payload includes those of others. It keeps their oldest time, and of each tag the earliest."""
     origins = [cell_origin(cell) for cell in taken_over]
     oldest = min([each for each, _ in origins], default=time)
     tags = united([tags, *(each for _, each in origins)])
@@ -125,7 +125,7 @@ def cell_origin(cell: bytes) -> tuple[int, bytes]:
     return oldest, cell[start : _tags_end(cell)]
 
 
-def cell_parts(cell: bytes) -> list[tuple[int, bytes]]:
+def cell_dated_tags(cell: bytes) -> list[tuple[int, bytes]]:
     """Return by what invalidations judge a cell, as (time, packed tags): it ends when a value with any of these
     would."""
     if not cell[_MARKS_AT] & _SINCE_MARK:

@@ -24,7 +24,7 @@ import attrs
 from dynacache.versioning import fates, kernel
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
-from dynacache.versioning.cells import Cells, cell_dot, cell_origin, cell_parts, cell_time, listed
+from dynacache.versioning.cells import Cells, cell_dated_tags, cell_dot, cell_origin, cell_time, listed
 from dynacache.versioning.collected import Collection
 from dynacache.versioning.fates import ALIVE, DEAD, Fate
 from dynacache.versioning.kernel import BLIND, COLLECTION, TAGGED, TOMBSTONE, UNEVEN, YIELDING, State, Version
@@ -193,7 +193,7 @@ def _judge(fate: Fate) -> Callable[[bytes], bool]:
             borders[tags] = ended, alive
         return oldest <= ended
 
-    return lambda cell: any(starmap(has_ended, cell_parts(cell)))
+    return lambda cell: any(starmap(has_ended, cell_dated_tags(cell)))
 
 
 def _with_tags(time: int, tags: bytes) -> Version:

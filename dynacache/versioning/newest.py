@@ -5,9 +5,9 @@ What: ``keep_newest`` is what a store in a namespace of mode `last_write_wins` m
 Invariant: the newest is a maximum in one total order, (no fill, time, dot), and what is left out stays covered by the
 context, so that it counts as superseded everywhere. Replicas therefore end with equal records in whatever order they
 merged and reduced, also while some of them do not know the mode yet. Deletes compete by time like values. Counter cells
-and collections are left alone: they merge, and none of them replaces another. So is what their end leaves, unless it
-hides by time: in the place of a delete it would let back what that had hidden, and take a value with it that it never
-replaced.
+and collections are left alone: they merge, and none of them replaces another. Nor does the tombstone that one of them
+leaves compete, if it is EXPIRED without BLIND. It hides nothing: beating a delete, it would bring back what that hid;
+beating a value, it would drop one that it never replaced.
 
 Why the flag: a version that wins may end before one it has beaten, and a replica that never met the winner would then
 bring the loser back. MAY_BE_OUTLIVED makes the winner leave a tombstone when it ends, as it does for a version that a

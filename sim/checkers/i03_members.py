@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from dynacache.types import Level
 from dynacache.versioning.attachments import ANY_TAG, tags_of
-from dynacache.versioning.cells import cell_parts, listed
+from dynacache.versioning.cells import cell_dated_tags, listed
 from dynacache.versioning.kernel import TAGGED
 
 from ..evidence import Violation
@@ -81,7 +81,7 @@ def _held(case: Case) -> Iterator[Violation]:
         places += [(f" for {target}", key, record) for target, key, record in snapshot.hints]
         for place, key, record in places:
             for member, cells in case.collection(record).pages.items():
-                for oldest, block in [part for cell in listed(cells) for part in cell_parts(cell)]:
+                for oldest, block in [part for cell in listed(cells) for part in cell_dated_tags(cell)]:
                     tags = tags_of(TAGGED, block) if block else ()
                     if case.invalidations.ends(key, oldest, all_tags if ANY_TAG in tags else tags, kept=True):
                         yield Violation("I3", key, f"{name} holds {member!r}{place} at the end, which was invalidated")

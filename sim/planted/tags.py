@@ -90,7 +90,7 @@ BUGS = (
     Bug(
         "any tag ends every member", "I5",
         "members end with whatever tag of their collection is invalidated, whichever they have",
-        (Patch(collecting, "cell_parts", _any_tag),),
+        (Patch(collecting, "cell_dated_tags", _any_tag),),
         lambda: _unheard(
             [("hash.set", [b"f", 1, b"1"]), ("hash.set", [b"h", 1, b"1"])], [("hash.set", [b"g", 1, b"2"])], b"b"
         ),

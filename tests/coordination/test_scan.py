@@ -124,7 +124,9 @@ def test_who_cannot_wait_for_the_order_gets_an_empty_page_and_goes_on() -> None:
 def test_a_scan_does_not_sweep_a_partition_in_one_turn() -> None:
     cluster, partition, _ = gathered(20_000)
     cluster.ask("n1", [INVALIDATE, FLUSH, b"", b"", Level.ONE, 900], 0.0)
-    assert page(cluster, "n1", pack_cursor(partition))[1] == []
+    cursor, found = page(cluster, "n1", pack_cursor(partition))
+    assert found == []
+    assert cursor != pack_cursor(partition)
     assert cluster.nodes["n1"].engine.invalidated < 10_000
 
 

@@ -7,10 +7,10 @@ from dynacache.versioning.attachments import join_tags, tags_of
 from dynacache.versioning.cells import (
     CELL_BYTES,
     TIME_LIMIT,
+    cell_dated_tags,
     cell_dot,
     cell_head,
     cell_origin,
-    cell_parts,
     cell_payload,
     cell_time,
     continued_cell,
@@ -43,7 +43,7 @@ def test_most_cells_have_no_origin() -> None:
 def test_what_is_taken_for_a_cell_can_be_read_and_packed_again(data: bytes) -> None:
     if is_cell(data):
         oldest, tags = cell_origin(data)
-        since = [time for time, _ in cell_parts(data)[1:]]
+        since = [time for time, _ in cell_dated_tags(data)[1:]]
         assert make_cell(cell_dot(data), cell_time(data), cell_payload(data), tags, oldest, since) == data
 
 
@@ -76,8 +76,10 @@ def test_each_tag_is_as_old_as_the_first_write_that_gave_it(writes: list[set[byt
     for time, tags in enumerate(writes, 1):
         cell = continued_cell(DOT, time, payload, join_tags(tags) if tags else b"", held)
         held, first = [cell], dict.fromkeys(tags, time) | first
-        assert {tag: since for since, block in cell_parts(cell) if block for tag in tags_of(TAGGED, block)} == first
-        assert (min(cell_parts(cell))[0], cell_time(cell), cell_payload(cell)) == (1, time, payload)
+        assert {
+            tag: since for since, block in cell_dated_tags(cell) if block for tag in tags_of(TAGGED, block)
+        } == first
+        assert (min(cell_dated_tags(cell))[0], cell_time(cell), cell_payload(cell)) == (1, time, payload)
         assert is_cell(cell)
         assert not is_cell(cell[: -len(payload) - 1])
 
