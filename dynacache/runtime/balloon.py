@@ -17,12 +17,16 @@ import mmap
 import resource
 import sys
 from array import array
+from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
 import attrs
 
-__all__ = ["STEP_POOLS", "Balloon"]
+__all__ = ["DEFLATE_INTERVAL_S", "STEP_POOLS", "Balloon"]
+
+DEFLATE_INTERVAL_S: Final = 0.1
+"""How often ``deflate`` wants to be called while pools are held."""
 
 STEP_POOLS: Final = 64
 """Pools that one step takes or frees at most: a millisecond or two."""
@@ -30,9 +34,11 @@ STEP_POOLS: Final = 64
 _POOL_BYTES: Final = 16 * 1024
 _HEADER_BYTES: Final = 48
 _BLOCK_BYTES: Final = 512
-_BLOCKS: Final = (_POOL_BYTES - _HEADER_BYTES) // _BLOCK_BYTES
+_ROOM_BYTES: Final = _POOL_BYTES - _HEADER_BYTES
+_BLOCKS: Final = _ROOM_BYTES // _BLOCK_BYTES
 _DROPPED_BYTES: Final = _POOL_BYTES - mmap.PAGESIZE
 _PROBE_POOLS: Final = 4
+_PROBE_SIZES: Final = range(64, _BLOCK_BYTES + 1, 16)
 _WORKS: Final = sys.platform == "linux" and _DROPPED_BYTES > 0
 
 _allocate = ctypes.PYFUNCTYPE(ctypes.c_size_t, ctypes.c_size_t)(("PyObject_Malloc", ctypes.pythonapi))
@@ -44,8 +50,11 @@ _advise = ctypes.PYFUNCTYPE(ctypes.c_int, ctypes.c_size_t, ctypes.c_size_t, ctyp
 
 @attrs.define(eq=False)
 class Balloon:
-    """The pools that are held, by their addresses."""
+    """The pools that are held, by their addresses. Once they come to ``limit_bytes`` no more are taken."""
 
+    limit_bytes: int
+    _probe_bytes: int = attrs.field(init=False, default=_BLOCK_BYTES)
+    """The size of blocks by which ``deflate`` asks for free pools."""
     _pools: "array[int]" = attrs.field(init=False, factory=lambda: array("Q"))
 
     @property
@@ -57,8 +66,8 @@ class Balloon:
         """Take the pools that are free, yielding after each step; to be run to its end."""
         gaps = array("Q")  # blocks of pools in use: they are handed out first, again and again unless they are held
         is_over = not _WORKS
-        while not is_over:
-            blocks, is_short = _take(STEP_POOLS)
+        while not is_over and len(self._pools) * _POOL_BYTES < self.limit_bytes:
+            blocks, is_short = _take(STEP_POOLS, _BLOCK_BYTES)
             is_over = is_short or any(block % _BLOCK_BYTES != _HEADER_BYTES for block in blocks)
             gaps.extend(blocks if is_over else self._keep_whole_pools(blocks))
             yield
@@ -71,10 +80,13 @@ class Balloon:
         """Free some pools if the allocator has run out of them."""
         if not self._pools:
             return
-        blocks, is_short = _take(_PROBE_POOLS)
+        blocks, is_short = _take(_PROBE_POOLS, self._probe_bytes)
         if is_short:
             blocks.update(*map(_blocks_of, self._pools[-STEP_POOLS:]))
             del self._pools[-STEP_POOLS:]
+        elif max(Counter(block // _POOL_BYTES for block in blocks).values()) < _ROOM_BYTES // self._probe_bytes:
+            # Only gaps in pools of this size were met, which tells nothing. A size that is in demand has none.
+            self._probe_bytes = _PROBE_SIZES[_PROBE_SIZES.index(self._probe_bytes) - 1]
         for block in blocks:
             _free(block)
 
@@ -93,12 +105,12 @@ def _blocks_of(pool: int) -> range:
     return range(first, first + _BLOCKS * _BLOCK_BYTES, _BLOCK_BYTES)
 
 
-def _take(pools: int) -> tuple[set[int], bool]:
+def _take(pools: int, block_bytes: int) -> tuple[set[int], bool]:
     """Allocate the blocks of so many pools; return them, and whether it ended early at a pool that was not resident."""
     blocks: set[int] = set()
     for _ in range(pools):
         before = _faults()
-        taken = list(map(_allocate, [_BLOCK_BYTES] * _BLOCKS))
+        taken = list(map(_allocate, [block_bytes] * (_ROOM_BYTES // block_bytes)))
         is_new = _faults() - before >= _DROPPED_BYTES // mmap.PAGESIZE
         blocks.update(taken)
         if is_new:

@@ -66,7 +66,7 @@ __all__ = [
 EVENT_LIMIT: Final = 256
 """Sockets served in one turn."""
 THROTTLED_BYTES: Final = 16 * 1024
-"""What all sockets together bring in one turn of a loop that is throttled; each has an even part."""
+"""What all clients together bring in one turn of a loop that is throttled; each has an even part."""
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
@@ -115,7 +115,8 @@ class DataLoop:
     """How long the loop itself blocks for more before it lets Trio wait; only for a process that does nothing else."""
 
     throttled: bool = attrs.field(default=False, init=False)
-    """Little is read in a turn, so that the slices of clean-up between turns keep up with what is written."""
+    """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
+    as ever: one link carries the replicas and acknowledgements of all clients."""
 
     _buffer: memoryview = attrs.field(init=False)
     """What the socket that is served now has brought."""
@@ -253,8 +254,7 @@ class DataLoop:
         received: list[tuple[ConnectionId, list[Message]]] = []
         transport = self.transport
         by_descriptor, buffer = transport.by_descriptor, self._buffer
-        if self.throttled:
-            buffer = buffer[: THROTTLED_BYTES // len(events)]
+        portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else None
         limit_bytes = budget_bytes = self.network.turn_limit_bytes
         for descriptor, mask in events:
             connection = by_descriptor.get(descriptor)
@@ -266,7 +266,7 @@ class DataLoop:
             if mask == WRITABLE or budget_bytes <= 0:
                 continue
             try:
-                count = connection.receive_into(buffer)
+                count = connection.receive_into(buffer if portion is None or not connection.is_client else portion)
             except BlockingIOError:
                 continue
             except OSError:

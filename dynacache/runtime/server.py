@@ -48,7 +48,7 @@ from dynacache.events import (
 from dynacache.membership.birth import Birth, Born, Failed, Joined
 from dynacache.node import Node
 from dynacache.placement.checks import WireValueError
-from dynacache.runtime.balloon import Balloon
+from dynacache.runtime.balloon import DEFLATE_INTERVAL_S, Balloon
 from dynacache.runtime.birth import BirthCore, BirthDriver
 from dynacache.runtime.collector import CollectorCare, calm
 from dynacache.runtime.data_loop import DataLoop, Other
@@ -116,7 +116,6 @@ class Server:
     node: Node | None = attrs.field(default=None, init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
-    _balloon: Balloon = attrs.field(factory=Balloon, init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
     _links: PeerLinks | None = attrs.field(default=None, init=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
@@ -288,7 +287,6 @@ class Server:
         with closing(ResidentMemory()) as memory:
             while True:
                 await trio.sleep(settings.interval_s)
-                self._balloon.deflate()
                 self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
                 self._trimmer.catch_up()
                 waiting_bytes = transport.limit_output(buffers_bytes)
@@ -296,11 +294,16 @@ class Server:
 
     async def _release_pools(self) -> None:
         """Do for Python's allocator what a trim does for that of C, in steps between which requests are served."""
+        balloon = Balloon(self.config.memory.limit_bytes)
         while True:
-            await self._trim_asked.wait()
-            self._trim_asked = trio.Event()
-            for _ in self._balloon.inflate():
-                await trio.lowlevel.checkpoint()
+            with trio.move_on_after(DEFLATE_INTERVAL_S if balloon.released_bytes else float("inf")):
+                await self._trim_asked.wait()
+            if self._trim_asked.is_set():
+                self._trim_asked = trio.Event()
+                for _ in balloon.inflate():
+                    await trio.lowlevel.checkpoint()
+            else:
+                balloon.deflate()
 
 
 def _birth_of(config: Config, address: Address) -> Birth:

@@ -19,7 +19,8 @@ from dynacache.runtime.memory import ResidentMemory
 def value(number):
     return b"%08d" % number * {words}
 
-memory, balloon = ResidentMemory(), Balloon()
+memory, balloon = ResidentMemory(), Balloon({limit_bytes})
+with_gaps = [bytes(470) for _ in range(2_000)][::10]  # in pools of the size that it takes
 held = [value(number) for number in range(100_000)]
 kept = held[::1_000]  # some in every arena
 del held
@@ -39,8 +40,8 @@ print(json.dumps(seen))
 """
 
 
-def seen_with(allocator: str, words: int) -> dict[str, int]:
-    command = [sys.executable, "-c", PROGRAM.format(words=words)]
+def seen_with(allocator: str, words: int, limit_bytes: int = 100 * MIB) -> dict[str, int]:
+    command = [sys.executable, "-c", PROGRAM.format(words=words, limit_bytes=limit_bytes)]
     seen: dict[str, int] = json.loads(subprocess.check_output(command, env=os.environ | {"PYTHONMALLOC": allocator}))
     return seen
 
@@ -57,3 +58,7 @@ def test_free_pools_go_to_the_system_and_come_back_when_they_are_needed(words: i
 @pytest.mark.parametrize("allocator", ["malloc", "debug"])
 def test_of_another_allocator_nothing_is_taken(allocator: str) -> None:
     assert seen_with(allocator, 36)["released"] == 0
+
+
+def test_it_stops_within_a_step_of_its_limit() -> None:
+    assert 3 * MIB <= seen_with("pymalloc", 36, 4 * MIB)["released"] < 4 * MIB

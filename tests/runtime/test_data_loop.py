@@ -251,7 +251,7 @@ async def test_one_turn_takes_a_bounded_number_of_bytes() -> None:
         assert after.turns - before.turns >= 2
 
 
-async def test_a_throttled_loop_reads_a_little_of_everybody() -> None:
+async def test_a_throttled_loop_reads_a_little_of_every_client() -> None:
     async with running_loop() as bench, calling(bench) as one, calling(bench) as two:
         await bench.until(lambda: len(bench.core.inputs_of(Connected)) == 2)
         bench.loop.throttled = True
@@ -261,6 +261,16 @@ async def test_a_throttled_loop_reads_a_little_of_everybody() -> None:
         await bench.until(lambda: len(bench.core.received) == 2)
         assert [messages[0][1] for _, messages in bench.core.received] == [2, 1]
         assert bench.loop.statistics().turns - before >= 4
+
+
+async def test_peers_are_not_throttled() -> None:
+    async with running_loop() as bench, calling(bench, Role.PEER) as peer:
+        await bench.until(lambda: bench.core.inputs_of(Connected))
+        bench.loop.throttled = True
+        before = bench.loop.statistics().turns
+        send_now(peer, frame_of_messages([[PING, 1, bytes(3 * THROTTLED_BYTES)]]))
+        await bench.until(lambda: bench.core.received)
+        assert bench.loop.statistics().turns - before < 4
 
 
 async def test_large_messages_in_both_directions() -> None:
