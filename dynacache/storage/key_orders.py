@@ -6,8 +6,8 @@ merged as they are read.
 
 Invariants: an order holds every key of its table, as the store tells it of each that arrives; so it serves any cursor,
 whenever and wherever that scan began. It may hold keys that have gone. One call sorts ``RUN_COUNT`` keys at most. At
-most ``ORDERS_LIMIT_COUNT`` orders are kept, and none is begun while another is being made, so scans cannot keep each
-other from finishing.
+most ``ORDERS_LIMIT_COUNT`` orders are kept, none is begun while another is being made, and none makes way while its
+scan waits for it, so scans cannot keep each other from finishing.
 
 Why not an order of all keys, always: it would cost every insertion a search, for what is asked rarely. The one step
 that grows with the partition is the copy of its references with which an order begins, since a dictionary that changes
@@ -35,6 +35,9 @@ ORDERS_LIMIT_COUNT = 16
 IDLE_MS = 30_000
 """An order that nobody has asked for so long is let go."""
 
+_AWAITED_MS = 1_000
+"""So long after it was asked for, an order that has not been read yet keeps its place."""
+
 _RELEASED_RUNS = 4
 """Runs of dropped orders that one call frees: all at once would be a pause."""
 
@@ -50,6 +53,7 @@ class _Order:
     room: int
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
+    was_read: bool = False
     runs: list[tuple[bytes, ...]] = attrs.field(factory=list)
 
     @property
@@ -104,6 +108,7 @@ class KeyOrders:
             return None
         self.kept[partition], order.asked_ms = order, now_ms
         if order.is_ready:
+            order.was_read = True
             return order.behind(prefix, after), len(order.runs)
         self._sort_run(order)
         return None
@@ -131,7 +136,10 @@ class KeyOrders:
                 self._sort_run(other)
                 return
         if len(self.kept) >= ORDERS_LIMIT_COUNT:
-            self._drop(next(iter(self.kept)))
+            spare = [each for each, old in self.kept.items() if old.was_read or now_ms - old.asked_ms >= _AWAITED_MS]
+            if not spare:
+                return
+            self._drop(spare[0])
         self.kept[partition] = _Order(list(keys), len(keys), now_ms)
 
     def _sort_run(self, order: _Order) -> None:

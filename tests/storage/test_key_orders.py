@@ -44,7 +44,7 @@ def test_a_call_sorts_one_run_and_later_ones_none() -> None:
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
-    orders, waiting = KeyOrders(), list(range(3 * ORDERS_LIMIT_COUNT))
+    orders, waiting = KeyOrders(), list(range(5 * ORDERS_LIMIT_COUNT))
     for _ in range(100):
         waiting = [each for each in waiting if orders.behind(each, MANY, b"", b"", 0) is None]
         assert len(orders.kept) <= ORDERS_LIMIT_COUNT
