@@ -157,6 +157,10 @@ class Invalidator:
     _next_retire_ms: int = 2**63
     _numbers: dict[bytes, int] = attrs.field(factory=dict)
     """By the name of an epoch the number that the store gave it."""
+    _grown: dict[tuple[int, bytes], None] = attrs.field(factory=dict)
+    """Kinds and namespaces that have not been held against their limits since an epoch was added."""
+    _retiring: list[bytes] = attrs.field(factory=list)
+    """Names of epochs whose time is over."""
     _included: IncludedEpochs = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -206,7 +210,8 @@ class Invalidator:
     def _require_room(self, order: _Order) -> None:
         """Raise unless a pattern can be one, and be remembered."""
         compile_pattern(order.argument)
-        active = self.store.epochs.patterns(order.namespace)
+        flushed = self.store.epochs.get(FLUSH, order.namespace)  # what it includes may not be dropped yet
+        active = [pattern for pattern, at in self.store.epochs.patterns(order.namespace).items() if at > flushed]
         limit = self.shared.settings.pattern_epochs_limit
         if len(active) >= limit and order.argument not in active and whole_prefix(order.argument) is None:
             raise Overloaded(
@@ -263,12 +268,18 @@ class Invalidator:
             if kind in (FLUSH, ALL_TAGS):
                 self._find_included(kind, namespace, stamp)
             self._numbers[name] = self.store.epochs_risen()
-            if self.is_forgetting:  # those that wait to be dropped count still
-                return
-            if kind == TAG and epochs.tag_count > self.shared.settings.tag_epochs_limit:
-                self._fold_tags()
-            elif kind == PATTERN:
+            if kind in (TAG, PATTERN):
+                self._grown[kind, namespace] = None
+                self._fold()
+
+    def _fold(self) -> None:
+        """Keep to the limits where epochs were added; not while some wait to be dropped, as those count still."""
+        while self._grown and not self.is_forgetting:
+            (kind, namespace), _ = self._grown.popitem()
+            if kind == PATTERN:
                 self._fold_patterns(namespace)
+            elif self.store.epochs.tag_count > self.shared.settings.tag_epochs_limit:
+                self._fold_tags()
 
     def _find_included(self, kind: int, namespace: bytes, stamp: int) -> None:
         """Forget what a flush, or an epoch of all tags, includes; what is too much for one turn in the next ticks."""
@@ -300,10 +311,11 @@ class Invalidator:
         those whose time is over: what is folded must not be."""
         epochs = self.store.epochs
         self._retire()
-        if epochs.tag_count <= self.shared.settings.tag_epochs_limit:
+        limit = self.shared.settings.tag_epochs_limit
+        if epochs.tag_count <= limit:
             return
         listed = sorted((at, namespace) for namespace in epochs.namespaces() for at in epochs.tags(namespace).values())
-        newest = {namespace: at for at, namespace in listed[: max(1, len(listed) // 4)]}
+        newest = {namespace: at for at, namespace in listed[: max(len(listed) - limit, len(listed) // 4)]}
         self.folded += 1
         for namespace in sorted(newest):
             self.shared.catalogue.merge(epoch_name(ALL_TAGS, namespace), newest[namespace], b"")
@@ -315,7 +327,8 @@ class Invalidator:
         if len(epochs.prefixes(namespace)) > settings.prefix_epochs_limit:
             self._retire()
         prefixes, patterns = epochs.prefixes(namespace), epochs.patterns(namespace)
-        folded = len(prefixes) // 4 + 1 if len(prefixes) > settings.prefix_epochs_limit else 0
+        too_many = len(prefixes) - settings.prefix_epochs_limit
+        folded = max(too_many, len(prefixes) // 4 + 1) if too_many > 0 else 0
         surplus = max(0, len(patterns) - _PATTERNS_TWICE * settings.pattern_epochs_limit)
         stamps = sorted(prefixes.values())[:folded] + sorted(patterns.values())[:surplus]
         if stamps:
@@ -339,19 +352,24 @@ class Invalidator:
             self._drop_included()
         if self.shared.now_ms >= self._next_retire_ms:
             self._retire()
+        self._fold()
 
     def _retire(self) -> None:
         if self._takes_from_stale_copies():
             return
         entries = self.shared.catalogue.entries
         latest = self.shared.now_ms - self.retention_ms << 16
-        over = [name for name, (stamp, _) in entries.items() if stamp < latest and name[:1] == EPOCH_PREFIX]
-        over = [name for name in over if self.store.has_swept(self._numbers.get(name, 0))]
-        if over:
-            self._drop([parse_epoch_name(name) for name in over[:DROPPED_COUNT]])
-            self._measure()
-        if len(over) > DROPPED_COUNT:  # the others with the next tick
+        found = self._retiring or [
+            name for name, (at, _) in entries.items() if at < latest and name[:1] == EPOCH_PREFIX
+        ]
+        self._retiring = found[DROPPED_COUNT:]
+        over = [name for name in found[:DROPPED_COUNT] if name in entries and entries[name][0] < latest]
+        self._drop([parse_epoch_name(name) for name in over if self.store.has_swept(self._numbers.get(name, 0))])
+        if self._retiring:  # with the next tick
+            self._next_retire_ms = self.shared.now_ms
             return
+        if found:
+            self._measure()
         stamps = [stamp for name, (stamp, _) in entries.items() if name[:1] == EPOCH_PREFIX]
         oldest_ms = min(stamps, default=2**63 << 16) >> 16
         self._next_retire_ms = max(self.shared.now_ms, oldest_ms + self.retention_ms) + _RETIRE_INTERVAL_MS

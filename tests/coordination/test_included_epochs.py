@@ -2,6 +2,7 @@
 
 from dynacache.coordination.included_epochs import DROPPED_COUNT, IncludedEpochs
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
+from dynacache.wire.messages import DONE
 from tests.coordination.test_invalidate import invalidate
 from tests.fake_cluster import FakeCluster
 
@@ -64,3 +65,28 @@ def test_what_waits_to_be_dropped_makes_nobody_fold_more() -> None:
         node.shared.catalogue.merge(epoch_name(PATTERN, b"", b"p%d*" % number), start + number << 16, b"")
     assert node.invalidator.folded == 1
     assert node.engine.epochs.get(FLUSH, b"") == start + limit // 4 << 16
+
+
+def forgetting() -> FakeCluster:
+    """One node, just after a flush over many tags and as many patterns as it takes."""
+    cluster = FakeCluster(1, copies=1)
+    shared = cluster.nodes["n1"].shared
+    for kind, count in ((TAG, 20 * DROPPED_COUNT), (PATTERN, shared.settings.pattern_epochs_limit)):
+        for number in range(count):
+            shared.catalogue.merge(epoch_name(kind, b"", b"*%d" % number), shared.now_ms - 2 << 16, b"")
+    shared.catalogue.merge(epoch_name(FLUSH, b""), shared.now_ms - 1 << 16, b"")
+    return cluster
+
+
+def test_a_flush_makes_room_for_patterns_at_once() -> None:
+    assert invalidate(forgetting(), "n1", PATTERN, b"a*b")[0] == DONE
+
+
+def test_what_went_beyond_a_limit_meanwhile_is_folded_afterwards() -> None:
+    cluster = forgetting()
+    node = cluster.nodes["n1"]
+    limit, start = node.shared.settings.prefix_epochs_limit, node.shared.now_ms - 30_000
+    for number in range(2 * limit):
+        node.shared.catalogue.merge(epoch_name(PATTERN, b"other", b"p%d*" % number), start + number << 16, b"")
+    cluster.run(10.0)
+    assert len(node.engine.epochs.prefixes(b"other")) == limit
