@@ -135,6 +135,8 @@ class _Collection:
     takers: Sequence[tuple[OperationRecord, frozenset[Item] | None]]
     """Calls that took something away, with what; None for anything."""
     slack_s: float
+    named_tags: tuple[bytes, ...]
+    """All that any call on this key named."""
 
     @classmethod
     def of(cls, case: Case, records: Sequence[OperationRecord], final: OperationRecord) -> "_Collection":
@@ -150,7 +152,8 @@ class _Collection:
                 takers.append((record, items))
         there, slack_s = dict(shown(final) or ()), clock_slack_s(case.evidence)
         type_name = type_of(final)
-        return cls(case, final.key, type_name, tuple(records), final, there, writers, takers, slack_s)
+        tags = tuple(sorted({tag for record in records for tag in record.arguments.get("tags", ())}))
+        return cls(case, final.key, type_name, tuple(records), final, there, writers, takers, slack_s, tags)
 
     def check(self) -> list[Violation]:
         """Return what is wrong with it."""
@@ -244,8 +247,7 @@ class _Collection:
         """Return the tags that what a call wrote may have: those that it named, or any that others had named. Bits and
         registers stand in one member with others, whose tags it has as well."""
         named = tuple(writer.arguments.get("tags", ()))
-        (known,) = self.case.invalidations.all_tags()
-        return named if named and self.type_name not in ("bitmap", "hyperloglog") else known
+        return named if named and self.type_name not in ("bitmap", "hyperloglog") else self.named_tags
 
     def _missed(self) -> list[Violation]:
         """Find strict readings that miss what had been written at a strict level before they began."""
