@@ -1,7 +1,8 @@
 """Writes of a collection at its coordinator: mint the dots, keep the whole, send what changed.
 
 What: ``write`` replaces cells of some members and the collection's own version (its type, life and tags), and returns
-one record for this store and a delta for the others. A collection that loses its last member becomes a tombstone.
+one record for this store and a delta for the others. A collection that loses its last member becomes a tombstone,
+unless this copy knows that it has missed a change: the tombstone would cover what that had added.
 
 Invariants: the version that a write mints supersedes all versions that it saw, but for deletes that hide by time; it is
 minted anew by every write, so a delete that did not know of the write does not end the collection. Dots of members come
@@ -136,7 +137,8 @@ def write(
 
     left, taken = visible.pages.without(gone) if gone else (visible.pages, [])
     pages = left.changed(minted, change)
-    version = _version(shape, time, now_ms, old, history_unknown, unasked) if pages.count else _gone(time, now_ms)
+    goes_on = pages.count or old.cloud  # dots beyond the vector: a change was missed, whose members may be elsewhere
+    version = _version(shape, time, now_ms, old, history_unknown, unasked) if goes_on else _gone(time, now_ms)
     context = {**old.context, dot[0]: dot[1]}
     if last_n:
         context[actor] = last_n

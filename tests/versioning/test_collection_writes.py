@@ -9,6 +9,7 @@ from dynacache.versioning.collected import opened
 from dynacache.versioning.collection_writes import Edit, Shape, member_actor
 from dynacache.versioning.kernel import COLLECTION, MAY_BE_OUTLIVED, YIELDING
 from dynacache.versioning.layout import OWN_BASE, decode
+from tests.sim.story import KEY, Story
 from tests.versioning.records import A_SET, NOW, collect
 
 
@@ -97,3 +98,16 @@ def test_the_next_collection_under_a_key_goes_on_under_the_actors_of_the_last(is
     assert actor_of(add(packed.strip_local(record), issuer, b"a"), issuer) == (7, 3), (
         "who let go of the key begins anew"
     )
+
+
+def test_who_knows_that_it_missed_a_change_does_not_end_the_collection() -> None:
+    """Seed 2550: the tombstone covered members that its writer had never seen."""
+    story = Story()
+    story.perform("a", "set.add", [b"first"], others=("b",))
+    story.change("a", "set.add", [b"missed"])
+    story.take("b", story.change("a", "set.add", [b"last"]))
+    story.take("a", story.change("b", "set.remove", [b"first", b"last"]))
+    story.merge("b", "a")
+    story.merge("a", "b")
+    for name in "ab":
+        assert [member[1:] for member, _ in opened(story.held[name, KEY]).pages.items()] == [b"missed"]
