@@ -15,8 +15,6 @@ be kept sorted. ``ghosts`` divides shards that would grow larger.
 import struct
 from array import array
 from collections.abc import Iterable
-from itertools import starmap
-from operator import itemgetter
 
 import attrs
 
@@ -35,7 +33,7 @@ _pack_number, _unpack_number = _NUMBER.pack, _NUMBER.unpack_from
 _ROW = struct.Struct("=QQI")
 _ROW_BYTES = _ROW.size
 _pack_row, _unpack_row = _ROW.pack, _ROW.unpack_from
-_time_of = itemgetter(0)
+_TIME_OF_ROW = struct.Struct("=Q12x")
 
 
 @attrs.define(eq=False)
@@ -115,24 +113,23 @@ class GhostShard:
         self.deleted += (contribution & DELETED) - (before & DELETED)
 
     def drop(self, places: Iterable[int]) -> None:
-        """Delete rows."""
-        gone = set(places)
-        kept = [place for place in range(self.count) if place not in gone]
-        self._keep(kept, [*_ROW.iter_unpack(self.rows)], array("Q", self.numbers))
+        """Delete rows, each named once. Those that stay are moved as bytes, never unpacked."""
+        numbers, rows = self.numbers, self.rows
+        for place in sorted(places, reverse=True):
+            at, row_at = place * 8, place * _ROW_BYTES
+            if self.deleted:
+                self.deleted -= _unpack_row(rows, row_at)[1] & DELETED
+            del numbers[at : at + 8]
+            del rows[row_at : row_at + _ROW_BYTES]
+        # Copies, as an array keeps the memory of what is deleted from it, which the account takes to be free.
+        self.numbers, self.rows = numbers.copy(), rows.copy()
 
     def take_oldest(self, count: int) -> tuple[list[int], list[int], int]:
         """Delete the ghosts of the oldest versions; return their fingerprints, their contributions, and the latest of
         their times."""
-        rows, numbers = [*_ROW.iter_unpack(self.rows)], array("Q", self.numbers)
-        places = sorted(range(len(rows)), key=[*map(_time_of, rows)].__getitem__)
-        oldest = places[:count]
-        self._keep(sorted(places[count:]), rows, numbers)
-        return [*map(numbers.__getitem__, oldest)], [rows[place][1] for place in oldest], rows[oldest[-1]][0]
-
-    def _keep(self, places: list[int], rows: list[tuple[int, int, int]], numbers: "array[int]") -> None:
-        """Keep only some places, of all the ``rows`` and ``numbers`` there are: in few steps, however many go."""
-        kept = [*map(rows.__getitem__, places)]
-        self.numbers = bytearray(array("Q", map(numbers.__getitem__, places)))
-        self.rows = bytearray(b"".join(starmap(_pack_row, kept)))
-        if self.deleted:
-            self.deleted = sum([contribution & DELETED for _, contribution, _ in kept])
+        numbers, rows = array("Q", self.numbers), self.rows
+        times = [time for (time,) in _TIME_OF_ROW.iter_unpack(rows)]
+        oldest = sorted(range(len(times)), key=times.__getitem__)[:count]
+        contributions = [_unpack_row(rows, place * _ROW_BYTES)[1] for place in oldest]
+        self.drop(oldest)
+        return [numbers[place] for place in oldest], contributions, times[oldest[-1]]
