@@ -310,8 +310,8 @@ class Invalidator:
         """Make one epoch of all tags of the oldest quarter, for each namespace, unless there are few enough without
         those whose time is over: what is folded must not be."""
         epochs = self.store.epochs
-        self._retire()
         limit = self.shared.settings.tag_epochs_limit
+        self._retire(epochs.tag_count - limit)
         if epochs.tag_count <= limit:
             return
         listed = sorted((at, namespace) for namespace in epochs.namespaces() for at in epochs.tags(namespace).values())
@@ -324,8 +324,8 @@ class Invalidator:
         """Make a flush of the oldest prefixes of a namespace where there are too many, and of the oldest of its other
         patterns where nodes apart took far too many."""
         epochs, settings = self.store.epochs, self.shared.settings
-        if len(epochs.prefixes(namespace)) > settings.prefix_epochs_limit:
-            self._retire()
+        if (excess := len(epochs.prefixes(namespace)) - settings.prefix_epochs_limit) > 0:
+            self._retire(excess)
         prefixes, patterns = epochs.prefixes(namespace), epochs.patterns(namespace)
         too_many = len(prefixes) - settings.prefix_epochs_limit
         folded = max(too_many, len(prefixes) // 4 + 1) if too_many > 0 else 0
@@ -354,16 +354,17 @@ class Invalidator:
             self._retire()
         self._fold()
 
-    def _retire(self) -> None:
+    def _retire(self, wanted_count: int = 0) -> None:
+        """Drop a slice of the epochs whose time is over; a larger one where more are wanted, lest others are folded."""
         if self._takes_from_stale_copies():
             return
-        entries = self.shared.catalogue.entries
+        entries, count = self.shared.catalogue.entries, max(DROPPED_COUNT, wanted_count)
         latest = self.shared.now_ms - self.retention_ms << 16
         found = self._retiring or [
             name for name, (at, _) in entries.items() if at < latest and name[:1] == EPOCH_PREFIX
         ]
-        self._retiring = found[DROPPED_COUNT:]
-        over = [name for name in found[:DROPPED_COUNT] if name in entries and entries[name][0] < latest]
+        self._retiring = found[count:]
+        over = [name for name in found[:count] if name in entries and entries[name][0] < latest]
         self._drop([parse_epoch_name(name) for name in over if self.store.has_swept(self._numbers.get(name, 0))])
         if self._retiring:  # with the next tick
             self._next_retire_ms = self.shared.now_ms

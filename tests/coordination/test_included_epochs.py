@@ -90,3 +90,22 @@ def test_what_went_beyond_a_limit_meanwhile_is_folded_afterwards() -> None:
         node.shared.catalogue.merge(epoch_name(PATTERN, b"other", b"p%d*" % number), start + number << 16, b"")
     cluster.run(10.0)
     assert len(node.engine.epochs.prefixes(b"other")) == limit
+
+
+def test_epochs_whose_time_is_over_make_room_however_many_came_meanwhile() -> None:
+    cluster = FakeCluster(1, copies=1)
+    node = cluster.nodes["n1"]
+    node.invalidator.retention_ms = 60_000
+
+    def learn(kind: int, namespace: bytes, form: bytes, count: int) -> None:
+        for number in range(count):
+            node.shared.catalogue.merge(epoch_name(kind, namespace, form % number), node.shared.now_ms << 16, b"")
+
+    learn(PATTERN, b"", b"old%d*", 5 * DROPPED_COUNT)
+    cluster.run(62.0)
+    learn(PATTERN, b"", b"new%d*", node.shared.settings.prefix_epochs_limit - 5 * DROPPED_COUNT)
+    learn(TAG, b"other", b"%d", 3 * DROPPED_COUNT)
+    node.shared.catalogue.merge(epoch_name(FLUSH, b"other"), node.shared.now_ms + 1 << 16, b"")
+    learn(PATTERN, b"", b"meanwhile%d*", 2 * DROPPED_COUNT)
+    cluster.run(15.0)
+    assert node.invalidator.folded == 0
