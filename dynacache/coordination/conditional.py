@@ -40,6 +40,7 @@ from dynacache.events import ConnectionId
 from dynacache.placement.partitions import fingerprint, partition_of_key
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning import packed
+from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.context import parse_context
 from dynacache.wire.messages import CALL, DELETE, DONE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
 
@@ -72,6 +73,8 @@ def needs_read(writer: Writer, prepared: Prepared, route: Route) -> bool:
     if not route.complete or packed.is_partial(held):
         return True
     adds_up = request.operation in (CALL, INCREMENT)
+    if adds_up and is_emptied(held):
+        return not route.is_alone
     return adds_up and request.seen is not None and not has_seen(held, request.seen)
 
 
@@ -80,7 +83,8 @@ def may_be_blind(prepared: Prepared, record: bytes | None) -> bool:
 
     An unconditional delete may: its tombstone then competes by time. So may a fill, which yields to all that it has not
     seen, and, at level one, what only adds to a counter or collection, but not on top of changes of a collection not
-    known. At level one a node that holds a collection may also take the last member that it knows of.
+    known. At level one a node that holds a collection may also take the last member that it knows of, and go on with
+    the emptied collection; it may not put a counter in its place.
     """
     request = prepared.request
     if request.condition != WriteCondition.NONE or request.flags & FLAG_PREVIOUS:
@@ -89,6 +93,8 @@ def may_be_blind(prepared: Prepared, record: bytes | None) -> bool:
         return True
     if request.level != Level.ONE or (record is not None and packed.is_partial(record)):
         return False
+    if is_emptied(record):
+        return request.operation == CALL
     return prepared.confirms or only_adds(request)
 
 

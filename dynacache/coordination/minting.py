@@ -30,7 +30,7 @@ from dynacache.placement.partitions import fingerprint
 from dynacache.types import KeyChange, WriteCondition
 from dynacache.versioning import packed
 from dynacache.versioning.attachments import attach_life, join_tags
-from dynacache.versioning.collection_writes import is_sole_writer
+from dynacache.versioning.collected import is_emptied, member_count
 from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
 from dynacache.wire.messages import (
@@ -173,15 +173,10 @@ class Minter:
         return minted if metadata is None else attrs.evolve(minted, reply=(*minted.reply, metadata))
 
     def ends_unsure(self, prepared: Prepared, minted: Minted, route: Route) -> bool:
-        """Tell whether a change takes the last member that this node knows from a collection that may have more. What
-        it has minted would end those too: others must be asked first."""
-        request = prepared.request
-        if request.operation != CALL or prepared.is_read or route.is_alone:
-            return False
-        if minted.local is None or packed.is_collected(minted.local):
-            return False
-        held = self.writer.held(route, prepared.partition, request.key)
-        return held is not None and not is_sole_writer(held, self.shared.issuer.incarnation)
+        """Tell whether a change takes the last member that this node knows from a collection that may have more. Others
+        are asked first, so that it can end if they have none."""
+        may_ask = prepared.request.operation == CALL and not prepared.is_read and not route.is_alone
+        return may_ask and is_emptied(minted.local)
 
     def tell(self, prepared: Prepared, minted: Minted) -> None:
         """Tell subscribers of a change; a delete that found nothing changed nothing, unless it could not look. Whoever
@@ -189,7 +184,7 @@ class Minter:
         tell, request = self.shared.happened, prepared.request
         if tell is None or request.operation == TOUCH:
             return
-        if request.operation == CALL and minted.local is not None and not packed.is_collected(minted.local):
+        if request.operation == CALL and minted.local is not None and not member_count(minted.local):
             tell(KeyChange.DELETE, request.key)
         elif request.operation != DELETE:
             tell(KeyChange.SET, request.key)

@@ -31,7 +31,15 @@ from dynacache.versioning.attachments import attach_life, join_tags, packed_tags
 from dynacache.versioning.cells import Cells
 from dynacache.versioning.collected import Collection, opened
 from dynacache.versioning.collecting import expire, without_hidden
-from dynacache.versioning.collection_writes import Edit, Shape, begun_tags, member_actor, resumed, write
+from dynacache.versioning.collection_writes import (
+    Edit,
+    Shape,
+    begun_tags,
+    may_lack_members,
+    member_actor,
+    resumed,
+    write,
+)
 from dynacache.versioning.kernel import COLLECTION, EMPTY, SLIDING, TAGGED, UNEVEN, Resolution, State
 from dynacache.versioning.layout import HEADER, OWN_BASE
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of, unpack_page
@@ -108,13 +116,11 @@ class Held:
         code = self.type_code
         return [member[1:] for page in self.pages.pages for member in unpack_page(page) if member.startswith(code)]
 
-    def sample(self, generator: Random) -> bytes:
-        """Return a member drawn at random."""
+    def sample(self, generator: Random) -> bytes | None:
+        """Return a member of a page drawn at random, None if that has none of this type."""
         pages, draw = self.pages.pages, generator.random
-        while True:
-            members = [name for name in unpack_page(pages[int(draw() * len(pages))]) if name.startswith(self.type_code)]
-            if members:
-                return members[int(draw() * len(members))][1:]
+        members = [name for name in unpack_page(pages[int(draw() * len(pages))]) if name.startswith(self.type_code)]
+        return members[int(draw() * len(members))][1:] if members else None
 
     def kept(self, index: Index[Any]) -> Any:
         """Return what an index makes of all members."""
@@ -204,8 +210,8 @@ def perform(
         collection = resumed(collection, record[0], issuer)
     call = Call(time, now_ms, issuer.incarnation, member_actor(collection, is_own, issuer), random)
     outcome = _carried_out(operate, members, arguments, call)
-    begins = not len(members)
-    if not outcome.changes and (begins or (terms.expire_ms is None and not terms.tags)):
+    is_empty = not len(members)
+    if not outcome.changes and (is_empty or (terms.expire_ms is None and not terms.tags)):
         return Performed(outcome.result, rest=outcome.rest)
     code = members.type_code
     gone = [code + member for member, _, replaces, _ in outcome.changes if replaces is None]
@@ -216,6 +222,9 @@ def perform(
     ]
     if members.is_mixed:
         edits += _removals(members)
+    begins = is_empty
+    if is_empty and may_lack_members(collection, is_own, issuer, unasked):
+        begins = not _goes_on(collection.state, type_code)
     shape = _shape(collection.state, type_code, terms, begins)
     local, replica = write(collection, is_own, issuer, time, now_ms, shape, edits, history_unknown, unasked, gone)
     return Performed(outcome.result, local, replica, outcome.rest)
@@ -248,6 +257,18 @@ def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orde
         raise WrongType(f"the key holds {_SHOWN.get(found, 'a plain value')}, expected {_SHOWN[type_code]} or nothing")
     types = {version.payload[-1] for version in state.dots.values() if version.kind == COLLECTION}
     return collection, Held(key, code, without_hidden(collection).pages, orders, len(types) > 1)
+
+
+def _goes_on(state: State, type_code: int) -> bool:
+    """Tell whether a collection has not ended, though it is empty here. Members that were missed will come under its
+    next version, which must therefore keep life, tags and type. Raises WrongType for another type."""
+    found = type_code_of(state, kernel.resolve(state.dots, None))
+    if found and found != type_code:
+        raise WrongType(
+            f"the key holds {_SHOWN.get(found, 'a collection')} whose members this node may have missed,"
+            f" expected {_SHOWN[type_code]} or nothing; delete it first"
+        )
+    return found != 0
 
 
 def _removals(members: Held) -> list[Edit]:

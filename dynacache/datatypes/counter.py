@@ -85,7 +85,7 @@ def increment(
     check_increment(delta)
     state = EMPTY if old is None else decode(old)
     seen = kernel.resolve(state.dots, now_ms)
-    if old is not None and seen.winner in seen.collections and member_count(old):
+    if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
         raise WrongType("increment needs a number or an absent key; the key holds a collection")
     below = _base_number(state, seen)
     if expire_ms == 0:

@@ -158,8 +158,8 @@ class Members(Protocol):
         """Return every member: cheaper than ``items``."""
         ...
 
-    def sample(self, generator: Random) -> bytes:
-        """Return a member drawn at random, nearly uniformly, in constant time; there must be one."""
+    def sample(self, generator: Random) -> bytes | None:
+        """Return a member drawn at random, nearly uniformly, in constant time; None where a draw finds none."""
         ...
 
     def kept(self, index: Index[ViewT]) -> ViewT:

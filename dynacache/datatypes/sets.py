@@ -17,6 +17,9 @@ from dynacache.datatypes.members import Call, Members, Outcome
 
 __all__ = ["add", "contains", "list_members", "pop", "random", "remove", "size"]
 
+_DRAWS_A_MEMBER = 16
+"""Draws for each member wanted before all are listed instead: what a record counts may be of another type."""
+
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Add members; return how many are new."""
@@ -58,9 +61,12 @@ def pop(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 def _drawn(members: Members, count: int, call: Call) -> list[bytes]:
     """Draw one by one, which does not look at the whole set, unless about half of it or more is wanted."""
-    if 2 * count >= len(members):
-        return call.random.sample(members.names(), min(count, len(members)))
-    drawn: dict[bytes, None] = {}
-    while len(drawn) < count:
-        drawn[members.sample(call.random)] = None
-    return list(drawn)
+    if 2 * count < len(members):
+        drawn: dict[bytes, None] = {}
+        for _ in range(_DRAWS_A_MEMBER * (count + 1)):
+            if len(drawn) == count:
+                return list(drawn)
+            if (member := members.sample(call.random)) is not None:
+                drawn[member] = None
+    names = members.names()
+    return call.random.sample(names, min(count, len(names)))

@@ -7,7 +7,7 @@ merged as they are read.
 Invariants: an order holds every key of its table, as the store tells it of each that arrives; so it serves any cursor,
 whenever and wherever that scan began. It may hold keys that have gone. One call sorts ``RUN_COUNT`` keys at most. At
 most ``ORDERS_LIMIT_COUNT`` orders are kept, none is begun while another is being made, and none makes way while its
-scan waits for it, so scans cannot keep each other from finishing.
+scan waits for it, so scans that ask again within a second, as clients do, cannot keep each other from finishing.
 
 Why not an order of all keys, always: it would cost every insertion a search, for what is asked rarely. The one step
 that grows with the partition is the copy of its references with which an order begins, since a dictionary that changes

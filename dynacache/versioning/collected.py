@@ -56,6 +56,7 @@ __all__ = [
     "flat",
     "held",
     "is_collected",
+    "is_emptied",
     "is_partial",
     "is_single",
     "member_count",
@@ -139,6 +140,11 @@ def member_count(record: bytes) -> int:
         return 0
     count: int = COLLECTED_HEAD.unpack_from(record, HEADER_BYTES + ENTRY_BYTES * record[3])[1]
     return count
+
+
+def is_emptied(record: bytes | None) -> bool:
+    """Tell whether a record is a collection that has no member here, and has not ended: others may have some."""
+    return record is not None and is_collected(record) and not member_count(record)
 
 
 def sealed(collection: Collection, local: int) -> bytes:

@@ -2,7 +2,7 @@
 
 What: ``write`` replaces cells of some members and the collection's own version (its type, life and tags), and returns
 one record for this store and a delta for the others. A collection that loses its last member becomes a tombstone,
-unless this copy knows that it has missed a change: the tombstone would cover what that had added.
+unless this copy may have missed a change (``may_lack_members``): the tombstone would cover what that had added.
 
 Invariants: the version that a write mints supersedes all versions that it saw, but for deletes that hide by time; it is
 minted anew by every write, so a delete that did not know of the write does not end the collection. Dots of members come
@@ -23,7 +23,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
 from dynacache.versioning.cells import Cells, cell_dot, continued_cell, listed, make_cell
-from dynacache.versioning.collected import Collection, delta, flat, opened, sealed
+from dynacache.versioning.collected import Collection, delta, flat, sealed
 from dynacache.versioning.collecting import without_hidden
 from dynacache.versioning.kernel import (
     BLIND,
@@ -39,7 +39,7 @@ from dynacache.versioning.kernel import (
 )
 from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, N_LIMIT, OWN_BASE, OWN_MEMBERS
 
-__all__ = ["Edit", "Shape", "begun_tags", "is_sole_writer", "member_actor", "resumed", "write"]
+__all__ = ["Edit", "Shape", "begun_tags", "may_lack_members", "member_actor", "resumed", "write"]
 
 
 class Edit(NamedTuple):
@@ -89,17 +89,17 @@ def resumed(collection: Collection, local: int, issuer: ActorIssuer) -> Collecti
     return attrs.evolve(collection, own_base=versions - 1) if is_known else collection
 
 
-def is_sole_writer(record: bytes, incarnation: int) -> bool:
-    """Tell whether nobody but this process has written a collection since it holds it: then no member is missing here,
-    as one may be where a delta was lost and a later one came."""
-    collection = opened(record)
-    first_own = incarnation, collection.own_base
-    return (
-        record[0] & OWN_BASE != 0
-        and collection.own_base != 0
-        and not collection.state.cloud
-        and all(actor[0] == incarnation and actor >= first_own for actor in collection.state.context)
-    )
+def may_lack_members(held: Collection, is_own: bool, issuer: ActorIssuer, unasked: bool) -> bool:
+    """Tell whether others may have members of the very version that is held: a delta was lost, and a later one came.
+
+    Dots beyond the vector prove the loss. Where the later delta was another writer's nothing shows it, so only who has
+    asked a quorum is sure, or has been the one writer since it holds the collection. Arguments as of ``write``.
+    """
+    if held.state.cloud:
+        return True
+    own = member_actor(held, is_own, issuer)
+    is_sole_writer = own is not None and all(actor[0] == own[0] and actor >= own for actor in held.state.context)
+    return unasked and not is_sole_writer
 
 
 def write(
@@ -137,7 +137,7 @@ def write(
 
     left, taken = visible.pages.without(gone) if gone else (visible.pages, [])
     pages = left.changed(minted, change)
-    goes_on = pages.count or old.cloud  # dots beyond the vector: a change was missed, whose members may be elsewhere
+    goes_on = pages.count or may_lack_members(before, is_own, issuer, unasked)
     version = _version(shape, time, now_ms, old, history_unknown, unasked) if goes_on else _gone(time, now_ms)
     context = {**old.context, dot[0]: dot[1]}
     if last_n:

@@ -122,8 +122,8 @@ def test_who_takes_the_last_member_it_knows_leaves_what_it_has_missed(is_batch: 
     assert call(cluster, "n2", "set.add", [b"missed"]) == 1
     cluster.heal()
     cluster.run(0.05)
-    assert call(cluster, "n2", "set.remove", [b"a"], level=Level.ALL) == 1
     assert call(cluster, "n1", "set.add", [b"b"], level=Level.ONE) == 1
+    assert call(cluster, "n2", "set.remove", [b"a"], level=Level.ALL) == 1
     assert members(cluster, "n1", level=Level.ONE) == {b"b"}, "the hint has not come yet"
     removal = [CALL, KEY, NUMBERS["set.remove"], [[b"b"]]]
     reply = cluster.ask("n1", [BATCH, [removal]] if is_batch else removal)

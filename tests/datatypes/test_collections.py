@@ -15,7 +15,7 @@ from dynacache.datatypes.reading import read
 from dynacache.errors import RequestError, WrongType
 from dynacache.versioning import packed, pages
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.collected import opened
+from dynacache.versioning.collected import Collection, opened, sealed
 from tests.datatypes import calls
 from tests.datatypes.replicas import BY_NAME, START_MS, Replica
 
@@ -149,3 +149,13 @@ def test_a_life_is_kept_unless_a_request_names_another_and_tags_add_up() -> None
     node.call("set.add", [b"b"], terms=Terms(tags=(b"u",)))
     view = read(node.record or b"", START_MS)
     assert (view.expire_ms, view.tags) == (START_MS + 99, (b"t", b"u"))
+
+
+@pytest.mark.parametrize("own", [[], [b"a"]])
+def test_draws_end_where_a_record_counts_members_of_another_type(own: list[bytes]) -> None:
+    node = Node()
+    node.call("set.add", [b"a", *(b"%d" % number for number in range(9))])
+    held = opened(node.record or b"")
+    mixed = {name if name[1:] in own else b"\2" + name[1:]: cells for name, cells in held.pages.items()}
+    node.record = sealed(Collection(held.state, pages.pages_of(mixed)), 0)
+    assert node.call("set.random", 2) == own
