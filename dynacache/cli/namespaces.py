@@ -170,7 +170,7 @@ def _shown(key: str, value: Any) -> object:
     if key in _SPANS:
         return f"{value / 1000:g} s" if value else "none"
     if key == "memory_share":
-        return f"{100 * value:.0f} %" if value else "none"
+        return f"{100 * value:g} %" if value else "none"
     return cell(_UNSET.get(key, "none") if value in ("", 0) and not isinstance(value, bool) else value)
 
 

@@ -7,7 +7,7 @@ Invariant: a request was counted at one node only, so sums over the members are 
 not answer are named. With ``--output json`` `scan` prints one document when it is over; `watch` prints one document a
 line, as it happens, and its sums at the end.
 
-Keys are shown as text where they are UTF-8, with backslash escapes for other bytes.
+Keys are shown as text where they are UTF-8, with backslash escapes for other bytes and for control characters.
 """
 
 import json
@@ -184,7 +184,8 @@ def _named(qualified: bytes) -> str:
 
 
 def _text(key: bytes) -> str:
-    return key.decode("utf-8", "backslashreplace")
+    text = key.decode("utf-8", "backslashreplace")
+    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
 
 
 def _encoded(text: str) -> bytes:

@@ -347,6 +347,8 @@ class Requests(SingleKey):
         the change must have arrived. Raises InvalidRequest, with nothing changed, for an option that cannot be, and an
         UncertainError when the level was not reached: the change then spreads on.
         """
+        if not isinstance(options, Mapping):
+            raise InvalidRequest(f"options: got {options!r:.80}, expected a mapping of settings to their values")
         arguments = {"name": self.namespace, "options": dict(options), "write_level": level_of(level)}
         if version is not None:
             arguments["version"] = version

@@ -100,7 +100,7 @@ def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -
     """Return what a caller wants to be told of. Raises InvalidRequest that names what is wrong."""
     plain = prefix_bytes("prefix", prefix)
     wanted = _ALL if changes is None else KeyChange(0)
-    for change in changes or ():
+    for change in [changes] if isinstance(changes, str) else changes or ():
         found = _BY_NAME.get(change) if isinstance(change, str) else change
         if not isinstance(found, KeyChange):
             raise InvalidRequest(f"changes: got {change!r}, expected some of {', '.join(_BY_NAME)}")

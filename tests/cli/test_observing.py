@@ -31,6 +31,11 @@ def test_scan_prints_a_key_a_line(command: Command, fake_client: FakeClient) -> 
     assert document == {"keys": ["page", "user:1", "user:2", {"base64": "dXNlcjr/"}], "count": 4}
 
 
+def test_a_key_cannot_break_its_line_or_steer_the_terminal(command: Command, fake_client: FakeClient) -> None:
+    fake_client.values |= {"é\n\x1b[2J".encode(): 1}
+    assert command("scan").out == "é\\n\\x1b[2J\n"
+
+
 def test_a_pattern_in_the_place_of_a_prefix_is_pointed_out(command: Command, fake_client: FakeClient) -> None:
     fake_client.values |= {b"user:1": 1}
     told = "no key begins with 'user:*'; a pattern is given with --pattern\n"

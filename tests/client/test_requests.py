@@ -167,6 +167,8 @@ def test_settings_are_read_and_changed_where_the_handle_is() -> None:
         {"name": "web", "options": {"sliding": True}, "version": 7, "write_level": 4},
     ]
     assert requests.configure({}).message[3] == {"name": "web", "options": {}, "write_level": 2}
+    with pytest.raises(InvalidRequest, match="options: got None"):
+        requests.configure(None)  # type: ignore[arg-type]
 
 
 def test_never_is_said_to_the_namespace() -> None:

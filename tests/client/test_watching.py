@@ -175,6 +175,7 @@ def test_the_place_is_given_back_unless_the_node_is_silent() -> None:
 
 def test_what_a_caller_may_want() -> None:
     assert watch(b"", "user:", ["set", KeyChange.EVICT]).changes == KeyChange.SET | KeyChange.EVICT
+    assert watch(b"", "user:", "set").changes == KeyChange.SET
     assert watch(b"", b"\0x", None).prefix == b"\0\0\0x"
     named = watch(b"\0\x04team", "user:", None)
     assert (named.prefix, named.plain(b"\0\x04teamuser:1")) == (b"\0\x04teamuser:", b"user:1")
