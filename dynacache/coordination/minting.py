@@ -30,7 +30,7 @@ from dynacache.placement.partitions import fingerprint
 from dynacache.types import KeyChange, WriteCondition
 from dynacache.versioning import packed
 from dynacache.versioning.attachments import attach_life, join_tags
-from dynacache.versioning.collected import is_emptied, member_count
+from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
 from dynacache.wire.messages import (
@@ -184,7 +184,7 @@ class Minter:
         tell, request = self.shared.happened, prepared.request
         if tell is None or request.operation == TOUCH:
             return
-        if request.operation == CALL and minted.local is not None and not member_count(minted.local):
+        if request.operation == CALL and minted.local is not None and not packed.is_collected(minted.local):
             tell(KeyChange.DELETE, request.key)
         elif request.operation != DELETE:
             tell(KeyChange.SET, request.key)

@@ -48,6 +48,11 @@ class StorePort(Protocol):
     stale: BitMap
     dirty: BitMap
 
+    @property
+    def is_swept(self) -> bool:
+        """Whether nothing that has been invalidated is held any more."""
+        ...
+
     def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
         """Return the record (live or tombstone) and mark it as used, None when there is none."""
         ...

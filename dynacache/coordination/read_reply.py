@@ -149,7 +149,7 @@ def metadata_of(record: bytes, view: View, key: bytes) -> dict[str, Any]:
     metadata = {
         "c": make_context(record, fingerprint(key), view.found),
         "t": milliseconds(view.time),
-        "b": view.created_ms,
+        "b": min(view.created_ms, milliseconds(view.time)),  # a fill is dated by its miss
         "e": view.expire_ms,
         "n": len(key) + len(record),
     }

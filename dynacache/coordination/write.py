@@ -79,6 +79,8 @@ class Writer:
         now_ms = shared.now_ms
         old = shared.store.peek(partition, key) if route.is_owner else shared.hints.find(key, now_ms)
         store = shared.store
+        if old is not None and not store.is_swept and store.left(key, old) is not old:
+            old = self.held(route, partition, key)  # what was invalidated hands down no time of creation
         unknown = not route.complete
         if old is None and (ttl_ms or payload_flags & TAGGED) and not unknown:
             unknown = store.missing(partition, key) is not None

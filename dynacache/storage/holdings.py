@@ -31,8 +31,9 @@ from dynacache.storage.contributions import (
     key_hash,
 )
 from dynacache.storage.ghosts import GHOST_BYTES
-from dynacache.storage.records import deleted_s, due_of, read_times
+from dynacache.storage.records import deleted_s, due_of, expired_before, read_times
 from dynacache.storage.reserving import Reserving
+from dynacache.types import KeyChange
 
 __all__ = ["Holdings"]
 
@@ -100,6 +101,8 @@ class Holdings(Reserving):
         self._tables[shard].entries[key] = record
         if old[_EXPIRY] != _NEVER or record[_EXPIRY] != _NEVER:
             self._reschedule(shard, key, due_of(old), due_of(record))
+            if self.gone is not None and expired_before(old, record):
+                self.gone(shard, key, KeyChange.EXPIRE)
         if key not in self._pending:
             self._defer(shard, key, old, record)
         policy = self._policy if not self._grouped or key[0] else self._groups.policy_of(shard, key)
@@ -154,6 +157,8 @@ class Holdings(Reserving):
         difference = self._contribution(key, record) ^ self._contribution(key, held if live is None else live)
         if live is not None:
             self._drop_live(shard, key, live)
+            if self.gone is not None and expired_before(live, record):
+                self.gone(shard, key, KeyChange.EXPIRE)
         elif held is None and self._ghosts.count:
             difference ^= self._take_ghost(shard, key, self._trees.prefix(key_hash(key)))
         self._store_tombstone(shard, key, record)

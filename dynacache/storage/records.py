@@ -21,6 +21,7 @@ __all__ = [
     "deleted_ms",
     "deleted_s",
     "due_of",
+    "expired_before",
     "is_tombstone",
     "leaves_nothing",
     "read_times",
@@ -38,6 +39,12 @@ _TIMES_AT = 5
 _unpack_time_and_expiry = struct.Struct(">QQ").unpack_from
 _unpack_expiry = struct.Struct(">Q").unpack_from
 _EXPIRY_AT = EXPIRY.start
+
+
+def expired_before(record: bytes, successor: bytes) -> bool:
+    """Tell whether a record is one value that had expired when its successor was written: clean-up comes up to two
+    seconds later, and a key in demand is filled again sooner."""
+    return record[1] == VALUE and 0 < read_times(record)[1] <= read_times(successor)[0] >> 16
 
 
 def read_times(record: bytes) -> tuple[int, int]:

@@ -64,7 +64,7 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         causes[change][_moment(mint.event)] += 1
     for event in case.evidence.store_events:
-        if not event.place and event.cause is StoreCause.EXPIRE:
+        if not event.place and (event.cause is StoreCause.EXPIRE or _replaces_expired(event)):
             causes[KeyChange.EXPIRE][_moment(event)] += 1
         elif not event.place and event.cause is StoreCause.EVICT:
             causes[KeyChange.EVICT][_moment(event)] += 1
@@ -75,6 +75,14 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
         if left[moment] < 0:
             text = f"{each.node_id} had an event ({_name(each.change)}) at {each.at_s:.3f} s for nothing that happened"
             yield Violation("I17", each.key, text, (each.sequence,))
+
+
+def _replaces_expired(event: StoreEvent) -> bool:
+    """Tell whether all that a store held had expired when what takes its place was written."""
+    if event.before is None or event.after is None:
+        return False
+    written_ms = max((version.time >> 16 for version in decode(event.after).dots.values()), default=0)
+    return all(0 < version.expire_ms <= written_ms for version in decode(event.before).dots.values())
 
 
 def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
