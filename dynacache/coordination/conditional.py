@@ -84,17 +84,20 @@ def may_be_blind(prepared: Prepared, record: bytes | None) -> bool:
     An unconditional delete may: its tombstone then competes by time. So may a fill, which yields to all that it has not
     seen, and, at level one, what only adds to a counter or collection, but not on top of changes of a collection not
     known. At level one a node that holds a collection may also take the last member that it knows of, and go on with
-    the emptied collection; it may not put a counter in its place.
+    the emptied collection, to which a sloppy quorum may add as well; it may not put a counter in its place.
     """
     request = prepared.request
     if request.condition != WriteCondition.NONE or request.flags & FLAG_PREVIOUS:
         return False
     if request.operation == DELETE or request.fill is not None:
         return True
-    if request.level != Level.ONE or (record is not None and packed.is_partial(record)):
+    if record is not None and packed.is_partial(record):
         return False
     if is_emptied(record):
-        return request.operation == CALL
+        is_allowed = request.level == Level.ONE or (request.level == Level.QUORUM and only_adds(request))
+        return is_allowed and request.operation == CALL
+    if request.level != Level.ONE:
+        return False
     return prepared.confirms or only_adds(request)
 
 

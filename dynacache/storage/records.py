@@ -14,6 +14,7 @@ from dynacache.versioning.collected import is_collected, is_single
 from dynacache.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, MANY, TOMBSTONE, VALUE, decode
+from dynacache.versioning.packed import clean
 
 __all__ = [
     "EXPIRY",
@@ -42,9 +43,10 @@ _EXPIRY_AT = EXPIRY.start
 
 
 def expired_before(record: bytes, successor: bytes) -> bool:
-    """Tell whether a record is one value that had expired when its successor was written: clean-up comes up to two
+    """Tell whether a record had expired altogether when its successor was written: clean-up comes up to two
     seconds later, and a key in demand is filled again sooner."""
-    return record[1] == VALUE and 0 < read_times(record)[1] <= read_times(successor)[0] >> 16
+    left = clean(record, read_times(successor)[0] >> 16)
+    return left is None or is_tombstone(left)
 
 
 def read_times(record: bytes) -> tuple[int, int]:

@@ -137,8 +137,14 @@ def write(
 
     left, taken = visible.pages.without(gone) if gone else (visible.pages, [])
     pages = left.changed(minted, change)
-    goes_on = pages.count or may_lack_members(before, is_own, issuer, unasked)
-    version = _version(shape, time, now_ms, old, history_unknown, unasked) if goes_on else _gone(time, now_ms)
+    if pages.count:
+        version = _version(shape, time, now_ms, old, history_unknown, unasked)
+    elif may_lack_members(before, is_own, issuer, unasked):
+        # Dated just after what it replaces: having nothing to show, it must hide nothing that was written elsewhere.
+        replaced_time = max((each.time for each in old.dots.values()), default=time)
+        version = _version(shape, min(time, replaced_time + 1), now_ms, old, history_unknown, unasked)
+    else:
+        version = _gone(time, now_ms)
     context = {**old.context, dot[0]: dot[1]}
     if last_n:
         context[actor] = last_n

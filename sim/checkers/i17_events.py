@@ -82,7 +82,8 @@ def _replaces_expired(event: StoreEvent) -> bool:
     if event.before is None or event.after is None:
         return False
     written_ms = max((version.time >> 16 for version in decode(event.after).dots.values()), default=0)
-    return all(0 < version.expire_ms <= written_ms for version in decode(event.before).dots.values())
+    ends_ms = [version.expire_ms for version in decode(event.before).dots.values() if version.kind != TOMBSTONE]
+    return bool(ends_ms) and all(0 < end_ms <= written_ms for end_ms in ends_ms)
 
 
 def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:

@@ -8,8 +8,8 @@ from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.types import Level
 from dynacache.versioning.collected import Collection, opened
 from dynacache.wire.epoch_names import TAG
-from dynacache.wire.messages import CALL, DELETE, DONE, INCREMENT, NUMBER
-from tests.coordination.test_calls import KEY, NUMBERS, members
+from dynacache.wire.messages import CALL, DELETE, DONE, GET, INCREMENT, NUMBER, SET
+from tests.coordination.test_calls import KEY, NUMBERS, call, members
 from tests.coordination.test_invalidate import invalidate
 from tests.fake_cluster import FakeCluster
 
@@ -93,3 +93,23 @@ def test_a_quorum_that_has_no_member_frees_the_key(cluster: FakeCluster) -> None
     assert change(cluster, "n1", "set.remove", [b"missed"]) == 1
     assert healed(cluster) == set()
     assert change(cluster, "n2", "list.push_right", [b"a"]) == 1
+
+
+def test_an_emptied_collection_hides_nothing_that_others_wrote_meanwhile(cluster: FakeCluster) -> None:
+    cluster.cut_link("n2", "n1")
+    assert cluster.ask("n1", [SET, KEY, 1, b"value"], 0.02)[0] == DONE
+    empty_alone(cluster)
+    cluster.heal()
+    cluster.run(20.0)
+    assert cluster.ask("n2", [GET, KEY, Level.ALL])[3:] == [b"value"]
+
+
+def test_a_sloppy_quorum_adds_to_an_emptied_collection() -> None:
+    cluster = FakeCluster(5)
+    left, *others = cluster.owners(KEY)
+    assert change(cluster, others[0], "set.add", [b"a"], Level.ALL) == 1
+    for name in others:
+        cluster.kill(name)
+    cluster.run(3.0)
+    assert change(cluster, left, "set.remove", [b"a"], Level.ONE, 500) == 1
+    assert call(cluster, left, "set.add", [b"b"]) == 1

@@ -30,6 +30,16 @@ def test_its_expiry_is_told_once(name: str, message: list[Any]) -> None:
     assert [key for _, _, key in told(cluster, numbers)] == [b"k"]
 
 
+def test_the_expiry_of_a_counter_is_told_as_well() -> None:
+    cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
+    first = cluster.owners(b"k")[0]
+    cluster.ask(first, [INCREMENT, b"k", 1, Level.ALL, 500, 50], 0.02)
+    cluster.run(0.1)
+    assert told(cluster, numbers) == []
+    cluster.ask(first, [SET, b"k", RAW, b"new"])
+    assert told(cluster, numbers) == [(first, KeyChange.EXPIRE, b"k")]
+
+
 def test_it_is_created_anew_after_a_flush() -> None:
     cluster = FakeCluster(1)
     shared = cluster.nodes["n1"].shared
