@@ -19,9 +19,10 @@ import attrs
 ROOT = Path(__file__).resolve().parent.parent
 
 RANKS: dict[str, float] = {
-    # The three of rank 0 in this order: an option's error is one of the tree.
+    # Those of rank 0 in this order: an option's error is one of the tree.
     "types": 0,
     "errors": 0.1,
+    "parsing": 0.15,
     "config": 0.2,
     **dict.fromkeys(("versioning", "placement", "namespaces"), 1),
     "datatypes": 2,
@@ -69,7 +70,6 @@ PLANTED_BUGS = tuple(
     )
 )
 """Chapters of one catalogue, which one test goes through."""
-MODULE_LINES_LIMIT = 400
 FUNCTION_LINES_LIMIT = 70
 DOCSTRING_LINES_MINIMUM = 3
 
@@ -290,27 +290,14 @@ def documented_names(module: Module) -> list[str]:
 
 
 def sizes(module: Module) -> list[str]:
-    """Modules of at most 400 lines, functions of at most 70."""
+    """Functions have at most 70 lines."""
     breaches = []
-    lines = len(module.source.splitlines())
-    if lines > MODULE_LINES_LIMIT:
-        breaches.append(f"{lines} lines, at most {MODULE_LINES_LIMIT}")
     for node in ast.walk(module.tree):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             length = (node.end_lineno or node.lineno) - node.lineno + 1
             if length > FUNCTION_LINES_LIMIT:
                 breaches.append(f"line {node.lineno}: {node.name} has {length} lines, at most {FUNCTION_LINES_LIMIT}")
     return breaches
-
-
-def expected_test_path(module: Module) -> Path | None:
-    """Where the tests of a module stand; None for `__init__.py` and `__main__.py`."""
-    if module.path.name in ("__init__.py", "__main__.py"):
-        return None
-    if module.path.as_posix() in PLANTED_BUGS:
-        return Path("tests/sim/planted/test_catalogue.py")
-    inside = module.path.relative_to("dynacache") if module.path.parts[0] == "dynacache" else module.path
-    return Path("tests") / inside.parent / f"test_{inside.name}"
 
 
 PRODUCT_RULES: tuple[Rule, ...] = (

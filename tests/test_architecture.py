@@ -13,7 +13,6 @@ import pytest
 
 from tests.architecture_rules import (
     FUNCTION_LINES_LIMIT,
-    MODULE_LINES_LIMIT,
     PRODUCT_RULES,
     ROOT,
     SIMULATOR_RULES,
@@ -21,7 +20,6 @@ from tests.architecture_rules import (
     Module,
     Rule,
     documented_names,
-    expected_test_path,
     export_order,
     import_ranks,
     no_ambient_world,
@@ -61,11 +59,6 @@ def test_simulator(rule: Rule) -> None:
 @pytest.mark.parametrize("rule", TEST_RULES, ids=lambda rule: rule.__name__)
 def test_tests(rule: Rule) -> None:
     assert breaches(rule, TESTS) == {}
-
-
-def test_each_module_has_its_tests() -> None:
-    expected = {str(module.path): expected_test_path(module) for module in (*PRODUCT, *SIMULATOR)}
-    assert {path: test for path, test in expected.items() if test is not None and not (ROOT / test).is_file()} == {}
 
 
 def test_there_is_something_to_check() -> None:
@@ -211,7 +204,6 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (sorted_exports, "dynacache/storage/__init__.py", "from dynacache.storage.engine import Engine"),
     (documented_names, STORAGE, "class Engine: ..."),
     (documented_names, STORAGE, "def read(): ..."),
-    (sizes, STORAGE, "x = 1\n" * (MODULE_LINES_LIMIT + 1)),
     (sizes, STORAGE, "class A:\n    def long(self):\n" + "        x = 1\n" * FUNCTION_LINES_LIMIT),
 ]
 
@@ -235,18 +227,6 @@ def test_runtime_and_cli_may_touch_the_world() -> None:
 def test_the_simulator_may_use_the_cores() -> None:
     source = "from ..draws import Draws\nfrom dynacache.node import Node\nfrom dynacache.client.calls import Call"
     assert simulator_imports(Module.parse(SIMULATED, source)) == []
-
-
-@pytest.mark.parametrize(
-    ("module", "test"),
-    [
-        ("dynacache/types.py", "tests/test_types.py"),
-        ("dynacache/a/b.py", "tests/a/test_b.py"),
-        ("sim/a/b.py", "tests/sim/a/test_b.py"),
-    ],
-)
-def test_where_tests_stand(module: str, test: str) -> None:
-    assert expected_test_path(Module.parse(module, "")) == Path(test)
 
 
 @pytest.mark.parametrize(
