@@ -40,9 +40,15 @@ _unpack = msgpack.unpackb
 _pack_length = struct.Struct(">I").pack
 _SMALL_HEADERS: Final = tuple(bytes((0x90 | count,)) for count in range(16))
 _pack_array_header = struct.Struct(">BH").pack
+_Packer = msgpack.Packer
+_FIRST_BUFFER_BYTES: Final = 1024
 
-pack_message = msgpack.Packer(autoreset=True, use_bin_type=True).pack
-"""Encode one message (or a list of them); bytes stay bytes, text is UTF-8."""
+
+def pack_message(message: object) -> bytes:
+    """Encode one message, or a list of them. Safe in any thread and in signal handlers."""
+    # A shared packer is not re-entrant and keeps its largest buffer for ever. One with a small buffer is cheap to make.
+    packed: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(message)
+    return packed
 
 
 def frame_of_messages(messages: Sequence[Message]) -> bytes:
@@ -51,7 +57,7 @@ def frame_of_messages(messages: Sequence[Message]) -> bytes:
     Raises ValueError when a single message is larger than a frame may be.
     """
     if len(messages) <= MESSAGE_LIMIT_COUNT:
-        body: bytes = pack_message(messages)
+        body: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(messages)
         if len(body) <= FRAME_LIMIT_BYTES:
             return _pack_length(len(body)) + body
     return frame_of_packed([pack_message(message) for message in messages], len(messages))

@@ -1,5 +1,7 @@
 """Encoding loses nothing, sharing changes nothing, and no bytes at all can raise anything but ProtocolError."""
 
+import tracemalloc
+
 import msgpack
 import pytest
 from hypothesis import given
@@ -105,3 +107,26 @@ def test_malformed_bodies(body: bytes) -> None:
 def test_a_timestamp_becomes_an_integer() -> None:
     body = msgpack.packb([[7, msgpack.Timestamp(1, 5)]])
     assert messages_of_body(body) == [[7, 1_000_000_005]]
+
+
+@pytest.mark.parametrize("encode", [pack_message, frame_of_messages])
+def test_encoding_is_reentrant(encode):
+    inner = []
+
+    class Interrupting(dict):
+        def items(self):
+            inner.append(encode([[2, "inner"]]))
+            return super().items()
+
+    assert encode([[1, Interrupting(a=1)]]) == encode([[1, {"a": 1}]])
+    assert inner == [encode([[2, "inner"]])]
+
+
+@pytest.mark.parametrize("encode", [pack_message, frame_of_messages])
+def test_encoding_keeps_no_buffer(encode):
+    tracemalloc.start()
+    try:
+        encode([[1, bytes(8_000_000)]])
+        assert tracemalloc.get_traced_memory()[0] < 100_000
+    finally:
+        tracemalloc.stop()
