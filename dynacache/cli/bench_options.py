@@ -56,8 +56,12 @@ class BenchOptions:
     --seconds (30): what the operating system sees of it."""
     expiry: Annotated[bool, Parameter(negative=())] = False
     """Let --entries entries expire within ten seconds on a node under load: how late they are freed, pauses, p99."""
+    churn: Annotated[bool, Parameter(negative=())] = False
+    """Load three full nodes of --limit with sets, short TTLs, deletes, tag invalidations and collection writes for
+    --seconds (600) at --rate (2,000), with one node down for 30 % of the time. Reports errors, older values read, peak
+    memory and hit ratio."""
     limit: str = "512MiB"
-    """Memory of each node of --soak-memory and --shift-sizes."""
+    """Memory of each node of --churn, --soak-memory and --shift-sizes."""
     invalidate: Annotated[bool, Parameter(negative=())] = False
     """Invalidate a tag with no entry and with --entries tagged entries: the time of the answer, and of the sweep that
     follows, with its longest slice."""

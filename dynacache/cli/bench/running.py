@@ -18,6 +18,7 @@ from typing import Any
 import attrs
 
 from dynacache.cli.bench import exchange_cost, hit_ratio, invalidation, memory, redis_memory
+from dynacache.cli.bench.churn import churn
 from dynacache.cli.bench.exchange_report import exchange_answer, rest_answer
 from dynacache.cli.bench.expiry import expire
 from dynacache.cli.bench.hit_ratio_report import hit_ratio_answer
@@ -68,6 +69,8 @@ def run(options: BenchOptions, output: Output) -> int:
                 return show(_measured_entries(options), output)
             if options.soak_memory or options.shift_sizes or options.expiry:
                 return max([show(answer, output) for answer in _measured_memory(options)])
+            if options.churn:
+                return show(churn(options, parse_size(options.limit, "--limit"), _tell), output)
             if options.invalidate:
                 return show(invalidation_answer([invalidation.measure(each) for each in (0, options.entries)]), output)
             if options.types:
