@@ -20,6 +20,7 @@ from dynacache.client.calls import Call
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
+from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.scanning import selection
 from dynacache.client.sessions import Opened, SessionMemory, parse_token, requests_of_session
@@ -160,6 +161,7 @@ class Beginning(Typed[Any]):
     delete = _begun(Requests.delete)
     get_and_delete = _begun(Requests.get_and_delete)
     touch = _begun(Requests.touch)
+    persist = _begun(Requests.persist)
     increment = _begun(Requests.increment)
     append = _begun(Requests.append)
     length = _begun(Requests.length)
@@ -200,6 +202,7 @@ class SimulatedClient(Typed[AtOnce]):
     delete = _carried_out(Requests.delete)
     get_and_delete = _carried_out(Requests.get_and_delete)
     touch = _carried_out(Requests.touch)
+    persist = _carried_out(Requests.persist)
     increment = _carried_out(Requests.increment)
     append = _carried_out(Requests.append)
     length = _carried_out(Requests.length)
@@ -212,6 +215,7 @@ class SimulatedClient(Typed[AtOnce]):
     settings = _carried_out(Requests.settings)
     configure = _carried_out(Requests.configure)
     owners = _carried_out(Requests.owners)
+    ping = _carried_out(Requests.ping)
 
     def __repr__(self) -> str:
         return f"<simulated client {self.name}>"
@@ -272,7 +276,9 @@ class SimulatedClient(Typed[AtOnce]):
         calls = self._all(get_calls(self.requests, wanted, level, None, None), "get_many")
         return found_values(wanted, calls, self.wall_ms())
 
-    def set_many(self, values: Mapping[Key, Any], *, ttl: float | None = None, level: LevelName | None = None) -> None:
+    def set_many(
+        self, values: Mapping[Key, Any], *, ttl: Duration | None = None, level: LevelName | None = None
+    ) -> None:
         """Write several values, each on its own."""
         raise_failed(self._all(set_calls(self.requests, values, ttl, level, None), "set_many"))
 

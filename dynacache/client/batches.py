@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.client.calls import Call
-from dynacache.client.options import Options, checked_timeout_s
+from dynacache.client.options import Duration, Options, checked_timeout_s
 from dynacache.client.results import Reply
 from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
 from dynacache.namespaces.names import split
@@ -39,7 +39,7 @@ _SHOWN_CHARACTERS: Final = 60
 
 
 def batch_call(
-    options: Options, calls: Sequence[Call[Any]], level: Level | str | None, timeout: float | None
+    options: Options, calls: Sequence[Call[Any]], level: Level | str | None, timeout: Duration | None
 ) -> Call[list[Any]]:
     """Return one call for several. Raises InvalidRequest for too many, or for one that is no write of a key."""
     if not 0 < len(calls) <= BATCH_LIMIT_COUNT:

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from dynacache.client import results
 from dynacache.client.calls import Call
-from dynacache.client.options import Options, checked_timeout_s
+from dynacache.client.options import Duration, Options, checked_timeout_s
 from dynacache.client.results import Written
 from dynacache.client.values import Key, listed
 from dynacache.errors import InvalidRequest
@@ -84,19 +84,21 @@ class Invalidations:
         raise NotImplementedError
 
     def _invalidation(
-        self, kind: int, argument: bytes, strict: bool, level: Level | str | None, timeout: float | None
+        self, kind: int, argument: bytes, strict: bool, level: Level | str | None, timeout: Duration | None
     ) -> Call[bool]:
         write_level = self.options.write(level)
         message: list[Any] = [INVALIDATE, 0, kind, self.namespace.encode(), argument, write_level, 0, bool(strict)]
         timeout_s = None if timeout is None else checked_timeout_s(timeout)
         return Call(message, _INVALIDATE_TIMEOUT, None, results.read_applied, True, True, timeout_s)
 
-    def invalidate(self, key: Key, *, level: Level | str | None = None, timeout: float | None = None) -> Call[Written]:
+    def invalidate(
+        self, key: Key, *, level: Level | str | None = None, timeout: Duration | None = None
+    ) -> Call[Written]:
         """End the value of one key: the same as `delete`; true when there was one."""
         return self._delete(key, None, level, timeout)
 
     def invalidate_version(
-        self, key: Key, version: bytes, *, level: Level | str | None = None, timeout: float | None = None
+        self, key: Key, version: bytes, *, level: Level | str | None = None, timeout: Duration | None = None
     ) -> Call[Written]:
         """End exactly what the ``version`` of an earlier answer covers; what was written since stays, also members of a
         collection that were added or changed since.
@@ -109,7 +111,7 @@ class Invalidations:
         return self._delete(key, version, level, timeout)
 
     def _delete(
-        self, key: Key, version: bytes | None, level: Level | str | None, timeout: float | None
+        self, key: Key, version: bytes | None, level: Level | str | None, timeout: Duration | None
     ) -> Call[Written]:
         encoded = self._key(key)
         message = [DELETE, 0, encoded, self.options.write(level), 0, 0, 0, version, self._operation_id()]
@@ -117,7 +119,7 @@ class Invalidations:
         return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, timeout_s)
 
     def invalidate_tag(
-        self, tag: Key, *, strict: bool = True, level: Level | str | None = None, timeout: float | None = None
+        self, tag: Key, *, strict: bool = True, level: Level | str | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
         """End every value of this namespace that was written with a tag up to now; return True once the level is
         reached, which takes the same time for one value and for a million.
@@ -130,7 +132,7 @@ class Invalidations:
         return self._invalidation(TAG, tag_bytes(tag), strict, level, timeout)
 
     def invalidate_pattern(
-        self, pattern: Key, *, strict: bool = True, level: Level | str | None = None, timeout: float | None = None
+        self, pattern: Key, *, strict: bool = True, level: Level | str | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
         """End every value of this namespace whose key matches a pattern: ``*`` any bytes, ``?`` one, ``[a-z]`` one of a
         set, a backslash takes the next as it is; otherwise as `invalidate_tag`.
@@ -141,7 +143,7 @@ class Invalidations:
         return self._invalidation(PATTERN, _encoded("pattern", pattern, PATTERN_LIMIT_BYTES), strict, level, timeout)
 
     def flush(
-        self, *, strict: bool = True, level: Level | str | None = None, timeout: float | None = None
+        self, *, strict: bool = True, level: Level | str | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
         """End every value of this namespace, and of no other; otherwise as `invalidate_tag`."""
         return self._invalidation(FLUSH, b"", strict, level, timeout)

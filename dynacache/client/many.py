@@ -13,6 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from dynacache.client.calls import Call
+from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key, listed
 from dynacache.errors import DynacacheError
@@ -26,22 +27,26 @@ def get_calls(
     requests: Requests,
     keys: Sequence[Key],
     level: LevelName | None,
-    timeout: float | None,
-    max_staleness: float | None,
+    timeout: Duration | None,
+    max_staleness: Duration | None,
 ) -> list[Call[Any]]:
     """One read for each key."""
     return [requests.get(key, _MISSING, level=level, timeout=timeout, max_staleness=max_staleness) for key in keys]
 
 
 def set_calls(
-    requests: Requests, values: Mapping[Key, Any], ttl: float | None, level: LevelName | None, timeout: float | None
+    requests: Requests,
+    values: Mapping[Key, Any],
+    ttl: Duration | None,
+    level: LevelName | None,
+    timeout: Duration | None,
 ) -> list[Call[Any]]:
     """One unconditional write for each key."""
     return [requests.set(key, value, ttl=ttl, level=level, timeout=timeout) for key, value in values.items()]
 
 
 def delete_calls(
-    requests: Requests, keys: Iterable[Key], level: LevelName | None, timeout: float | None
+    requests: Requests, keys: Iterable[Key], level: LevelName | None, timeout: Duration | None
 ) -> list[Call[Any]]:
     """One unconditional delete for each key."""
     return [requests.delete(key, level=level, timeout=timeout) for key in listed("keys", keys)]

@@ -14,7 +14,8 @@ its bound now will then be held to it, with no change.
 """
 
 import math
-from typing import Final
+from datetime import timedelta
+from typing import Any, Final
 
 import attrs
 
@@ -22,7 +23,20 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, WriteCondition
 
-__all__ = ["LEVEL_DEFAULT", "TIMEOUT_LIMIT_S", "Options", "checked_timeout_s", "condition_of", "level_of", "ttl_ms_of"]
+__all__ = [
+    "LEVEL_DEFAULT",
+    "TIMEOUT_LIMIT_S",
+    "Duration",
+    "Options",
+    "checked_timeout_s",
+    "condition_of",
+    "level_of",
+    "seconds_of",
+    "ttl_ms_of",
+]
+
+Duration = float | timedelta
+"""Seconds, or a `datetime.timedelta`."""
 
 LEVEL_DEFAULT: Final = 0
 """On the wire: the namespace's own default level."""
@@ -31,13 +45,18 @@ _TTL_LIMIT_S: Final = 2.0**30
 _BY_NAME: Final = {level.name.lower(): level for level in Level}
 
 
+def seconds_of(duration: object) -> Any:
+    """Convert a timedelta to seconds; return anything else unchanged, for the caller to check."""
+    return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
 def level_of(level: object) -> int:
     """The wire form of a level; None is the namespace's default. Raises InvalidRequest."""
     if level is None:
         return LEVEL_DEFAULT
     if isinstance(level, Level):
         return int(level)
-    found = _BY_NAME.get(level) if isinstance(level, str) else None
+    found = _BY_NAME.get(level.lower().replace("-", "_")) if isinstance(level, str) else None
     if found is None:
         raise InvalidRequest(f"level: got {level!r}, expected one of {', '.join(_BY_NAME)}")
     return int(found)
@@ -45,6 +64,7 @@ def level_of(level: object) -> int:
 
 def checked_timeout_s(timeout: object) -> float:
     """A timeout in seconds; raises InvalidRequest unless it is above 0 and at most an hour."""
+    timeout = seconds_of(timeout)
     if not isinstance(timeout, int | float) or not 0 < timeout <= TIMEOUT_LIMIT_S:
         raise InvalidRequest(f"timeout: got {timeout!r}, expected seconds above 0, at most {TIMEOUT_LIMIT_S:.0f}")
     return float(timeout)
@@ -55,6 +75,7 @@ def ttl_ms_of(ttl: object) -> int:
     InvalidRequest."""
     if ttl is None:
         return 0
+    ttl = seconds_of(ttl)
     if ttl == math.inf:
         return NEVER_MS
     if not isinstance(ttl, int | float) or not 0 < ttl <= _TTL_LIMIT_S:
@@ -74,18 +95,18 @@ class Options:
     read_level: int = attrs.field(default=None, converter=level_of)
     write_level: int = attrs.field(default=None, converter=level_of)
     timeout_s: float = attrs.field(default=5.0, converter=checked_timeout_s)
-    max_staleness: float | None = None
+    max_staleness: float | None = attrs.field(default=None, converter=seconds_of)
 
     def __attrs_post_init__(self) -> None:
         """Check what no converter has checked."""
         _check_staleness(self.max_staleness)
 
-    def read(self, level: Level | str | None, max_staleness: float | None) -> tuple[int, bool]:
+    def read(self, level: Level | str | None, max_staleness: Duration | None) -> tuple[int, bool]:
         """The wire level of a read, and whether any owner will do (else the first one, where writes go too)."""
         if max_staleness is None:
             max_staleness = self.max_staleness
         else:
-            _check_staleness(max_staleness)
+            _check_staleness(seconds_of(max_staleness))
         if max_staleness:
             return Level.ONE.value, True
         return (self.read_level if level is None else level_of(level)), False

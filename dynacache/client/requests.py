@@ -17,6 +17,7 @@ everywhere. While no node fails, all clients ask the same coordinator for a key,
 """
 
 import itertools
+import math
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
@@ -27,7 +28,7 @@ from dynacache.client.addresses import parse_addresses
 from dynacache.client.calls import Call
 from dynacache.client.compression import compress
 from dynacache.client.invalidations import appendix
-from dynacache.client.options import Options, checked_timeout_s, condition_of, level_of, ttl_ms_of
+from dynacache.client.options import Duration, Options, checked_timeout_s, condition_of, level_of, ttl_ms_of
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.single_key import SingleKey
 from dynacache.client.values import Key, encode_key, encode_value
@@ -74,7 +75,7 @@ def _checked_delta(delta: object) -> int:
     return int(delta)
 
 
-def _timeout_s(timeout: float | None) -> float | None:
+def _timeout_s(timeout: Duration | None) -> float | None:
     return None if timeout is None else checked_timeout_s(timeout)
 
 
@@ -112,8 +113,8 @@ class Requests(SingleKey):
         decode: Decoder,
         default: Any,
         level: LevelName | None,
-        timeout: float | None,
-        max_staleness: float | None,
+        timeout: Duration | None,
+        max_staleness: Duration | None,
     ) -> Call[Any]:
         encoded = self._key(key)
         wire_level, spread = self.options.read(level, max_staleness)
@@ -126,8 +127,8 @@ class Requests(SingleKey):
         default: Any = None,
         *,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[Any]:
         """Return the value of a key, or ``default`` when there is none; `fetch` tells why there is none."""
         return self._read(key, 0, results.read_value, default, level, timeout, max_staleness)
@@ -137,8 +138,8 @@ class Requests(SingleKey):
         key: Key,
         *,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[bool]:
         """Return whether the key has a value."""
         return self._read(key, FLAG_NO_PAYLOAD, results.read_found, None, level, timeout, max_staleness)
@@ -148,8 +149,8 @@ class Requests(SingleKey):
         key: Key,
         *,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[float | None]:
         """Return the seconds left to live: None when it never expires, 0.0 when the key has no value."""
         flags = FLAG_NO_PAYLOAD | FLAG_METADATA
@@ -163,8 +164,8 @@ class Requests(SingleKey):
         siblings: bool = False,
         receipt: bool = False,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[Fetched]:
         """Return the value with its version, times and time to live, or the reason of the miss.
 
@@ -173,7 +174,7 @@ class Requests(SingleKey):
         flags = FLAG_METADATA | (FLAG_SIBLINGS if siblings else 0) | (FLAG_RECEIPT if receipt else 0)
         return self._read(key, flags, results.read_fetched, default, level, timeout, max_staleness)
 
-    def entry(self, key: Key, *, level: LevelName | None = None, timeout: float | None = None) -> Call[Fetched]:
+    def entry(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Fetched]:
         """Return all that is known of an entry, as `fetch` without options does: value, version, times, size, ..."""
         return self.fetch(key, level=level, timeout=timeout)
 
@@ -182,7 +183,7 @@ class Requests(SingleKey):
         key: Key,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         sliding: bool = False,
         only_if_absent: bool = False,
         only_if_present: bool = False,
@@ -192,7 +193,7 @@ class Requests(SingleKey):
         tags: Iterable[Key] = (),
         fill: bytes | None = None,
         level: LevelName | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Written]:
         """Write a value, to live ``ttl`` seconds; return a `Written`, true when it was applied.
 
@@ -242,7 +243,7 @@ class Requests(SingleKey):
         previous: bool = False,
         receipt: bool = False,
         level: LevelName | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Written]:
         """Delete a key; on demand only while it has the ``version`` of an earlier answer, judged as in `set`.
 
@@ -260,44 +261,62 @@ class Requests(SingleKey):
         return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, repeatable, True, _timeout_s(timeout))
 
     def touch(
-        self, key: Key, ttl: float | None, *, level: LevelName | None = None, timeout: float | None = None
+        self, key: Key, ttl: Duration | None, *, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """Give the value ``ttl`` seconds to live from now, as in `set`; return False when the key has no value.
+        """Set the TTL of a key of any type, counted from now; return False if the key does not exist.
 
-        Extending a life makes no new version, so it never undoes another client's write; shortening or ending its limit
-        is a write over the version that was found. Raises WrongType where only extending is possible (counters).
+        None means the namespace's default TTL, as in `set`. Use `persist` to remove the TTL.
         """
         encoded = self._key(key)
         message = [TOUCH, 0, encoded, ttl_ms_of(ttl), self.options.write(level), 0]
         return Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, _timeout_s(timeout))
+
+    def persist(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[bool]:
+        """Remove the TTL of a key; return False if the key does not exist. A namespace's maximum TTL still applies."""
+        return self.touch(key, math.inf, level=level, timeout=timeout)
 
     def increment(
         self,
         key: Key,
         delta: int = 1,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
+        ttl_on_create: bool = False,
         level: LevelName | None = None,
-        timeout: float | None = None,
-    ) -> Call[int]:
-        """Add ``delta`` to a counter, which starts at 0; return its value as its coordinator sees it.
+        timeout: Duration | None = None,
+    ) -> Call[int | float]:
+        """Add ``delta`` to a counter, which starts at 0, and return the sum: a float if the key held a float.
 
-        With ``ttl`` the counter lives so many seconds from now; without it, it keeps the expiry that it has.
-        Concurrent increments all count, whoever coordinates them. One of unknown fate is never retried: it raises an
-        UncertainError, and the counter may or may not have moved. Raises WrongType for a key that holds something else.
+        ``ttl`` sets the key's TTL; without it the TTL is kept. With ``ttl_on_create=True`` it is set only if this call
+        creates the key, which gives a fixed window for rate limits.
+
+        Concurrent increments all count. One whose outcome is unknown is never retried and raises an UncertainError.
+        Raises WrongType if the key does not hold a number.
         """
         encoded = self._key(key)
-        message = [INCREMENT, 0, encoded, _checked_delta(delta), self.options.write(level), 0, ttl_ms_of(ttl)]
-        return Call(message, _INCREMENT_TIMEOUT, encoded, results.read_number, False, True, _timeout_s(timeout))
+        message: list[Any] = [
+            INCREMENT,
+            0,
+            encoded,
+            _checked_delta(delta),
+            self.options.write(level),
+            0,
+            ttl_ms_of(ttl),
+        ]
+        if ttl_on_create:
+            if ttl is None:
+                raise InvalidRequest("ttl_on_create: needs a ttl")
+            message += [None, None, True]
+        return Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, _timeout_s(timeout))
 
-    def owners(self, key: Key, *, timeout: float | None = None) -> Call[Any]:
+    def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
         """Return what a node reports of the owners of a key: a map of plain values."""
         encoded = self._key(key)
         message = [REPORT, 0, "owners", encoded]
         return Call(message, _NO_TIMEOUT, encoded, results.read_report, True, False, _timeout_s(timeout))
 
     def report(
-        self, topic: str, argument: Any = None, *, address: str | None = None, timeout: float | None = None
+        self, topic: str, argument: Any = None, *, address: str | None = None, timeout: Duration | None = None
     ) -> Call[Any]:
         """Return a node's report on a topic ("status", "owners", "ready", "statistics", ...): a map of plain values.
 
@@ -314,7 +333,7 @@ class Requests(SingleKey):
         arguments: Mapping[str, Any] | None = None,
         *,
         address: str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Any]:
         """Order a node to do something ("join", "leave", "drain", "remove", "repair", "handoff_limit"); return a map
         that tells what has begun.
@@ -328,7 +347,7 @@ class Requests(SingleKey):
         call.address = None if address is None else parse_addresses(address)[0]
         return call
 
-    def settings(self, *, timeout: float | None = None) -> Call[Any]:
+    def settings(self, *, timeout: Duration | None = None) -> Call[Any]:
         """Return the settings of the namespace and what the node asked holds of it: a map with ``version``,
         ``settings``, ``entries``, ``bytes``."""
         return self.report("namespaces", self.namespace, timeout=timeout)
@@ -339,7 +358,7 @@ class Requests(SingleKey):
         *,
         version: int | None = None,
         level: LevelName = "quorum",
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Any]:
         """Change some settings of the namespace; return its settings then, as `settings` does.
 
@@ -354,10 +373,10 @@ class Requests(SingleKey):
             arguments["version"] = version
         return self.command("namespace_set", arguments, timeout=timeout)
 
-    def status(self, *, address: str | None = None, timeout: float | None = None) -> Call[Any]:
+    def status(self, *, address: str | None = None, timeout: Duration | None = None) -> Call[Any]:
         """Return a node's view of the cluster: a map of plain values. ``address``: of exactly this node."""
         return self.report("status", address=address, timeout=timeout)
 
-    def ping(self) -> Call[None]:
-        """Return nothing, once the node has given a sign of life."""
-        return Call([PING, 0], _NO_TIMEOUT, None, results.read_nothing, False, False)
+    def ping(self, *, timeout: Duration | None = None) -> Call[bool]:
+        """Return True once any node answers; raises a DynacacheError if none does."""
+        return Call([PING, 0], _NO_TIMEOUT, None, results.read_pong, True, False, _timeout_s(timeout))

@@ -38,10 +38,11 @@ __all__ = [
     "read_fetched",
     "read_found",
     "read_length",
-    "read_nothing",
     "read_number",
+    "read_pong",
     "read_previous",
     "read_report",
+    "read_sum",
     "read_ttl",
     "read_value",
     "read_written",
@@ -224,10 +225,17 @@ def read_previous(reply: Reply, default: Any, _: int) -> Any:
 
 
 def read_number(reply: Reply, _: Any, __: int) -> int:
-    """The counter's value."""
+    """An integer."""
     if reply[0] != NUMBER or type(reply[2]) is not int:
         raise _unexpected(reply)
     return reply[2]
+
+
+def read_sum(reply: Reply, _: Any, __: int) -> int | float:
+    """The result of an increment."""
+    if reply[0] == NUMBER and type(reply[2]) is float:
+        return reply[2]
+    return read_number(reply, None, 0)
 
 
 def read_length(reply: Reply, _: Any, __: int) -> int:
@@ -264,10 +272,11 @@ def read_report(reply: Reply, _: Any, __: int) -> Any:
     return reply[2]
 
 
-def read_nothing(reply: Reply, _: Any, __: int) -> None:
-    """Nothing: the node answered a ping."""
+def read_pong(reply: Reply, _: Any, __: int) -> bool:
+    """True: the node answered a ping."""
     if reply[0] != PONG:
         raise _unexpected(reply)
+    return True
 
 
 def _unexpected(reply: Reply) -> ProtocolError:

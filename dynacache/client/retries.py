@@ -21,6 +21,7 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.options import seconds_of
 from dynacache.client.results import error_of
 from dynacache.client.routing import FAILURES_BEFORE_AVOIDING
 from dynacache.errors import (
@@ -46,11 +47,11 @@ class RetryPolicy:
 
     attempts_limit: int = 10
     """Attempts of one call, the first included."""
-    attempt_timeout_s: float = 1.0
+    attempt_timeout_s: float = attrs.field(default=1.0, converter=seconds_of)
     """Longest time given to one attempt of a call that may be repeated."""
-    backoff_first_s: float = 0.02
+    backoff_first_s: float = attrs.field(default=0.02, converter=seconds_of)
     """Delay before the second attempt at the cluster; doubles at each further one."""
-    backoff_longest_s: float = 1.0
+    backoff_longest_s: float = attrs.field(default=1.0, converter=seconds_of)
     """Longest delay between attempts."""
 
 

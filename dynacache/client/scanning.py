@@ -19,7 +19,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.options import checked_timeout_s, level_of
+from dynacache.client.options import Duration, checked_timeout_s, level_of
 from dynacache.client.results import Reply
 from dynacache.client.routing import Endpoint
 from dynacache.client.values import Key
@@ -102,7 +102,7 @@ def prefix_bytes(name: str, value: object) -> bytes:
     return encoded
 
 
-def page_call(wanted: Selection, cursor: bytes | None, timeout: float | None, flags: int = 0) -> Call[ScanPage]:
+def page_call(wanted: Selection, cursor: bytes | None, timeout: Duration | None, flags: int = 0) -> Call[ScanPage]:
     """Ask for the page behind a cursor (None: the first). Raises InvalidRequest."""
     place = cursor or b""
     partition, _ = unpack_cursor(place)
@@ -134,7 +134,7 @@ class ScanWalk:
 
     wanted: Selection
     level: int
-    timeout: float | None
+    timeout: Duration | None
     owners: Callable[[int], Sequence[tuple[Endpoint, bool]]]
     numbers: Callable[[bytes], range] = _any_number
     cursor: bytes = b""
@@ -150,7 +150,7 @@ class ScanWalk:
         cls,
         wanted: Selection,
         level: Level | str | None,
-        timeout: float | None,
+        timeout: Duration | None,
         owners: Callable[[int], Sequence[tuple[Endpoint, bool]]],
         numbers: Callable[[bytes], range] = _any_number,
     ) -> "ScanWalk":

@@ -14,7 +14,7 @@ from typing import Any
 from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.client.invalidations import Invalidations
-from dynacache.client.options import checked_timeout_s, ttl_ms_of
+from dynacache.client.options import Duration, checked_timeout_s, ttl_ms_of
 from dynacache.client.results import Written
 from dynacache.client.values import Key, encode_value
 from dynacache.errors import InvalidRequest
@@ -48,9 +48,9 @@ class SingleKey(Invalidations):
         key: Key,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Written]:
         """Write a value if the key has none; true when it was written: ``set(..., only_if_absent=True)``."""
         return self.set(key, value, ttl=ttl, only_if_absent=True, level=level, timeout=timeout)
@@ -60,9 +60,9 @@ class SingleKey(Invalidations):
         key: Key,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Written]:
         """Write a value if the key has one; true when it was written: ``set(..., only_if_present=True)``."""
         return self.set(key, value, ttl=ttl, only_if_present=True, level=level, timeout=timeout)
@@ -73,9 +73,9 @@ class SingleKey(Invalidations):
         version: bytes,
         value: Any,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Written]:
         """Write a value if the key still has the ``version`` of an earlier answer; true when it was written. The
         `Written` has the new version."""
@@ -89,9 +89,9 @@ class SingleKey(Invalidations):
         value: Any,
         default: Any = None,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Any]:
         """Write a value and return the one it replaced, or ``default``.
 
@@ -108,7 +108,7 @@ class SingleKey(Invalidations):
         default: Any = None,
         *,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[Any]:
         """Delete a key and return the value it had, or ``default``; two callers may both get it: see `get_and_set`."""
         call: Call[Any] = self.delete(key, previous=True, level=level, timeout=timeout)
@@ -120,9 +120,9 @@ class SingleKey(Invalidations):
         key: Key,
         value: str | bytes,
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: Level | str | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Call[int]:
         """Put text behind the text of a key, or bytes behind its bytes; return the length that the value has then.
 
@@ -145,8 +145,8 @@ class SingleKey(Invalidations):
         key: Key,
         *,
         level: Level | str | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[int]:
         """Return how many characters the text of a key has, or how many bytes; 0 when it has no value. The value stays
         where it is. Raises WrongType for any other value."""
@@ -162,8 +162,8 @@ class SingleKey(Invalidations):
         default: Any = None,
         *,
         level: Level | str | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> Call[Any]:
         """Return ``value[start:stop]`` of a text or of bytes, or ``default`` when there is no value. Only that part
         travels. Raises WrongType for any other value."""

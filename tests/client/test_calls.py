@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, Call, chunks
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.client.results import read_nothing
+from dynacache.client.results import read_pong
 from dynacache.errors import ProtocolError, TimedOut, UncertainError
 from dynacache.wire.messages import CALL, DONE, VALUE
 
@@ -57,7 +57,7 @@ def test_batches_hold_every_call_once_within_the_limits(sizes: list[int]) -> Non
 
 def test_what_is_pushed_to_a_list_counts_in_a_batch() -> None:
     half = b"x" * (BATCH_LIMIT_BYTES // 2 + 1)
-    calls: list[Call[Any]] = [Call([CALL, 0, b"k", 64, [[half]], 0, 0], 6, b"k", read_nothing, False, True)] * 3
+    calls: list[Call[Any]] = [Call([CALL, 0, b"k", 64, [[half]], 0, 0], 6, b"k", read_pong, False, True)] * 3
     assert [len(batch) for batch in chunks(calls)] == [1, 1, 1]
 
 

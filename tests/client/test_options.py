@@ -19,7 +19,7 @@ def test_no_level_is_the_namespace_default() -> None:
     assert level_of(None) == LEVEL_DEFAULT == 0
 
 
-@pytest.mark.parametrize("level", ["QUORUM", "two", 2, 0, True, b"one"])
+@pytest.mark.parametrize("level", ["most", "two", 2, 0, True, b"one"])
 def test_other_levels_are_refused(level: Any) -> None:
     with pytest.raises(InvalidRequest, match="strict_quorum"):
         level_of(level)

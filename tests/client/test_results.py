@@ -101,7 +101,7 @@ def test_the_rest() -> None:
     assert results.read_applied([DONE, 1, False], None, NOW_MS) is False
     assert results.read_number([NUMBER, 1, -7], None, NOW_MS) == -7
     assert results.read_report([REPORTED, 1, {"a": 1}], None, NOW_MS) == {"a": 1}
-    results.read_nothing([PONG, 1], None, NOW_MS)
+    results.read_pong([PONG, 1], None, NOW_MS)
 
 
 def test_what_a_receipt_does_not_tell_is_empty() -> None:
@@ -110,7 +110,7 @@ def test_what_a_receipt_does_not_tell_is_empty() -> None:
 
 
 DECODERS = [
-    *(results.read_applied, results.read_fetched, results.read_found, results.read_nothing, results.read_number),
+    *(results.read_applied, results.read_fetched, results.read_found, results.read_pong, results.read_number),
     *(results.read_previous, results.read_report, results.read_ttl, results.read_value, results.read_written),
 ]
 

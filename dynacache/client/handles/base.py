@@ -14,11 +14,24 @@ three times.
 
 import functools
 from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
-from typing import Any, ClassVar, Concatenate, Final, Generic, ParamSpec, Protocol, TypedDict, TypeVar, cast, overload
+from typing import (
+    Any,
+    ClassVar,
+    Concatenate,
+    Final,
+    Generic,
+    ParamSpec,
+    Protocol,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    cast,
+    overload,
+)
 
 from dynacache.client.calls import Call
 from dynacache.client.invalidations import tags_field
-from dynacache.client.options import checked_timeout_s, ttl_ms_of
+from dynacache.client.options import Duration, checked_timeout_s, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decoder, Reply
 from dynacache.client.values import Key, encode_key
@@ -74,7 +87,7 @@ class Reading(TypedDict, total=False):
     """Options of methods that read: ``level`` and ``timeout`` (seconds), as everywhere."""
 
     level: LevelName | None
-    timeout: float | None
+    timeout: Duration | None
 
 
 class Writing(Reading, total=False):
@@ -82,7 +95,7 @@ class Writing(Reading, total=False):
     it a collection keeps its life, and a new one lives as long as its namespace says. ``tags`` are words by which
     `invalidate_tag` ends what the call writes; without them that has the tags that the collection was begun with."""
 
-    ttl: float | None
+    ttl: Duration | None
     tags: Iterable[Key]
 
 
@@ -103,56 +116,6 @@ class Carrier(Protocol):
         ...
 
 
-class Handle(Generic[ModeT]):
-    """One key, with the operations of one type. It costs nothing to make: nothing is sent before a method is called,
-    and a key that is not there is an empty collection. ``cache.ttl``, ``touch``, ``exists`` and ``delete`` are for all
-    of it, by its key."""
-
-    __slots__ = ("_carrier", "key")
-
-    type_name: ClassVar[str]
-    """As in the names of operations (`datatypes.operations`)."""
-
-    def __init__(self, carrier: Carrier, key: Key) -> None:
-        """Of a client, or of its handle on a namespace."""
-        self._carrier = carrier
-        self.key = key
-
-    def __repr__(self) -> str:
-        return f"{type(self).__name__}({self.key!r})"
-
-    def _call(
-        self,
-        name: str,
-        arguments: Sequence[Any],
-        decode: Decoder,
-        default: Any = None,
-        *,
-        key: Key | None = None,
-        ttl: float | None = None,
-        tags: Iterable[Key] = (),
-        level: LevelName | None = None,
-        timeout: float | None = None,
-    ) -> Call[Any]:
-        """Build the call of an operation on this key, or on another one of the same type."""
-        operation = _BY_NAME[f"{self.type_name}.{name}"]
-        operation.check(arguments)
-        requests = self._carrier.requests
-        encoded = encode_key(self.key if key is None else key, requests.head)
-        writes = operation.writes
-        wire_level, spread = (requests.options.write(level), False) if writes else requests.options.read(level, None)
-        message = [CALL, 0, encoded, operation.number, list(arguments), wire_level, 0]
-        words = tags_field(tags)
-        if ttl is not None or words:
-            if not writes:
-                raise InvalidRequest(f"{operation.name}: got a ttl or tags, which a read does not change; see touch")
-            message.append(ttl_ms_of(ttl))
-        if words:
-            message.append(words)
-        timeout_s = None if timeout is None else checked_timeout_s(timeout)
-        return Call(message, _TIMEOUT_POSITION, encoded, decode, not writes, writes, timeout_s, spread, default)
-
-
 def returned(convert: Callable[[Any, Any], Any] = lambda result, _: result) -> Decoder:
     """Return the decoder that gives what ``convert`` makes of an operation's result and the call's default."""
 
@@ -170,11 +133,11 @@ class Operation(Protocol[P, R_co]):
     @overload
     def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
     @overload
-    def __get__(self, handle: Handle[Awaited], owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
+    def __get__(self, handle: "Handle[Awaited]", owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
     @overload
-    def __get__(self, handle: Handle[AtOnce], owner: Any = None) -> Callable[P, R_co]: ...
+    def __get__(self, handle: "Handle[AtOnce]", owner: Any = None) -> Callable[P, R_co]: ...
     @overload
-    def __get__(self, handle: Handle[Noted], owner: Any = None) -> Callable[P, int]: ...
+    def __get__(self, handle: "Handle[Noted]", owner: Any = None) -> Callable[P, int]: ...
 
 
 class Several(Protocol[P, R_co]):
@@ -183,9 +146,9 @@ class Several(Protocol[P, R_co]):
     @overload
     def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
     @overload
-    def __get__(self, handle: Handle[Awaited], owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
+    def __get__(self, handle: "Handle[Awaited]", owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
     @overload
-    def __get__(self, handle: Handle[AtOnce], owner: Any = None) -> Callable[P, R_co]: ...
+    def __get__(self, handle: "Handle[AtOnce]", owner: Any = None) -> Callable[P, R_co]: ...
 
 
 def operation(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
@@ -206,3 +169,63 @@ def several(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
 
     functools.update_wrapper(method, build)
     return cast("Several[P, R]", method)
+
+
+class Handle(Generic[ModeT]):
+    """One key, with the operations of one type. It costs nothing to make: nothing is sent before a method is called,
+    and a key that is not there is an empty collection. ``cache.ttl``, ``touch``, ``exists`` and ``delete`` are for all
+    of it, by its key."""
+
+    __slots__ = ("_carrier", "key")
+
+    type_name: ClassVar[str]
+    """As in the names of operations (`datatypes.operations`)."""
+
+    def __init__(self, carrier: Carrier, key: Key) -> None:
+        """Of a client, or of its handle on a namespace."""
+        self._carrier = carrier
+        self.key = key
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.key!r})"
+
+    @operation
+    def touch(self, ttl: Duration | None, **options: Unpack[Reading]) -> Call[bool]:
+        """Set the TTL of the key; return False if it does not exist."""
+        return self._carrier.requests.touch(self.key, ttl, **options)
+
+    @operation
+    def persist(self, **options: Unpack[Reading]) -> Call[bool]:
+        """Remove the TTL of the key; return False if it does not exist."""
+        return self._carrier.requests.persist(self.key, **options)
+
+    def _call(
+        self,
+        name: str,
+        arguments: Sequence[Any],
+        decode: Decoder,
+        default: Any = None,
+        *,
+        key: Key | None = None,
+        ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Any]:
+        """Build the call of an operation on this key, or on another one of the same type."""
+        operation = _BY_NAME[f"{self.type_name}.{name}"]
+        operation.check(arguments)
+        requests = self._carrier.requests
+        encoded = encode_key(self.key if key is None else key, requests.head)
+        writes = operation.writes
+        wire_level, spread = (requests.options.write(level), False) if writes else requests.options.read(level, None)
+        message = [CALL, 0, encoded, operation.number, list(arguments), wire_level, 0]
+        words = tags_field(tags)
+        if ttl is not None or words:
+            if not writes:
+                raise InvalidRequest(f"{operation.name}: got a ttl or tags, which a read does not change; see touch")
+            message.append(ttl_ms_of(ttl))
+        if words:
+            message.append(words)
+        timeout_s = None if timeout is None else checked_timeout_s(timeout)
+        return Call(message, _TIMEOUT_POSITION, encoded, decode, not writes, writes, timeout_s, spread, default)

@@ -17,6 +17,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing, operation, returned, several
+from dynacache.client.options import Duration
 from dynacache.client.values import Key
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.bit_chunks import OFFSET_LIMIT, combined, count, positions
@@ -97,7 +98,7 @@ class Bitmap(Handle[ModeT]):
         return Bits(combined("xor", (yield self._all(others, options))))
 
     @several
-    def merge(self, *others: Key, ttl: float | None = None, **options: Unpack[Reading]) -> Steps[int]:
+    def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[int]:
         """Set the bits here that are set in bitmaps under other keys; return how many were clear. Done again after an
         error it does no harm."""
         chunks = combined("or", (yield [self._call("chunks", [], _plain, key=key, **options) for key in others]))

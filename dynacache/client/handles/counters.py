@@ -11,6 +11,7 @@ from typing import Any, Unpack
 
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, operation
+from dynacache.client.options import Duration
 
 __all__ = ["Counter"]
 
@@ -22,14 +23,18 @@ class Counter(Handle[ModeT]):
     type_name = "counter"
 
     @operation
-    def increment(self, by: int = 1, *, ttl: float | None = None, **options: Unpack[Reading]) -> Call[int]:
+    def increment(
+        self, by: int = 1, *, ttl: Duration | None = None, ttl_on_create: bool = False, **options: Unpack[Reading]
+    ) -> Call[int | float]:
         """Add to the counter; return its value as its coordinator sees it. Concurrent increments all count. O(1)."""
-        return self._carrier.requests.increment(self.key, by, ttl=ttl, **options)
+        return self._carrier.requests.increment(self.key, by, ttl=ttl, ttl_on_create=ttl_on_create, **options)
 
     @operation
-    def decrement(self, by: int = 1, *, ttl: float | None = None, **options: Unpack[Reading]) -> Call[int]:
+    def decrement(
+        self, by: int = 1, *, ttl: Duration | None = None, ttl_on_create: bool = False, **options: Unpack[Reading]
+    ) -> Call[int | float]:
         """Take from the counter; else as `increment`."""
-        return self._carrier.requests.increment(self.key, -by, ttl=ttl, **options)
+        return self._carrier.requests.increment(self.key, -by, ttl=ttl, ttl_on_create=ttl_on_create, **options)
 
     @operation
     def get(self, **options: Unpack[Reading]) -> Call[Any]:

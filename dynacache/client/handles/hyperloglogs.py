@@ -13,6 +13,7 @@ from typing import Unpack
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing, operation, returned, several
 from dynacache.client.members import Member, encode_member
+from dynacache.client.options import Duration
 from dynacache.client.values import Key
 from dynacache.datatypes.registers import estimate, merged
 
@@ -44,7 +45,7 @@ class HyperLogLog(Handle[ModeT]):
         return estimate(merged((yield calls))[1::2])
 
     @several
-    def merge(self, *others: Key, ttl: float | None = None, **options: Unpack[Reading]) -> Steps[bool]:
+    def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[bool]:
         """Add all items that were added under other keys; return whether the count may have changed. Done again after
         an error it does no harm."""
         blocks = merged((yield [self._call("blocks", [], _plain, key=key, **options) for key in others]))

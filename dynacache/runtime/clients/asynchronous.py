@@ -20,7 +20,7 @@ from dynacache.client.calls import Call
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
-from dynacache.client.options import Options, checked_timeout_s
+from dynacache.client.options import Duration, Options, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.routing import Endpoint
@@ -104,6 +104,7 @@ class AsyncOperations(Typed[Awaited]):
     delete = _awaited(Requests.delete)
     get_and_delete = _awaited(Requests.get_and_delete)
     touch = _awaited(Requests.touch)
+    persist = _awaited(Requests.persist)
     increment = _awaited(Requests.increment)
     append = _awaited(Requests.append)
     length = _awaited(Requests.length)
@@ -114,6 +115,7 @@ class AsyncOperations(Typed[Awaited]):
     invalidate_pattern = _awaited(Requests.invalidate_pattern)
     flush = _awaited(Requests.flush)
     owners = _awaited(Requests.owners)
+    ping = _awaited(Requests.ping)
     report = _awaited(Requests.report)
     command = _awaited(Requests.command)
     settings = _awaited(Requests.settings)
@@ -125,8 +127,8 @@ class AsyncOperations(Typed[Awaited]):
         keys: Iterable[Key],
         *,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> dict[Key, Any]:
         """The values of those keys that have one, in the order asked for.
 
@@ -141,9 +143,9 @@ class AsyncOperations(Typed[Awaited]):
         self,
         values: Mapping[Key, Any],
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: LevelName | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Write several values, each on its own: an error is that of one key, the others were carried out."""
         calls = set_calls(self.requests, values, ttl, level, timeout)
@@ -151,7 +153,7 @@ class AsyncOperations(Typed[Awaited]):
         raise_failed(calls)
 
     async def delete_many(
-        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: float | None = None
+        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
     ) -> None:
         """Delete several keys, each on its own: an error is that of one key, the others were carried out."""
         calls = delete_calls(self.requests, keys, level, timeout)
@@ -165,7 +167,7 @@ class AsyncOperations(Typed[Awaited]):
         pattern: Key | None = None,
         level: LevelName | None = None,
         count: int | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncIterator[bytes]:
         """Every key of the namespace with a prefix, and of a pattern if one is given (``*``, ``?``, ``[a-z]``, as in
         Redis), as bytes, in no order that means anything.
@@ -196,7 +198,7 @@ class AsyncOperations(Typed[Awaited]):
         *,
         pattern: Key | None = None,
         count: int | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> ScanPage:
         """One page of keys and the cursor for the next; `scan` walks through all of them.
 
@@ -211,7 +213,7 @@ class AsyncOperations(Typed[Awaited]):
         prefix: Key = b"",
         *,
         changes: Sequence[KeyChange | str] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> AsyncSubscription:
         """Be told of changes to keys with a prefix, at every node; ``changes``: some of "set", "delete", "expire" and
         "evict" (all by default). The namespace must have key events on.
@@ -230,7 +232,7 @@ class AsyncOperations(Typed[Awaited]):
         """Collect operations in an ``async with`` block, and send them together at its end."""
         return AsyncPipeline(self.requests, self.run)
 
-    def atomic(self, *, level: LevelName | None = None, timeout: float | None = None) -> AsyncBatch:
+    def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> AsyncBatch:
         """Collect writes in an ``async with`` block, and do them as one at its end: all of them, or none.
 
         The keys have a hash tag in common, as ``{user:7}:cart`` and ``{user:7}:profile`` do, and each comes once.
@@ -337,8 +339,8 @@ def connect(
     secret: str | None = None,
     read_level: LevelName | None = None,
     write_level: LevelName | None = None,
-    timeout: float = 5.0,
-    max_staleness: float | None = None,
+    timeout: Duration = 5.0,
+    max_staleness: Duration | None = None,
     connections_per_node: int = 1,
     retries: RetryPolicy | None = None,
 ) -> AsyncClient:

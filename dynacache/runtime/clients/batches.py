@@ -18,6 +18,7 @@ import attrs
 
 from dynacache.client.batches import batch_call
 from dynacache.client.calls import Call
+from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.errors import InvalidRequest
 from dynacache.runtime.entropy import wall_ms_now
@@ -47,7 +48,7 @@ class _Gathering:
 
     _requests: Requests = attrs.field(repr=False)
     _level: LevelName | None = None
-    _timeout: float | None = None
+    _timeout: Duration | None = None
     _calls: list[Call[Any]] = attrs.field(factory=list, init=False, repr=False)
     results: list[Any] = attrs.field(factory=list, init=False)
     """The result of each operation, once all were done."""
@@ -67,6 +68,7 @@ class _Gathering:
     delete = _noted(Requests.delete)
     get_and_delete = _noted(Requests.get_and_delete)
     touch = _noted(Requests.touch)
+    persist = _noted(Requests.persist)
     increment = _noted(Requests.increment)
     append = _noted(Requests.append)
 

@@ -20,6 +20,7 @@ from typing import Any, Final, Self
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import error_of
 from dynacache.client.watching import FAREWELL_S, Conversation, Conversations, EventsLost, KeyEvent, Watch
 from dynacache.errors import DynacacheError
@@ -76,9 +77,9 @@ class Subscription:
             self.close()
             raise
 
-    def get(self, timeout: float | None = None) -> KeyEvent | EventsLost | None:
+    def get(self, timeout: Duration | None = None) -> KeyEvent | EventsLost | None:
         """Wait for the next item; None when ``timeout`` (seconds, None: for ever) has passed or it is closed."""
-        until_s = float("inf") if timeout is None else time.monotonic() + timeout
+        until_s = float("inf") if timeout is None else time.monotonic() + seconds_of(timeout)
         while not self._ready and not self._closed:
             self._turn(until_s)
             if not self._ready and time.monotonic() >= until_s:

@@ -88,6 +88,7 @@ class _Collector(Typed[Noted]):
     delete = _noted(Requests.delete)
     get_and_delete = _noted(Requests.get_and_delete)
     touch = _noted(Requests.touch)
+    persist = _noted(Requests.persist)
     increment = _noted(Requests.increment)
     append = _noted(Requests.append)
     length = _noted(Requests.length)

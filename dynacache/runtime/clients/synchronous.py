@@ -19,7 +19,7 @@ from dynacache.client.calls import Call
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
-from dynacache.client.options import Options, checked_timeout_s
+from dynacache.client.options import Duration, Options, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
@@ -100,6 +100,7 @@ class Operations(Typed[AtOnce]):
     delete = _carried_out(Requests.delete)
     get_and_delete = _carried_out(Requests.get_and_delete)
     touch = _carried_out(Requests.touch)
+    persist = _carried_out(Requests.persist)
     increment = _carried_out(Requests.increment)
     append = _carried_out(Requests.append)
     length = _carried_out(Requests.length)
@@ -110,6 +111,7 @@ class Operations(Typed[AtOnce]):
     invalidate_pattern = _carried_out(Requests.invalidate_pattern)
     flush = _carried_out(Requests.flush)
     owners = _carried_out(Requests.owners)
+    ping = _carried_out(Requests.ping)
     report = _carried_out(Requests.report)
     command = _carried_out(Requests.command)
     settings = _carried_out(Requests.settings)
@@ -121,8 +123,8 @@ class Operations(Typed[AtOnce]):
         keys: Iterable[Key],
         *,
         level: LevelName | None = None,
-        timeout: float | None = None,
-        max_staleness: float | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
     ) -> dict[Key, Any]:
         """The values of those keys that have one, in the order asked for.
 
@@ -137,16 +139,18 @@ class Operations(Typed[AtOnce]):
         self,
         values: Mapping[Key, Any],
         *,
-        ttl: float | None = None,
+        ttl: Duration | None = None,
         level: LevelName | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> None:
         """Write several values, each on its own: an error is that of one key, the others were carried out."""
         calls = set_calls(self.requests, values, ttl, level, timeout)
         self.run(calls)
         raise_failed(calls)
 
-    def delete_many(self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: float | None = None) -> None:
+    def delete_many(
+        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> None:
         """Delete several keys, each on its own: an error is that of one key, the others were carried out."""
         calls = delete_calls(self.requests, keys, level, timeout)
         self.run(calls)
@@ -159,7 +163,7 @@ class Operations(Typed[AtOnce]):
         pattern: Key | None = None,
         level: LevelName | None = None,
         count: int | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Iterator[bytes]:
         """Every key of the namespace with a prefix, and of a pattern if one is given (``*``, ``?``, ``[a-z]``, as in
         Redis), as bytes, in no order that means anything.
@@ -184,7 +188,7 @@ class Operations(Typed[AtOnce]):
         *,
         pattern: Key | None = None,
         count: int | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> ScanPage:
         """One page of keys and the cursor for the next; `scan` walks through all of them.
 
@@ -199,7 +203,7 @@ class Operations(Typed[AtOnce]):
         prefix: Key = b"",
         *,
         changes: Sequence[KeyChange | str] | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
     ) -> Subscription:
         """Be told of changes to keys with a prefix, at every node; ``changes``: some of "set", "delete", "expire" and
         "evict" (all by default). The namespace must have key events on.
@@ -218,7 +222,7 @@ class Operations(Typed[AtOnce]):
         """Collect operations in a ``with`` block, and send them together at its end."""
         return Pipeline(self.requests, self.run)
 
-    def atomic(self, *, level: LevelName | None = None, timeout: float | None = None) -> Batch:
+    def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> Batch:
         """Collect writes in a ``with`` block, and do them as one at its end: all of them, or none.
 
         The keys have a hash tag in common, as ``{user:7}:cart`` and ``{user:7}:profile`` do, and each comes once.
@@ -332,8 +336,8 @@ class Client(BlockingSession, Operations):
         secret: str | None = None,
         read_level: LevelName | None = None,
         write_level: LevelName | None = None,
-        timeout: float = 5.0,
-        max_staleness: float | None = None,
+        timeout: Duration = 5.0,
+        max_staleness: Duration | None = None,
         connections_per_node: int = 16,
         retries: RetryPolicy | None = None,
     ) -> None:

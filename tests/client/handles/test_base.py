@@ -13,10 +13,11 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.namespaces.names import prefix
 from dynacache.types import Level
-from dynacache.wire.messages import CALL, NUMBER, RESULT
+from dynacache.wire.messages import CALL, NUMBER, RESULT, TOUCH
 from tests.client.handles.cores import Cores
 
 ARGUMENTS: dict[str, Any] = {
+    "ttl": 5,
     "member": "m",
     "field": "f",
     "score": 1,
@@ -80,8 +81,11 @@ def test_every_operation_of_the_nodes_has_a_method() -> None:
     assert asked | merging == set(OPERATIONS)
 
 
-def test_only_what_reads_is_repeated() -> None:
+def test_only_reads_and_ttl_changes_are_repeated() -> None:
     for name, call in built():
+        if call.message[0] == TOUCH:
+            assert call.repeatable
+            continue
         if call.message[0] == CALL:
             writes = OPERATIONS[call.message[3]].writes
             assert (call.repeatable, call.changes) == (not writes, writes), name
