@@ -44,32 +44,6 @@ SIMULATOR_WORLDLY = (
     "sim.speed", "sim.studies",
 )  # fmt: skip
 """Modules of the simulator that know real time, terminals, processes or pytest; a run itself knows none of these."""
-PLANTED_BUGS = tuple(
-    f"sim/planted/{name}.py"
-    for name in (
-        *(
-            "batches",
-            "changes",
-            "collections",
-            "datatypes",
-            "factors",
-            "healing",
-            "invalidation",
-            "membership",
-            "namespaces",
-            "replication",
-            "reports",
-            "rules",
-            "scans",
-            "sessions",
-            "settings",
-            "storage",
-            "tags",
-        ),
-        "versions",
-    )
-)
-"""Chapters of one catalogue, which one test goes through."""
 FUNCTION_LINES_LIMIT = 70
 DOCSTRING_LINES_MINIMUM = 3
 

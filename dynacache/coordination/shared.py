@@ -83,6 +83,8 @@ class Shared:
     digest: int = 0
     """Of what the owners depend on in our member table (``node.members``); it travels with every request to a peer, and
     one with another digest is refused unread. A restart or a node without a place does not change it."""
+    cluster_version: int = 1
+    """The highest protocol version that every member supports."""
     effects: Effects = attrs.field(factory=Effects)
     now_s: float = 0.0
     now_ms: int = 0

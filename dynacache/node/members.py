@@ -19,15 +19,16 @@ import msgpack
 
 from dynacache.coordination.shared import Shared
 from dynacache.errors import AddressInUse, DynacacheError
-from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Note
+from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Message, Note
 from dynacache.membership import effects as swim_effects
 from dynacache.membership.birth import Birth
 from dynacache.membership.state import Member, NodeState
 from dynacache.membership.swim import Swim
+from dynacache.node.cluster_version import PeerVersions
 from dynacache.placement.placement import Placement
 from dynacache.placement.table import FACTORS_PARTITION_LIMIT, MemberEntry, MemberState, MemberTable
 from dynacache.types import MEMBER_STOPPING, Instant, NodeId
-from dynacache.wire.messages import BIRTH, MEMBERSHIP, STALE_TABLE, TABLE, TOPOLOGY
+from dynacache.wire.messages import BIRTH, MEMBERSHIP, PROTOCOL_VERSION_MAX, STALE_TABLE, TABLE, TOPOLOGY
 
 __all__ = ["Members"]
 
@@ -60,6 +61,7 @@ class Members:
     """Called with the placements before and after whenever the owners change."""
     place_learned: Callable[[str], None] = attrs.field(default=_unheard)
     """Called, with the reason in words, when others knew more of our own place than we did."""
+    versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
     is_stopping: bool = False
     """Clients are told to go elsewhere."""
@@ -96,7 +98,7 @@ class Members:
                 # We were started with an older table: whatever was filled by it may have missed what came later.
                 self.place_learned("this node's place had changed since the table it was started with")
         if theirs.digest != self.table.digest:
-            self.shared.effects.send(connection, (TABLE, self.shared.clock.last, self.table.to_wire()))
+            self.shared.effects.send(connection, self.table_message())
 
     def refuse_stale(self, connection: ConnectionId, request_id: int) -> None:
         """Refuse a request unread, because its sender's table is not ours; it asks again after merging."""
@@ -125,9 +127,14 @@ class Members:
             return "dead"
         return "stopped" if member.state is NodeState.LEFT else member.state.name.lower()
 
-    def table_message(self) -> tuple[int, int, object]:
+    def table_message(self) -> Message:
         """Return the message that carries our table."""
-        return (TABLE, self.shared.clock.last, self.table.to_wire())
+        return (TABLE, self.shared.clock.last, self.table.to_wire(), PROTOCOL_VERSION_MAX, self.shared.cluster_version)
+
+    def merge_versions(self, peer: NodeId, announced: Message) -> None:
+        """Take the protocol versions at the end of a peer's TABLE message."""
+        self.versions.announced(peer, *announced)
+        self.shared.cluster_version = self.versions.common(self.peers)
 
     def answer_birth(self, connection: ConnectionId, message: object, now: Instant) -> None:
         """Answer a node that is not part of the cluster yet."""
@@ -235,6 +242,7 @@ class Members:
             if node_id not in self.peers:
                 self.peers[node_id] = address
                 effects.append(Connect(node_id, address))
+        self.shared.cluster_version = self.versions.common(self.peers)
         self.swim.set_ring_members([entry.node_id for entry in self._others() if entry.state != MemberState.OUTSIDE])
         self.swim_due_s = self.swim.next_deadline()
 

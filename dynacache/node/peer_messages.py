@@ -169,6 +169,7 @@ class PeerMessages:
 
     def _table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.merge_table(message[2], connection)
+        self.members.merge_versions(peer.node_id, message[3:5])
         self.shared.routes.refresh()
 
     def _membership(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

@@ -26,8 +26,8 @@ SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, t
                       context=nil, operation_id=nil, tags=nil (list of 1 to 64), fill=nil (the token of a miss),
                       seen=nil
 DELETE                rid, key, level=0, timeout_ms=0, flags=0, condition=0, context=nil, operation_id=nil, seen=nil
-TOUCH                 rid, key, ttl_ms, level=0, timeout_ms=0, seen=nil
-INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil
+TOUCH                 rid, key, ttl_ms (0 removes the TTL), level=0, timeout_ms=0, seen=nil
+INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil, ttl_on_create=false
 CALL                  rid, key, operation (a number of ``datatypes.operations``), [arguments], level=0, timeout_ms=0,
                       ttl_ms=0 (as the key has it), tags=nil, seen=nil
 BATCH                 rid, [[kind, key, ...], ...] (1 to 1,024 of SET, DELETE, TOUCH, INCREMENT and of CALLs that write,
@@ -76,7 +76,7 @@ READ_REPLY            request_id, clock, [answer, ...], number of the answerer's
 FORWARD               clock, digest, hops, [client message, ...] (rids are the forwarder's)
 FORWARD_REPLY         clock, [reply, ...]
 STALE_TABLE           request_id, clock, member table; the request was refused unread, ask again after merging
-TABLE                 clock, member table
+TABLE                 clock, member table, the sender's highest protocol version=1, the cluster's=1
 MEMBERSHIP            payload of the membership protocol (full state exchange, ping over the stream)
 BIRTH                 map of the birth exchange; the only message served before the cluster is known
 FENCE                 request_id, clock, digest; asks whether the answerer holds this member table
@@ -225,7 +225,7 @@ __all__ = [
 ]
 
 PROTOCOL_VERSION_MIN: Final = 1
-PROTOCOL_VERSION_MAX: Final = 1
+PROTOCOL_VERSION_MAX: Final = 2
 
 USER_KEY_LIMIT_BYTES: Final = 1024
 """An application's key."""

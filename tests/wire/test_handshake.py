@@ -49,8 +49,8 @@ def test_two_peers(secret: str | None, role: Role) -> None:
     greet(first, second)
     assert first.done
     assert second.done
-    assert (first.peer_node_id, first.peer_cluster_id, first.version) == ("b", CLUSTER, 1)
-    assert (second.peer_node_id, second.peer_cluster_id, second.version, second.role) == ("a", CLUSTER, 1, role)
+    assert (first.peer_node_id, first.peer_cluster_id, first.version) == ("b", CLUSTER, 2)
+    assert (second.peer_node_id, second.peer_cluster_id, second.version, second.role) == ("a", CLUSTER, 2, role)
 
 
 def test_a_client_has_no_name_and_need_not_know_the_cluster() -> None:
@@ -86,7 +86,7 @@ def test_a_tampered_welcome_is_refused(position: int) -> None:
     first, second = initiator(cluster_id=b""), acceptor()
     (welcome,) = second.receive(first.first())
     forged = list(welcome)
-    forged[position] = {1: 2, 2: OTHER_CLUSTER, 3: "c", 4: b"3" * 32, 5: b"4" * 32}[position]
+    forged[position] = {1: 1, 2: OTHER_CLUSTER, 3: "c", 4: b"3" * 32, 5: b"4" * 32}[position]
     with pytest.raises((AuthenticationFailed, VersionMismatch)):
         first.receive(forged)
 
