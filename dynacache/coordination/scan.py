@@ -27,12 +27,12 @@ from dynacache.coordination.ports import StorePort
 from dynacache.coordination.shared import Shared
 from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
-from dynacache.events import ConnectionId, Message
+from dynacache.events import ConnectionId, Effects, Message
 from dynacache.namespaces.names import check_prefix, namespace_of, with_factor, without_factor
 from dynacache.versioning.packed import HEADER, VALUE
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
-from dynacache.wire.patterns import compile_pattern
+from dynacache.wire.patterns import compile_pattern, match_cost
 
 __all__ = ["LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner"]
 
@@ -42,8 +42,12 @@ PAGE_COUNT = 1_000
 PAGE_LIMIT_BYTES = 1024 * 1024
 """Bytes of keys in a page after which it ends."""
 
+_COMPILE_COST = 4
+"""Keys that compiling one byte of a pattern counts as."""
+
 LOOKED_LIMIT_COUNT = 5_000
-"""Keys looked at in one call, to sort them or to judge them, after which it ends."""
+"""Keys looked at in one call, to sort them or to judge them, after which it ends. Matching a pattern counts as further
+keys, by its cost. Once the scans of one turn have looked at this many, the others wait for a later turn."""
 
 
 @attrs.define(eq=False)
@@ -57,7 +61,8 @@ class _Page:
     store: StorePort
     keys: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
-    looked: int = 0
+    looked: float = 0
+    cost_per_byte: float = 0
 
     @property
     def is_full(self) -> bool:
@@ -73,7 +78,7 @@ class _Page:
         keys, looked = ordered
         self.looked += looked
         for key in keys:
-            self.looked += 1
+            self.looked += 1 + self.cost_per_byte * len(key)
             if self._is_wanted(partition, key):
                 self.keys.append(key)
                 self.size_bytes += len(key)
@@ -98,6 +103,9 @@ class Scanner:
 
     shared: Shared
     forwarder: Forwarder
+    _turn: Effects | None = None
+    """The effects of the turn that is being counted."""
+    _looked_in_turn: float = 0
 
     def serve(self, connection: ConnectionId, message: Message, hops: int, until_s: float = 0.0) -> None:
         """Answer with a page, or pass it on. Raises ``InvalidRequest``, ``NotReady``, ``NotEnoughReplicas``.
@@ -112,7 +120,6 @@ class Scanner:
             partition, message = numbers.start, (*message[:2], pack_cursor(numbers.start), *message[3:])
         if timeout_ms > shared.settings.longest_timeout_ms:
             raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {shared.settings.longest_timeout_ms}")
-        match = None if pattern is None else compile_pattern(pattern)
         if not shared.routes.route(partition).complete:
             if hops or flags & FLAG_ONE_PARTITION:
                 raise NotEnoughReplicas(f"scan: this copy of partition {partition} is not complete")
@@ -121,8 +128,16 @@ class Scanner:
         factor = partition // shared.routes.placement.partition_count
         if factor:
             prefix, after = with_factor(prefix, factor), with_factor(after, factor) if after else after
-        page = _Page(prefix, match, count or PAGE_COUNT, shared.now_ms, shared.store)
-        following = self._fill(page, partition, after, flags & FLAG_ONE_PARTITION, numbers.stop)
+        page = _Page(prefix, None, count or PAGE_COUNT, shared.now_ms, shared.store)
+        following = message[2]
+        if self._turn is not shared.effects:
+            self._turn, self._looked_in_turn = shared.effects, 0
+        if self._looked_in_turn < LOOKED_LIMIT_COUNT:
+            if pattern is not None:
+                page.match, page.cost_per_byte = compile_pattern(pattern), match_cost(pattern)
+                self._looked_in_turn += _COMPILE_COST * len(pattern)
+            following = self._fill(page, partition, after, flags & FLAG_ONE_PARTITION, numbers.stop)
+            self._looked_in_turn += page.looked
         until_s = until_s or shared.now_s + (timeout_ms or shared.settings.read_timeout_ms) / 1000 / 2
         may_wait = shared.now_s < until_s and len(shared.pending) < shared.settings.pending_limit
         if following == message[2] and may_wait:

@@ -1,6 +1,7 @@
 """Scans: bounded pages, no state, and whoever was there throughout is returned, whatever happens meanwhile."""
 
 import struct
+from collections import Counter
 from random import Random
 from typing import Any
 
@@ -17,6 +18,7 @@ from dynacache.types import Level
 from dynacache.wire.cursors import CURSOR_LIMIT_BYTES, PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.epoch_names import FLUSH, TAG
 from dynacache.wire.messages import DELETE, ERROR, FLAG_ONE_PARTITION, INCREMENT, INVALIDATE, SCAN, SCANNED, SET
+from dynacache.wire.patterns import compile_pattern
 from tests.fake_cluster import FakeCluster
 
 
@@ -310,3 +312,20 @@ def test_who_was_there_throughout_is_returned(seed: int, steps: list[str]) -> No
     assert staying <= set(found)
     assert len(found) == len(set(found))
     assert all(key.split(b":")[0] in (b"stays", b"other", b"brief") for key in found)
+
+
+def test_a_costly_pattern_is_matched_against_few_keys_in_a_turn(monkeypatch):
+    cluster = FakeCluster(1)
+    keys = [b"a" * 1000 + b"%d" % number for number in range(200)]
+    fill(cluster, keys)
+    pattern, turns = b"*" + b"[^x]" * 250 + b"7*", []
+
+    def matches(key):
+        turns.append(cluster.nodes["n1"].shared.effects)
+        return compile_pattern(pattern)(key)
+
+    monkeypatch.setattr("dynacache.coordination.scan.compile_pattern", lambda _: matches)
+    replies = cluster.ask_many("n1", [[SCAN, b"", b"", pattern]] * 10, 1.0)
+    assert [reply[0] for reply in replies] == [SCANNED] * 10
+    assert sorted(scan(cluster, "n1", b"", pattern)) == sorted(key for key in keys if b"7" in key)
+    assert max(Counter(map(id, turns)).values()) < 50

@@ -88,3 +88,21 @@ def test_many_stars_take_no_longer_than_the_lengths_multiply_to() -> None:
 def test_others_are_refused(pattern: object) -> None:
     with pytest.raises(InvalidRequest, match="pattern: got"):
         compile_pattern(pattern)  # type: ignore[arg-type]
+
+
+@given(
+    before=st.lists(_PIECES, max_size=3).map(b"".join),
+    after=st.lists(_PIECES, max_size=3).map(b"".join),
+    head=_KEYS,
+    tail=_KEYS,
+    length=st.integers(38, 41),
+)
+def test_long_segments_match_what_the_naive_matcher_matches(before, after, head, tail, length):
+    pattern, key = before + b"*" + b"[^a]x" * 20 + b"*" + after, head + b"x" * length + tail
+    assert bool(compile_pattern(pattern)(key)) == naive(pattern, key)
+
+
+def test_the_last_segment_does_not_overlap_earlier_ones():
+    assert not compile_pattern(b"ab*ba")(b"aba")
+    assert not compile_pattern(b"*ab*ba")(b"xaba")
+    assert compile_pattern(b"ab*ba")(b"abba")
