@@ -28,6 +28,7 @@ from dynacache.cli.commands import (
     get,
     increment,
     mget,
+    persist,
     set_command,
     touch,
     ttl,
@@ -40,10 +41,10 @@ from dynacache.cli.observing_commands import hot, misses, scan, watch
 from dynacache.cli.operating import cluster, explain, handoff, hints, repair
 from dynacache.cli.output import tell_error
 from dynacache.cli.session import Connection
-from dynacache.cli.usage import mistake
+from dynacache.cli.usage import check_global_flags, mistake
 from dynacache.errors import DynacacheError
 
-__all__ = ["app", "bench", "demo", "ready", "run", "serve"]
+__all__ = ["app", "bench", "demo", "ping", "ready", "run", "serve"]
 
 _DEMO = DemoOptions()
 _BENCH = BenchOptions()
@@ -69,7 +70,7 @@ for _name, _home, _help in (
     ("counter", "counter", "Counters."),
 ):
     app.command(f"dynacache.cli.collection_commands:{_home}", name=_name, help=_help)
-for _command in (get, delete, exists, ttl, touch, increment, append, length, atomic, fetch, explain, flush):
+for _command in (get, delete, exists, ttl, touch, persist, increment, append, length, atomic, fetch, explain, flush):
     app.command(_command)
 for _observing in (scan, watch, hot, misses):
     app.command(_observing)
@@ -78,9 +79,10 @@ for _observing in (scan, watch, hot, misses):
 def run(arguments: Sequence[str]) -> int:
     """Run one command line; return its exit code."""
     try:
+        check_global_flags(app, arguments)
         code = app(list(arguments), exit_on_error=False, print_error=False, result_action="return_value")
     except CycloptsError as error:
-        print(f"dynacache: {mistake(error, arguments)} (see --help)", file=sys.stderr)
+        print(f"dynacache: {mistake(app, error, arguments)} (see --help)", file=sys.stderr)
         return _EXIT_USAGE
     except BrokenPipeError:
         return 1
@@ -104,8 +106,8 @@ def serve(
     zone: str | None = None,
     weight: int | None = None,
     memory: str | None = None,
-    secret: Annotated[str | None, Parameter(env_var="DYNACACHE_SECRET")] = None,
-    secret_file: Annotated[Path | None, Parameter(env_var="DYNACACHE_SECRET_FILE")] = None,
+    secret: str | None = None,
+    secret_file: Path | None = None,
     config: Path | None = None,
     setting: Annotated[tuple[str, ...], Parameter(name="--set", negative=(), show_default=False)] = (),
 ) -> int:
@@ -116,7 +118,7 @@ def serve(
     founders
         Found a cluster together with so many nodes, this one included (1: alone), unless a seed knows it already.
     seed
-        host:port of a node that may know the cluster; repeat it for several.
+        Seed nodes as `host[:port]`, separated by commas or spaces; repeatable.
     host
         Address to listen on. Any but loopback demands a cluster secret.
     port
@@ -134,9 +136,9 @@ def serve(
     memory
         Limit for the resident memory of the whole process, as the system counts it: bytes, or a size such as 512MiB.
     secret
-        Cluster secret. Others on this machine can read it in the list of processes: prefer --secret-file.
+        Cluster secret. It shows in the process list, so prefer --secret-file or DYNACACHE_SECRET.
     secret_file
-        File whose first line is the cluster secret.
+        File whose first line is the cluster secret. Default: DYNACACHE_SECRET_FILE.
     config
         TOML file with the sections of the configuration.
     setting
@@ -164,6 +166,14 @@ def serve(
 
 
 @app.command
+def ping(*, connection: Connection = DEFAULT_CONNECTION, output: OutputOption = "table") -> int:
+    """Print PONG if any node answers; exit code 4 if none can be reached."""
+    from dynacache.cli import cluster as looking
+
+    return with_client(connection, output, looking.ping)
+
+
+@app.command
 def ready(
     *,
     complete: Annotated[bool, Parameter(negative=())] = False,
@@ -179,7 +189,7 @@ def ready(
     """
     from dynacache.cli import cluster as looking
 
-    return with_client(connection, output, lambda client: looking.ready(client, connection.server[0], complete))
+    return with_client(connection, output, lambda client: looking.ready(client, connection.addresses[0], complete))
 
 
 @app.command

@@ -18,6 +18,7 @@ import attrs
 
 from dynacache.cli.session import CacheClient
 from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.parsing import bracket_ipv6
 
 __all__ = ["ASK_TIMEOUT_S", "Answered", "Member", "Survey", "ask_all", "order_all", "survey"]
 
@@ -62,8 +63,14 @@ class Survey:
     report: Mapping[str, Any]
     members: tuple[Member, ...]
 
+    def name_of(self, node: str) -> str:
+        """Translate a member's address to its name. Names take precedence, and other text is returned as it is."""
+        found = [member.node for member in self.present if member.address == node]
+        return found[0] if len(found) == 1 and all(member.node != node for member in self.members) else node
+
     def member(self, node: str, command: str) -> Member:
-        """The member of this name. Raises InvalidRequest that names all."""
+        """The member of this name or address. Raises InvalidRequest that names all."""
+        node = self.name_of(node)
         for member in self.members:
             if member.node == node:
                 return member
@@ -82,7 +89,8 @@ def survey(client: CacheClient, view: str | None) -> Survey:
     report: Mapping[str, Any] = client.report("status", address=view)
     rows: Sequence[Mapping[str, Any]] = report.get("members", ())
     members = tuple(
-        Member(row["node"], row.get("address", ""), row.get("state", ""), row.get("place", ""), row) for row in rows
+        Member(row["node"], bracket_ipv6(row.get("address", "")), row.get("state", ""), row.get("place", ""), row)
+        for row in rows
     )
     return Survey(report, members)
 

@@ -9,6 +9,7 @@ with exit code 3, as a single write does.
 Lines are words as a shell has them: ``set KEY VALUE``, ``increment KEY 5``, ... ``#`` begins a comment.
 """
 
+import re
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Mapping
@@ -20,15 +21,17 @@ from dynacache.cli.session import CacheClient
 from dynacache.cli.shown import cell
 from dynacache.client.results import Written
 from dynacache.errors import ConditionFailed, InvalidRequest
+from dynacache.parsing import parse_duration
+from dynacache.runtime.text_files import read_text
 
 __all__ = ["OPERATIONS", "append", "atomic", "length", "lines_of", "part"]
 
 
 def _seconds(word: str) -> float:
     try:
-        return float(word)
-    except ValueError:
-        raise ValueError(f"got {word!r}, expected seconds to live (quote a value of several words)") from None
+        return parse_duration(word, "TTL", InvalidRequest)
+    except InvalidRequest:
+        raise ValueError(f"got {word!r}, expected a TTL such as 90 or 10m (quote a value of several words)") from None
 
 
 def _whole(word: str) -> int:
@@ -43,6 +46,7 @@ OPERATIONS: Mapping[str, tuple[int, int, tuple[Callable[[str], Any], ...]]] = {
     "add": (2, 3, (str, str, _seconds)),
     "replace": (2, 3, (str, str, _seconds)),
     "delete": (1, 1, (str,)),
+    "persist": (1, 1, (str,)),
     "touch": (2, 2, (str, _seconds)),
     "increment": (1, 2, (str, _whole)),
     "append": (2, 2, (str, str)),
@@ -51,6 +55,8 @@ OPERATIONS: Mapping[str, tuple[int, int, tuple[Callable[[str], Any], ...]]] = {
 its time to live."""
 _STANDARD_STREAM = "-"
 _WITH_TTL = 3
+# As in a shell, and unlike in shlex, only an unquoted # at the start of a word begins a comment.
+_COMMENT = re.compile(r"""('[^']*'|"(?:\\.|[^"\\])*+"|\\.#?)|(?<!\S)#.*""")
 
 
 def append(client: CacheClient, key: str, text: str, level: str | None) -> Answer:
@@ -76,11 +82,11 @@ def part(client: CacheClient, key: str, start: int | None, stop: int | None, lev
 
 def lines_of(name: str) -> list[str]:
     """The lines of a file, or of standard input; raises InvalidRequest."""
-    try:
-        text = sys.stdin.read() if name == _STANDARD_STREAM else Path(name).read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidRequest(f"cannot read {name}: {error}") from error
-    return text.splitlines()
+    text = (
+        sys.stdin.read() if name == _STANDARD_STREAM else read_text(Path(name), f"cannot read {name}", InvalidRequest)
+    )
+    # str.splitlines would also split at separators such as U+2028 inside a value.
+    return re.split(r"\r\n?|\n", text.removeprefix("\ufeff").rstrip("\r\n"))
 
 
 def atomic(client: CacheClient, lines: Iterable[str], level: str | None) -> Answer:
@@ -111,10 +117,10 @@ def atomic(client: CacheClient, lines: Iterable[str], level: str | None) -> Answ
 def _parsed(number: int, line: str) -> tuple[str, list[Any]] | None:
     """The operation of a line and its arguments, None for an empty one."""
     try:
-        words = shlex.split(line, comments=True)
+        words = shlex.split(_COMMENT.sub(r"\1", line))
         if not words:
             return None
-        name, given = words[0], words[1:]
+        name, given = words[0].lower(), words[1:]
         least, most, kinds = OPERATIONS.get(name, (1, 0, ()))
         if least <= len(given) <= most:
             return name, [kind(word) for kind, word in zip(kinds, given, strict=False)]

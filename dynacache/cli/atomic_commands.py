@@ -73,7 +73,8 @@ def atomic(
     """Do several writes as one: all of them, or none (exit code 3) when a condition does not hold.
 
     Reads a line for each, such as `set {user:7}:name Ada`, `add KEY VALUE [TTL]`, `replace KEY VALUE [TTL]`,
-    `delete KEY`, `touch KEY SECONDS`, `increment KEY [BY]`, `append KEY TEXT`. All keys begin with the same hash tag.
+    `delete KEY`, `touch KEY TTL`, `persist KEY`, `increment KEY [BY]`, `append KEY TEXT`.
+    All keys begin with the same hash tag.
 
     Parameters
     ----------

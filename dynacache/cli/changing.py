@@ -31,7 +31,7 @@ def join(client: CacheClient, node: str, wait: bool, view: str | None = None) ->
     """Have a node that serves without a place become an owner."""
     member = survey(client, view).member(node, "join")
     _require_answering(member, "join")
-    report: Mapping[str, Any] = client.command("join", {"node": node}, address=member.address)
+    report: Mapping[str, Any] = client.command("join", {"node": member.node}, address=member.address)
     if not wait:
         return Answer(report, text=f"{node} joins: {_progress(report)}; {_LOOK}")
 
@@ -48,7 +48,7 @@ def leave(client: CacheClient, node: str, wait: bool, view: str | None = None) -
     """Have a node give its place up, hand over, and end."""
     member = survey(client, view).member(node, "leave")
     _require_answering(member, "leave")
-    report: Mapping[str, Any] = client.command("leave", {"node": node}, address=member.address)
+    report: Mapping[str, Any] = client.command("leave", {"node": member.node}, address=member.address)
     if not wait:
         return Answer(report, text=f"{node} leaves: {_progress(report)}; {_LOOK}")
 
@@ -58,7 +58,7 @@ def leave(client: CacheClient, node: str, wait: bool, view: str | None = None) -
             report = client.report("change", address=member.address, timeout=2.0)
         except (DynacacheError, OSError):
             # It ends by itself once it has left; the others know whether it has.
-            seen = survey(client, None).member(node, "leave")
+            seen = survey(client, None).member(member.node, "leave")
             if seen.place != "left":
                 raise
             return Look(True, f"{node}: has ended")
@@ -72,7 +72,7 @@ def drain(client: CacheClient, node: str, undo: bool, wait: bool, view: str | No
     """Have a node refuse clients and hand its hints over, while it keeps its place; or serve them again."""
     member = survey(client, view).member(node, "drain")
     _require_answering(member, "drain")
-    report: Mapping[str, Any] = client.command("drain", {"node": node, "undo": undo}, address=member.address)
+    report: Mapping[str, Any] = client.command("drain", {"node": member.node, "undo": undo}, address=member.address)
     if undo:
         return Answer(report, text=f"{node} serves again" if report.get("ready") else f"{node}: {report.get('reason')}")
     if not wait:
@@ -106,7 +106,7 @@ def confirm_removal(node: str, yes: bool) -> None:
 
 def remove(client: CacheClient, node: str, wait: bool, view: str | None = None) -> Answer:
     """Remove a member that is held dead."""
-    survey(client, view).member(node, "remove")
+    node = survey(client, view).member(node, "remove").node
     report: Mapping[str, Any] = client.command("remove", {"node": node}, address=view)
     if not wait:
         return Answer(report, text=f"{node} is being removed; {_LOOK}")

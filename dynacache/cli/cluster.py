@@ -7,6 +7,7 @@ Invariant: `ready` exits 0 only when the node serves (with ``--complete``: and n
 anything else is exit code 4, so a script or a supervisor can wait for it.
 """
 
+import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -15,9 +16,10 @@ from dynacache.cli.output import Answer, Rows
 from dynacache.cli.session import CacheClient
 from dynacache.cli.shown import cell, counted
 from dynacache.errors import NotReady
+from dynacache.parsing import format_address
 from dynacache.placement.table import MemberTable
 
-__all__ = ["members", "owners", "ready", "status"]
+__all__ = ["members", "owners", "ping", "ready", "status"]
 
 _STATUS_COLUMNS = (
     *("node", "address", "state", "place", "zone", "weight", "partitions", "warming", "stale", "linked", "hints"),
@@ -121,7 +123,7 @@ def members(client: CacheClient, view: str | None = None) -> Answer:
     entries = [
         {
             "node": entry.node_id,
-            "address": f"{entry.host}:{entry.port}",
+            "address": format_address(entry.host, entry.port),
             "place": entry.state.name.lower(),
             "zone": entry.zone,
             "weight": entry.weight,
@@ -144,6 +146,13 @@ def owners(client: CacheClient, key: str) -> Answer:
     named += [(node, "fallback") for node in report.get("fallbacks", ())]
     title = f"{key}: partition {report.get('partition', '-')}"
     return Answer({"key": key, **report}, tables=(Rows(title, ("node", "role"), tuple(named)),))
+
+
+def ping(client: CacheClient) -> Answer:
+    """Time one round trip to any node."""
+    began = time.perf_counter()
+    client.ping()
+    return Answer({"ok": True, "round_trip_ms": round((time.perf_counter() - began) * 1000, 3)}, text="PONG")
 
 
 def ready(client: CacheClient, address: str | None = None, complete: bool = False) -> Answer:

@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 
 from cyclopts import Parameter
 
+from dynacache.cli.converters import DURATION, LEVEL
 from dynacache.cli.output import Answer, Output, show
 from dynacache.cli.session import CacheClient, Connection, KeyConnection, connected, in_session
 
@@ -27,6 +28,7 @@ __all__ = [
     "get",
     "increment",
     "mget",
+    "persist",
     "set_command",
     "touch",
     "ttl",
@@ -35,13 +37,12 @@ __all__ = [
 
 _Level = Literal["one", "quorum", "strict_quorum", "all"] | None
 _LEVEL_HELP = "How many replicas must answer; left out, the default of reads (one) or writes (quorum)."
-LevelOption = Annotated[_Level, Parameter(help=_LEVEL_HELP)]
+LevelOption = Annotated[_Level, LEVEL, Parameter(help=_LEVEL_HELP)]
 OutputOption = Annotated[Output, Parameter(help="Text and tables for people, or one JSON document.")]
 TtlOption = Annotated[
     float | None,
-    Parameter(
-        help="Seconds until the value expires; left out, as its namespace says, never if it says nothing; inf: never."
-    ),
+    DURATION,
+    Parameter(help="TTL in seconds or as a duration such as 10m; inf for none. Default: the namespace's TTL."),
 ]
 DEFAULT_CONNECTION = Connection()
 DEFAULT_KEYS = KeyConnection()
@@ -50,7 +51,9 @@ DEFAULT_KEYS = KeyConnection()
 def with_client(connection: Connection, output: Output, body: Callable[[CacheClient], Answer]) -> int:
     """Open a client, run a command's body on it (or on the namespace and the session that the connection names), print
     the answer; return the exit code."""
-    name, path = (connection.namespace, connection.session) if isinstance(connection, KeyConnection) else ("", None)
+    name, path = (
+        (connection.namespace_name, connection.session) if isinstance(connection, KeyConnection) else ("", None)
+    )
     with connected(connection) as client, in_session(client.namespace(name) if name else client, path) as session:
         answer = body(session)
     return show(answer, output)
@@ -178,16 +181,25 @@ def ttl(
 
 def touch(
     key: str,
-    seconds: float,
+    seconds: Annotated[float, DURATION],
     *,
     level: LevelOption = None,
     connection: KeyConnection = DEFAULT_KEYS,
     output: OutputOption = "table",
 ) -> int:
-    """Give a value so many seconds to live from now; exit code 3 when there is none."""
+    """Set a key's TTL, in seconds or as a duration such as 10m; exit code 3 if the key is missing."""
     from dynacache.cli import data
 
     return with_client(connection, output, lambda client: data.touch(client, key, seconds, level))
+
+
+def persist(
+    key: str, *, level: LevelOption = None, connection: KeyConnection = DEFAULT_KEYS, output: OutputOption = "table"
+) -> int:
+    """Remove a key's TTL; exit code 3 if the key is missing."""
+    from dynacache.cli import data
+
+    return with_client(connection, output, lambda client: data.persist(client, key, level))
 
 
 def increment(
@@ -195,14 +207,21 @@ def increment(
     delta: int = 1,
     *,
     ttl: TtlOption = None,
+    ttl_on_create: Annotated[bool, Parameter(negative=())] = False,
     level: LevelOption = None,
     connection: KeyConnection = DEFAULT_KEYS,
     output: OutputOption = "table",
 ) -> int:
-    """Add to a counter and print its value."""
+    """Add to a counter and print its value.
+
+    Parameters
+    ----------
+    ttl_on_create
+        Apply --ttl only if this increment creates the key, as a fixed-window rate limit needs.
+    """
     from dynacache.cli import data
 
-    return with_client(connection, output, lambda client: data.increment(client, key, delta, ttl, level))
+    return with_client(connection, output, lambda client: data.increment(client, key, delta, ttl, level, ttl_on_create))
 
 
 def mget(

@@ -27,6 +27,7 @@ __all__ = [
     "get",
     "increment",
     "mget",
+    "persist",
     "set_value",
     "text_of",
     "touch",
@@ -159,9 +160,18 @@ def touch(client: CacheClient, key: str, seconds: float, level: str | None) -> A
     return _not_found(key, None)
 
 
-def increment(client: CacheClient, key: str, delta: int, ttl_s: float | None, level: str | None) -> Answer:
+def persist(client: CacheClient, key: str, level: str | None) -> Answer:
+    """Remove the TTL of a key."""
+    if client.persist(key, level=level):
+        return Answer({"key": key, "found": True}, text="persisted")
+    return _not_found(key, None)
+
+
+def increment(
+    client: CacheClient, key: str, delta: int, ttl_s: float | None, level: str | None, ttl_on_create: bool = False
+) -> Answer:
     """Add to a counter and print its value."""
-    value = client.increment(key, delta, ttl=ttl_s, level=level)
+    value = client.increment(key, delta, ttl=ttl_s, ttl_on_create=ttl_on_create, level=level)
     return Answer({"key": key, "value": value}, text=str(value))
 
 
@@ -251,4 +261,5 @@ def text_of(value: Any) -> str:
         return value
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")
-    return json.dumps(jsonable(value))
+    plain = jsonable(value)
+    return plain if isinstance(plain, str) else json.dumps(plain)

@@ -13,7 +13,9 @@ from typing import Annotated
 import attrs
 from cyclopts import Parameter
 
+from dynacache.cli.converters import DURATION, SIZE
 from dynacache.errors import InvalidOption
+from dynacache.parsing import parse_size
 
 __all__ = ["DemoOptions"]
 
@@ -29,7 +31,7 @@ class DemoOptions:
 
     nodes: int = 5
     """Node processes to start."""
-    seconds: float = 30.0
+    seconds: Annotated[float, DURATION] = 30.0
     """Length of the workload; the kill comes at a third, the restart at two thirds."""
     scale: Annotated[bool, Parameter(negative=())] = False
     """Let one more node join at a third and leave at two thirds, instead of the kill; takes as long as they take."""
@@ -46,7 +48,7 @@ class DemoOptions:
     """Exponent of Zipf's law for the keys; 0 draws them evenly."""
     read_share: float = 0.8
     """Share of reads."""
-    value_bytes: int = 1024
+    value_bytes: Annotated[int, SIZE] = 1024
     """Size of each value."""
     memory: str = "256MiB"
     """Memory limit of each node."""
@@ -59,6 +61,7 @@ class DemoOptions:
 
     def __attrs_post_init__(self) -> None:
         """Check ranges."""
+        parse_size(self.memory, "--memory")
         for name, lowest, highest in (
             ("nodes", _NODES_MINIMUM, _NODES_LIMIT),
             ("seconds", _SECONDS_MINIMUM, 86_400.0),

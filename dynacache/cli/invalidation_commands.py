@@ -15,6 +15,7 @@ from typing import Annotated, Any, Literal
 from cyclopts import App, Parameter
 
 from dynacache.cli.commands import DEFAULT_KEYS, OutputOption, with_client
+from dynacache.cli.converters import LEVEL
 from dynacache.cli.output import EXIT_NOT_FOUND, Answer
 from dynacache.cli.session import KeyConnection
 from dynacache.errors import InvalidRequest
@@ -23,6 +24,7 @@ __all__ = ["flush", "invalidate", "key", "pattern", "tag", "version"]
 
 _Level = Annotated[
     Literal["one", "quorum", "strict_quorum", "all"] | None,
+    LEVEL,
     Parameter(help="Where it must have arrived before the command ends; left out, the default of writes (quorum)."),
 ]
 _Now = Annotated[
@@ -135,7 +137,7 @@ def flush(
     """End every value of a namespace, and of no other: of the default one, unless --namespace names it."""
     return _epoch(
         "namespace",
-        connection.namespace,
+        connection.namespace_name,
         connection,
         output,
         lambda client: client.flush(strict=not now, level=level),

@@ -19,6 +19,7 @@ import attrs
 from dynacache.cli.processes import Child, ProcessGroup, StartFailed, free_ports
 from dynacache.cli.session import CacheClient, Connection, client_factory
 from dynacache.errors import DynacacheError
+from dynacache.parsing import format_address
 
 __all__ = ["LocalCluster", "agreed"]
 
@@ -48,7 +49,7 @@ class LocalCluster:
     @property
     def addresses(self) -> tuple[str, ...]:
         """host:port of each node."""
-        return tuple(f"{_HOST}:{port}" for port in self.ports)
+        return tuple(format_address(_HOST, port) for port in self.ports)
 
     def start(self) -> None:
         """Start all nodes as founders; raises StartFailed."""

@@ -12,16 +12,17 @@ from typing import Annotated, Literal
 from cyclopts import App, Parameter
 
 from dynacache.cli.commands import DEFAULT_CONNECTION, OutputOption, with_client
+from dynacache.cli.converters import DURATION, LEVEL
 from dynacache.cli.session import Connection
 
 __all__ = ["drop", "list_all", "namespaces", "set_settings", "show"]
 
 _Level = Literal["one", "quorum", "strict_quorum", "all"]
-_LevelOption = Annotated[_Level, Parameter(help="Where the change must have arrived before the command ends.")]
+_LevelOption = Annotated[_Level, LEVEL, Parameter(help="Where the change must have arrived before the command ends.")]
 _VersionOption = Annotated[
     int | None, Parameter(help="Only if these are the settings in force (`namespaces show` tells their version).")
 ]
-_Default = Literal["", "one", "quorum", "strict_quorum", "all"] | None
+_Default = Annotated[Literal["", "one", "quorum", "strict_quorum", "all"] | None, LEVEL]
 
 namespaces = App(name="namespaces", help="Look at namespaces and change their settings; . is the default namespace.")
 
@@ -49,8 +50,8 @@ def set_settings(
     mode: Literal["causal", "last_write_wins", "strong"] | None = None,
     default_read_level: _Default = None,
     default_write_level: _Default = None,
-    default_ttl: float | None = None,
-    maximum_ttl: float | None = None,
+    default_ttl: Annotated[float | None, DURATION] = None,
+    maximum_ttl: Annotated[float | None, DURATION] = None,
     sliding: bool | None = None,
     eviction: Literal["", "s3fifo", "lru", "lfu", "ttl", "random", "noeviction"] | None = None,
     memory_share: float | None = None,
@@ -74,9 +75,9 @@ def set_settings(
     default_write_level
         Of writes that name none; "" as the node is configured.
     default_ttl
-        Seconds that a value lives whose write names no time to live; 0 for ever.
+        Default TTL, in seconds or as a duration such as 10m; 0 for none.
     maximum_ttl
-        Seconds that any value lives at most; 0 for no limit.
+        Maximum TTL; 0 for no limit.
     sliding
         A read gives the value its time to live again.
     eviction

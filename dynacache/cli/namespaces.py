@@ -22,13 +22,13 @@ from dynacache.cli.shown import cell, shown_bytes
 from dynacache.errors import InvalidRequest, UnavailableError
 from dynacache.namespaces.names import check_name
 from dynacache.namespaces.settings import DEFAULTS
+from dynacache.parsing import parse_level
 
 __all__ = ["DEFAULT_SIGN", "change", "drop", "listed", "name_of", "options_of", "show"]
 
 DEFAULT_SIGN = "."
 """The default namespace, where a name is expected."""
 
-_LEVELS = {"one": 1, "quorum": 2, "strict_quorum": 3, "all": 4}
 _COLUMNS = ("namespace", "entries", "bytes", "settings")
 _SPANS = ("default_ttl_ms", "maximum_ttl_ms")
 _DEFAULTS = DEFAULTS.to_map()
@@ -123,7 +123,7 @@ def drop(client: CacheClient, text: str, version: int | None, level: str) -> Ans
 
 
 def _ordered(client: CacheClient, command: str, arguments: dict[str, Any], version: int | None, level: str) -> Answer:
-    arguments["write_level"] = _LEVELS[level]
+    arguments["write_level"] = int(parse_level(level, "--level"))
     if version is not None:
         arguments["version"] = version
     told = client.command(command, arguments)

@@ -12,6 +12,7 @@ from typing import Annotated, Literal
 from cyclopts import Parameter
 
 from dynacache.cli.commands import DEFAULT_CONNECTION, DEFAULT_KEYS, OutputOption, with_client
+from dynacache.cli.converters import DURATION, LEVEL
 from dynacache.cli.session import Connection, KeyConnection
 
 __all__ = ["hot", "misses", "scan", "watch"]
@@ -23,7 +24,7 @@ def scan(
     prefix: str = "",
     *,
     pattern: str | None = None,
-    level: Literal["one", "quorum", "all"] | None = None,
+    level: Annotated[Literal["one", "quorum", "all"] | None, LEVEL] = None,
     limit: int = 0,
     connection: KeyConnection = DEFAULT_KEYS,
     output: OutputOption = "table",
@@ -51,7 +52,7 @@ def watch(
     *,
     change: Annotated[_Changes, Parameter(negative=(), show_default=False)] = (),
     limit: int = 0,
-    seconds: float | None = None,
+    seconds: Annotated[float | None, DURATION] = None,
     connection: KeyConnection = DEFAULT_KEYS,
     output: OutputOption = "table",
 ) -> int:

@@ -16,6 +16,7 @@ from typing import Annotated
 from cyclopts import App, Parameter
 
 from dynacache.cli.commands import DEFAULT_CONNECTION, DEFAULT_KEYS, OutputOption, with_client
+from dynacache.cli.converters import SIZE
 from dynacache.cli.session import Connection, KeyConnection
 
 __all__ = [
@@ -118,7 +119,7 @@ def join(
     Parameters
     ----------
     node
-        Its name, as `cluster status` shows it.
+        Its name or address, as `cluster status` shows it.
     """
     from dynacache.cli import changing
 
@@ -138,7 +139,7 @@ def leave(
     Parameters
     ----------
     node
-        Its name, as `cluster status` shows it.
+        Its name or address, as `cluster status` shows it.
     """
     from dynacache.cli import changing
 
@@ -159,7 +160,7 @@ def drain(
     Parameters
     ----------
     node
-        Its name, as `cluster status` shows it.
+        Its name or address, as `cluster status` shows it.
     undo
         Let it serve clients again.
     """
@@ -182,7 +183,7 @@ def remove(
     Parameters
     ----------
     node
-        Its name, as `cluster status` shows it. It must be dead or stopped.
+        Its name or address, as `cluster status` shows it. It must be dead or stopped.
     yes
         Do not ask.
     """
@@ -240,7 +241,7 @@ def handoff_status(*, connection: Connection = DEFAULT_CONNECTION, output: Outpu
 
 @handoff.command(name="limit")
 def handoff_limit(
-    bytes_per_s: str,
+    bytes_per_s: Annotated[int, SIZE],
     *,
     node: _Names = (),
     connection: Connection = DEFAULT_CONNECTION,
@@ -256,10 +257,10 @@ def handoff_limit(
         Only this member; repeatable.
     """
     from dynacache.cli import tending
-    from dynacache.cli.sizes import parse_size
 
-    rate = parse_size(bytes_per_s, "handoff limit")
-    return with_client(connection, output, lambda client: tending.handoff_limit(client, rate, node, connection.view))
+    return with_client(
+        connection, output, lambda client: tending.handoff_limit(client, bytes_per_s, node, connection.view)
+    )
 
 
 def explain(key: str, *, connection: KeyConnection = DEFAULT_KEYS, output: OutputOption = "table") -> int:
@@ -267,5 +268,5 @@ def explain(key: str, *, connection: KeyConnection = DEFAULT_KEYS, output: Outpu
     from dynacache.cli import explaining
 
     return with_client(
-        connection, output, lambda client: explaining.explain(client, key, connection.view, connection.namespace)
+        connection, output, lambda client: explaining.explain(client, key, connection.view, connection.namespace_name)
     )

@@ -14,6 +14,7 @@ import base64
 import json
 import sys
 from collections.abc import Mapping, Sequence
+from datetime import date, time
 from typing import Any, Literal, TextIO
 
 import attrs
@@ -53,7 +54,10 @@ class Answer:
 
 
 def jsonable(value: Any) -> Any:
-    """A value as JSON can carry it; bytes become text where they are UTF-8, else ``{"base64": ...}``."""
+    """A value as JSON can carry it; bytes become text where they are UTF-8, else ``{"base64": ...}``.
+
+    Dates become ISO 8601 strings, sets sorted arrays, and other objects such as Decimal and UUID their strings.
+    """
     if isinstance(value, bytes):
         try:
             return value.decode("utf-8")
@@ -64,7 +68,14 @@ def jsonable(value: Any) -> Any:
         return {"map": plain} if set(plain) in ({"base64"}, {"map"}) else plain
     if isinstance(value, Sequence) and not isinstance(value, str):
         return [jsonable(each) for each in value]
-    return value
+    if isinstance(value, set | frozenset):
+        try:
+            return jsonable(sorted(value))
+        except TypeError:
+            return sorted(map(jsonable, value), key=json.dumps)
+    if isinstance(value, date | time):
+        return value.isoformat()
+    return value if isinstance(value, str | int | float | None) else str(value)
 
 
 def _json_key(key: Any) -> str:

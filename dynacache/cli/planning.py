@@ -55,6 +55,7 @@ def plan(client: CacheClient, wanted: Wanted, view: str | None = None) -> Answer
     """Show what changes would move."""
     changes = wanted.changes()
     seen = survey(client, view)
+    changes = [attrs.evolve(change, node_id=seen.name_of(change.node_id)) for change in changes]
     report: Mapping[str, Any] = client.report("table", address=view)
     found = plan_of(MemberTable.from_wire(report["table"]), changes)
     copy_bytes = _bytes_of_a_copy(ask_all(client, seen.present, "node"))

@@ -55,7 +55,6 @@ COUNTERPARTS: Final[Mapping[str, str]] = {
     "pfadd": "hyperloglog add",
     "pfcount": "hyperloglog count",
     "pfmerge": "hyperloglog merge",
-    "ping": "ready",
     "rpop": "list pop-right",
     "rpush": "list push-right",
     "sadd": "set-of add",

@@ -7,14 +7,15 @@ Invariant: a node that cannot start says why in one sentence on standard error a
 error; a flag that names no option is refused before anything is opened.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import attrs
 
-from dynacache.cli.session import read_secret
-from dynacache.cli.sizes import parse_size
+from dynacache.cli.session import environment_secret, read_secret
 from dynacache.errors import InvalidOption
+from dynacache.parsing import parse_size
 
 __all__ = ["Flags", "overrides_of", "serve"]
 
@@ -32,10 +33,10 @@ class Flags:
     zone: str | None = None
     weight: int | None = None
     memory: str | None = None
-    secret: str | None = None
+    secret: str | None = attrs.field(default=None, repr=False)
     secret_file: Path | None = None
     config: Path | None = None
-    settings: tuple[str, ...] = ()
+    settings: tuple[str, ...] = attrs.field(default=(), repr=False)
     join: bool = False
 
 
@@ -56,15 +57,18 @@ def overrides_of(flags: Flags) -> dict[str, object]:
         "memory.limit_bytes": None if flags.memory is None else parse_size(flags.memory, "--memory"),
     }
     overrides |= {name: value for name, value in named.items() if value is not None}
+    if "network.secret" not in overrides and (secret := environment_secret()):
+        overrides["network.secret"] = secret
     return overrides
 
 
 def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:
     pairs = []
-    for text in settings:
+    for number, text in enumerate(settings, 1):
         name, equals, value = text.partition("=")
-        if not equals or name.count(".") != 1:
-            raise InvalidOption(f"--set: got {text!r}, expected section.option=value")
+        # The text is not quoted, since it may hold the secret.
+        if not equals or not re.fullmatch(r"[\w-]+\.[\w-]+", name.strip()) or "network.secret" in value:
+            raise InvalidOption(f"--set number {number}: expected section.option=value, one option per --set")
         pairs.append((name.strip(), value.strip()))
     return pairs
 

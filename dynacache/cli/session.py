@@ -10,15 +10,19 @@ Why a file for the secret: a secret on the command line can be read by everyone 
 """
 
 import contextlib
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from pathlib import Path
-from typing import Annotated, Any, Protocol
+from typing import Annotated, Any, Protocol, Self
 
 import attrs
 from cyclopts import Parameter
 
+from dynacache.cli.converters import DURATION
 from dynacache.errors import InvalidOption, InvalidRequest
+from dynacache.parsing import format_address, parse_duration, parse_target
+from dynacache.runtime.text_files import read_text
 
 __all__ = [
     "DEFAULT_SERVER",
@@ -27,6 +31,7 @@ __all__ = [
     "KeyConnection",
     "client_factory",
     "connected",
+    "environment_secret",
     "in_session",
     "open_client",
     "read_secret",
@@ -34,6 +39,7 @@ __all__ = [
 
 DEFAULT_SERVER = "127.0.0.1:7400"
 _SECRET_LIMIT_BYTES = 4096
+_DEFAULT_TIMEOUT_S = 5.0
 
 
 class CacheClient(Protocol):
@@ -110,8 +116,20 @@ class CacheClient(Protocol):
     def touch(self, key: bytes | str, ttl: float, *, level: str | None = None) -> bool:
         """Give a value a new time to live."""
 
+    def persist(self, key: bytes | str, *, level: str | None = None) -> bool:
+        """Remove the TTL of a key."""
+
+    def ping(self) -> bool:
+        """Wait for any node to answer."""
+
     def increment(
-        self, key: bytes | str, delta: int = 1, *, ttl: float | None = None, level: str | None = None
+        self,
+        key: bytes | str,
+        delta: int = 1,
+        *,
+        ttl: float | None = None,
+        ttl_on_create: bool = False,
+        level: str | None = None,
     ) -> int | float:
         """Add to a counter."""
 
@@ -151,26 +169,53 @@ class CacheClient(Protocol):
         """Close every connection."""
 
 
+def _unsplit(_: object, text: str, **__: object) -> list[str]:
+    """Leave splitting a variable to `parse_target`, which knows URLs."""
+    return [text] if text.strip() else []
+
+
 @Parameter(name="*")
 @attrs.frozen
 class Connection:
     """Options of every command that talks to a cluster."""
 
-    server: Annotated[tuple[str, ...], Parameter(name=["--server", "-s"], env_var="DYNACACHE_SERVER", negative=())] = (
-        DEFAULT_SERVER,
-    )
-    """A node's host:port; give several to survive the loss of one (in the environment separated by spaces)."""
+    server: Annotated[
+        tuple[str, ...],
+        Parameter(name=["--server", "-s"], env_var="DYNACACHE_SERVER", env_var_split=_unsplit, negative=()),
+    ] = attrs.field(default=(DEFAULT_SERVER,), repr=False)
+    """Nodes as `host[:port]`, separated by commas or spaces, or a dynacache:// URL; repeatable."""
 
-    secret_file: Annotated[Path | None, Parameter(env_var="DYNACACHE_SECRET_FILE")] = None
-    """File whose first line is the cluster secret."""
+    secret_file: Path | None = None
+    """File whose first line is the cluster secret. Default: DYNACACHE_SECRET_FILE, or the secret in
+    DYNACACHE_SECRET."""
 
-    timeout: Annotated[float, Parameter(env_var="DYNACACHE_TIMEOUT")] = 5.0
-    """Seconds within which each operation must be answered."""
+    timeout: Annotated[float | None, DURATION] = None
+    """Timeout of each operation, such as 2 or 250ms. Default: DYNACACHE_TIMEOUT, or 5 seconds."""
+
+    secret: Annotated[str, Parameter(parse=False)] = attrs.field(default="", repr=False, kw_only=True)
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The ``host:port`` of each node given."""
+        return tuple(format_address(*address) for address in parse_target(self.server, "--server").addresses)
 
     @property
     def view(self) -> str | None:
         """The node whose view of the cluster is asked for: the only one given, else None, for whichever answers."""
-        return self.server[0] if len(self.server) == 1 else None
+        first, *others = self.addresses
+        return None if others else first
+
+    def resolved(self) -> Self:
+        """Fill in what no flag gave, from the URL and then from the environment.
+
+        The demo and the benchmarks skip this for clusters that they start, which have no secret.
+        """
+        url = parse_target(self.server, "--server")
+        timeout = self.timeout
+        if timeout is None and (text := url.options.get("timeout") or os.environ.get("DYNACACHE_TIMEOUT")):
+            timeout = parse_duration(text, "timeout")
+        secret = read_secret(self.secret_file) or url.secret or environment_secret()
+        return attrs.evolve(self, secret=secret, timeout=timeout)
 
 
 @Parameter(name="*")
@@ -178,36 +223,45 @@ class Connection:
 class KeyConnection(Connection):
     """Options of every command on keys."""
 
-    namespace: Annotated[str, Parameter(name=["--namespace", "-n"], env_var="DYNACACHE_NAMESPACE")] = ""
-    """The namespace of the keys; left out, the default one."""
+    namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None
+    """Namespace of the keys. Default: DYNACACHE_NAMESPACE, or the default namespace."""
 
     session: Annotated[Path | None, Parameter(env_var="DYNACACHE_SESSION")] = None
     """File with the token of a session, made when there is none: commands with one file find what they wrote, and
     nothing older than what they read."""
 
+    @property
+    def namespace_name(self) -> str:
+        """The namespace from the flag, the URL or the environment; empty for the default namespace."""
+        if self.namespace is not None:
+            return self.namespace
+        return parse_target(self.server, "--server").namespace or os.environ.get("DYNACACHE_NAMESPACE", "")
 
-def read_secret(path: Path | None) -> str:
-    """The first line of a secret file; empty without a file. Raises InvalidOption."""
+
+def read_secret(path: Path | None, option: str = "--secret-file") -> str:
+    """The first line of a secret file that is not blank; empty without a file. Raises InvalidOption."""
     if path is None:
         return ""
-    try:
-        with path.open("rb") as file:
-            line = file.read(_SECRET_LIMIT_BYTES).split(b"\n", 1)[0].strip()
-        secret = line.decode("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        raise InvalidOption(f"--secret-file: cannot read {path}: {error}") from error
+    content = read_text(path, f"{option}: cannot read {path}").encode()
+    secret = content[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip()
     if not secret:
-        raise InvalidOption(f"--secret-file: got {path}, whose first line is empty, expected the cluster secret")
-    return secret
+        raise InvalidOption(f"{option}: {path} is empty, expected the cluster secret")
+    return secret.decode(errors="ignore")
+
+
+def environment_secret() -> str:
+    """The secret from DYNACACHE_SECRET_FILE, else from DYNACACHE_SECRET; empty without either."""
+    if name := os.environ.get("DYNACACHE_SECRET_FILE"):
+        return read_secret(Path(name), "DYNACACHE_SECRET_FILE")
+    return os.environ.get("DYNACACHE_SECRET", "")
 
 
 def open_client(connection: Connection) -> CacheClient:
     """Open the synchronous client; raises an error of the tree."""
     from dynacache.runtime.clients import Client
 
-    client: Any = Client(
-        connection.server, secret=read_secret(connection.secret_file) or None, timeout=connection.timeout
-    )
+    timeout = _DEFAULT_TIMEOUT_S if connection.timeout is None else connection.timeout
+    client: Any = Client(connection.addresses, secret=connection.secret or None, timeout=timeout)
     opened: CacheClient = client
     return opened
 
@@ -219,7 +273,7 @@ client_factory: ContextVar[Callable[[Connection], CacheClient]] = ContextVar("cl
 @contextlib.contextmanager
 def connected(connection: Connection) -> Iterator[CacheClient]:
     """A client for the length of a block."""
-    client = client_factory.get()(connection)
+    client = client_factory.get()(connection.resolved())
     try:
         yield client
     finally:
@@ -235,10 +289,7 @@ def in_session(client: CacheClient, path: Path | None) -> Iterator[CacheClient]:
     if path is None:
         yield client
         return
-    try:
-        token = path.read_text("ascii", "replace").strip() if path.exists() else None
-    except OSError as error:
-        raise InvalidOption(f"--session: cannot read {path}: {error}") from error
+    token = read_text(path, f"--session: cannot read {path}").strip() if path.exists() else None
     try:
         session = client.session(token)
     except InvalidRequest as error:

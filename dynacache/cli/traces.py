@@ -1,7 +1,7 @@
 """Recorded request streams: one request a line, the key first, in the order in which they happened.
 
-What: `read_trace` yields the keys of a plain or xz-compressed text file. Anything after the key (a size, a time) is
-left to whoever wants it.
+What: `read_trace` yields the keys of a plain, xz or gzip text file. A size may follow the key, after white space.
+Blank lines are skipped.
 
 Invariant: a line becomes one key, unchanged, as bytes; a file that is not such a trace ends in one clear `ValueError`
 that names the file and the line.
@@ -10,13 +10,20 @@ Why: synthetic keys flatter a cache. A recording has the bursts, scans and one-h
 leaves out, so hit ratios mean something.
 """
 
+import gzip
+import itertools
 import lzma
-from collections.abc import Iterator
+import zlib
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
 
+from dynacache.runtime.text_files import as_text
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 __all__ = ["read_sized_trace", "read_trace"]
+
+_OPENERS: dict[str, Callable[[Path, str], Any]] = {".xz": lzma.open, ".gz": gzip.open}
 
 
 def read_trace(path: Path, limit: int | None = None) -> Iterator[bytes]:
@@ -30,17 +37,16 @@ def read_trace(path: Path, limit: int | None = None) -> Iterator[bytes]:
 def read_sized_trace(path: Path, limit: int | None = None) -> Iterator[tuple[bytes, int | None]]:
     """Yield key and size of each request; None where the line has no number after the key. Raises as ``read_trace``."""
     try:
-        with lzma.open(path, "rb") if path.suffix == ".xz" else path.open("rb") as lines:
-            for number, line in enumerate(lines):
-                if limit is not None and number >= limit:
-                    return
-                yield _request_of(line, path, number + 1)
-    except (OSError, EOFError, lzma.LZMAError) as error:
+        with _OPENERS.get(path.suffix.lower(), open)(path, "rb") as stream, as_text(stream, "surrogateescape") as text:
+            lines = (line.encode("utf-8", "surrogateescape") for line in text)
+            requests = (_request_of(line, path, number) for number, line in enumerate(lines, 1) if line.strip())
+            yield from itertools.islice(requests, limit)
+    except (OSError, EOFError, UnicodeError, lzma.LZMAError, zlib.error) as error:
         raise ValueError(f"cannot read the trace {path}: {error}") from error
 
 
 def _request_of(line: bytes, path: Path, number: int) -> tuple[bytes, int | None]:
     fields = line.split(None, 2)
-    if not fields or len(fields[0]) > USER_KEY_LIMIT_BYTES:
+    if len(fields[0]) > USER_KEY_LIMIT_BYTES:
         raise ValueError(f"{path}, line {number}: expected a key of 1 to {USER_KEY_LIMIT_BYTES} bytes")
     return fields[0], int(fields[1]) if len(fields) > 1 and fields[1].isdigit() else None

@@ -1,27 +1,90 @@
-"""Mistakes on a command line, in one sentence.
+"""Usage errors: one sentence each, with no secret in it.
 
-What: `mistake` words what cyclopts found wrong.
-
-Invariant: what is not reworded here is told as cyclopts tells it.
-
-Why not always so: it names the first word of ``get`` as ``--key``, which nobody writes, and calls surplus words unused
-tokens.
+Most messages come from cyclopts. Those that use its own terms, such as "unused tokens" or ``--key`` for a positional
+argument, are reworded.
 """
 
 import re
 from collections.abc import Sequence
 
-from cyclopts import CycloptsError, MissingArgumentError, UnknownCommandError, UnknownOptionError, UnusedCliTokensError
+from cyclopts import (
+    App,
+    CycloptsError,
+    MissingArgumentError,
+    UnknownCommandError,
+    UnknownOptionError,
+    UnusedCliTokensError,
+)
 
 from dynacache.cli.redis_words import counterpart
+from dynacache.errors import InvalidOption
+from dynacache.parsing import redact
 
-__all__ = ["mistake"]
+__all__ = ["check_global_flags", "mistake"]
 
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
+_GLOBAL_FLAGS = ("--help", "-h", "--version")
+_SECRET_OPTION = re.compile(r"(?i)(?:^-+|\.|^dynacache\w*_)(?:secret|password)(?![\w-])")
 
 
-def mistake(error: CycloptsError, arguments: Sequence[str]) -> str:
-    """Return what is wrong with the words of a command line."""
+def check_global_flags(app: App, arguments: Sequence[str]) -> None:
+    """Raise InvalidOption if a help or version flag may have been meant as an option or value of the command.
+
+    cyclopts obeys these flags anywhere on the line and exits 0, so a script would take the command for done.
+    """
+    options = arguments[: arguments.index("--")] if "--" in arguments else arguments
+    flags = [word for word in options if word in _GLOBAL_FLAGS]
+    if not flags:
+        return
+    chain, apps, rest = app.parse_commands([word for word in arguments if word not in flags])
+    if not rest:
+        return
+    declared = list(apps[-1].assemble_argument_collection()) if apps[-1].default_command else []
+    for flag in flags:
+        if arguments.index(flag) >= len(chain) and any(flag in each.names for each in declared):
+            continue
+        if flag != "--version" and flag == arguments[-1] and all(each.index is None for each in declared):
+            continue
+        hint = " A value that begins with - goes after --."
+        if flag == "-h":
+            hint += " The host is set with --server."
+        elif flag == "--version" and any("--if-version" in each.names for each in declared):
+            hint = " Did you mean --if-version?"
+        elif flag == "--help":
+            app.help_print(list(chain))
+        raise InvalidOption(f"the command was not run: {flag} cannot be combined with other arguments.{hint}")
+
+
+def mistake(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
+    """Describe a usage error. A line with secrets is parsed again with them masked, so no message can quote one."""
+    masked = _masked(arguments)
+    if masked == list(arguments):
+        return _reworded(error, arguments)
+    try:
+        app.parse_args(masked, exit_on_error=False, print_error=False)
+    except CycloptsError as masked_error:
+        return _reworded(masked_error, masked)
+    return "--secret needs a value; write one that begins with - as --secret=VALUE"
+
+
+def _masked(arguments: Sequence[str]) -> list[str]:
+    """Mask URL secrets, and all words between a secret option and the next option: a secret may lack its quotes."""
+    masked = []
+    in_secret = needs_value = False
+    for word in arguments:
+        if needs_value or (in_secret and not word.startswith("-")):
+            masked.append("***")
+            needs_value = False
+        elif found := _SECRET_OPTION.search(redact(word)):
+            in_secret, needs_value = True, found.end() == len(word)
+            masked.append(word if needs_value else f"{found.string[: found.end()]}=***")
+        else:
+            masked.append(redact(word) if "://" in word else word)
+            in_secret = False
+    return masked
+
+
+def _reworded(error: CycloptsError, arguments: Sequence[str]) -> str:
     told = " ".join(str(error).split())
     if isinstance(error, UnknownCommandError):
         meant = counterpart(arguments[0])

@@ -8,22 +8,15 @@ Why: the birth record carries partition count and replication factor, so that tw
 different numbers refuse each other instead of placing keys differently.
 """
 
+from collections.abc import Iterable
 from typing import Any
 
 import attrs
 
 from dynacache.errors import InvalidOption
+from dynacache.parsing import bracket_ipv6, format_address, parse_address, parse_addresses
 
 __all__ = ["ClusterConfig", "parse_address"]
-
-
-def parse_address(text: str, option: str) -> tuple[str, int]:
-    """Return (host, port) of ``host:port`` or ``[v6]:port``; raises ``InvalidOption`` naming ``option``."""
-    host, _, port = text.rpartition(":")
-    host = host.strip("[]")
-    if not host or not port.isdecimal() or not 0 <= int(port) <= 65_535:
-        raise InvalidOption(f"{option}: got {text!r}, expected host:port with a port between 0 and 65535")
-    return host, int(port)
 
 
 def _power_of_two(_: Any, attribute: "attrs.Attribute[int]", value: int) -> None:
@@ -31,9 +24,13 @@ def _power_of_two(_: Any, attribute: "attrs.Attribute[int]", value: int) -> None
         raise InvalidOption(f"cluster.{attribute.name}: got {value}, expected a power of two between 16 and 65536")
 
 
-def _addresses(_: Any, attribute: "attrs.Attribute[tuple[str, ...]]", value: tuple[str, ...]) -> None:
-    for seed in value:
-        parse_address(seed, f"cluster.{attribute.name}")
+def _seeds(value: str | Iterable[str]) -> tuple[str, ...]:
+    """Normalise to one ``host:port`` per seed."""
+    text = value if isinstance(value, str) else ",".join(value)
+    if not text.strip():
+        return ()
+    text = ",".join(bracket_ipv6(word) for word in text.replace(",", " ").split())
+    return tuple(format_address(*address) for address in parse_addresses(text, "cluster.seeds"))
 
 
 @attrs.frozen
@@ -48,8 +45,8 @@ class ClusterConfig:
         if value is not None and not 1 <= value <= 1024:
             raise InvalidOption(f"cluster.founders: got {value}, expected a number between 1 and 1024")
 
-    seeds: tuple[str, ...] = attrs.field(default=(), converter=tuple, validator=_addresses)
-    """Addresses ``host:port`` of nodes that may know the cluster; any one of them is enough to join it. A founder waits
+    seeds: tuple[str, ...] = attrs.field(default=(), converter=_seeds)
+    """Addresses ``host[:port]`` of nodes that may know the cluster; any one is enough to join it. A founder waits
     for an answer of each, since one that is silent may know a cluster already."""
 
     partition_count: int = attrs.field(default=1024, validator=_power_of_two)

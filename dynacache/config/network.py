@@ -12,18 +12,27 @@ import ipaddress
 import attrs
 
 from dynacache.errors import InvalidOption
+from dynacache.parsing import DEFAULT_PORT, parse_host
 
 __all__ = ["NetworkConfig", "is_loopback"]
 
 
 def is_loopback(host: str) -> bool:
     """Tell whether ``host`` is reachable from this machine only."""
-    if host == "localhost":
+    if host.lower() == "localhost":
         return True
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return False
+
+
+def _host(text: str) -> str:
+    return parse_host(text, "network.host")
+
+
+def _advertise_host(text: str) -> str:
+    return parse_host(text, "network.advertise_host") if text else ""
 
 
 @attrs.frozen
@@ -33,13 +42,13 @@ class NetworkConfig:
     name: str = ""
     """The node's stable name; empty means ``host:port``. It decides placement, so a replaced machine keeps it."""
 
-    host: str = "127.0.0.1"
+    host: str = attrs.field(default="127.0.0.1", converter=_host)
     """Address to listen on, for TCP and UDP alike."""
 
-    port: int = 7400
+    port: int = DEFAULT_PORT
     """Port to listen on; 0 takes a free one."""
 
-    advertise_host: str = ""
+    advertise_host: str = attrs.field(default="", converter=_advertise_host)
     """Address that others are told; empty means ``host``."""
 
     zone: str = ""
@@ -86,6 +95,8 @@ class NetworkConfig:
             raise InvalidOption(f"network.name: got {self.name!r}, expected at most 64 printable characters")
         if not 1 <= self.weight <= 256:
             raise InvalidOption(f"network.weight: got {self.weight}, expected a number between 1 and 256")
+        if not isinstance(self.secret, str | None):
+            raise InvalidOption(f"network.secret: got {type(self.secret).__name__}, expected a string")
         if not self.secret and not is_loopback(self.host):
             raise InvalidOption(
                 f"network.host: got {self.host!r}, expected a loopback address such as 127.0.0.1;"

@@ -23,6 +23,7 @@ from pyroaring import BitMap
 from dynacache.errors import DynacacheError, InvalidRequest, NotReady
 from dynacache.events import ConnectionId, Message
 from dynacache.node.namespace_orders import Later
+from dynacache.parsing import format_address
 from dynacache.types import NodeId
 from dynacache.wire.messages import REPORTED
 
@@ -153,7 +154,8 @@ class Commands:
             raise InvalidRequest(f"{command}: got node {_shown(node)}, expected one of {', '.join(entries)}")
         entry = entries[node]
         raise InvalidRequest(
-            f"{command}: this is {self.node.node_id}; the command for {node} belongs to {entry.host}:{entry.port}"
+            f"{command}: this is {self.node.node_id}; the command for {node}"
+            f" belongs to {format_address(entry.host, entry.port)}"
         )
 
 

@@ -17,6 +17,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.membership.state import NodeState
 from dynacache.namespaces.names import split
 from dynacache.node.explanation import explain
+from dynacache.parsing import format_address
 from dynacache.placement.partitions import factor_in, partition_of_key
 from dynacache.wire.messages import KEY_LIMIT_BYTES, REPORTED
 
@@ -79,7 +80,7 @@ class Reports:
             members.append(
                 {
                     "node": entry.node_id,
-                    "address": f"{entry.host}:{entry.port}",
+                    "address": format_address(entry.host, entry.port),
                     "state": NodeState(states[entry.node_id]).name.lower(),
                     "place": entry.state.name.lower(),
                     "zone": entry.zone,

@@ -1,18 +1,13 @@
-"""The configuration of a node from its sources: defaults < TOML file < environment < flags.
+"""Load a node's configuration. Later sources win: defaults, TOML file, environment, flags.
 
-What: `load_config` returns a valid `Config` or raises `InvalidOption`, whose text is ``section.option: got X, expected
-Y``. In the file, sections are tables; in the environment, ``DYNACACHE_SECTION_OPTION``; flags arrive as a map from
-``section.option`` to a value.
+In the file a section is a table, in the environment an option is ``DYNACACHE_SECTION_OPTION``, and flags arrive as a
+map from ``section.option`` to a value. The suffix of an option's name selects its parser, so a new option that ends in
+``_bytes``, ``_s``, ``_ms`` or ``_level`` accepts sizes, durations or level names.
 
-Invariant: an option that does not exist is an error in a file and among flags, and so is a value that does not fit.
-Nothing is loaded in half: the frozen configuration comes into being whole, with the checks across sections.
-
-Why typed-settings' converter, with these switches, but not its loader: the converter turns texts into the types of
-attrs fields. Lists are split at ``,``, as its default of ``:`` would cut every ``host:port`` in two, and paths are left
-alone. Its loader reports errors as a nested group whose sentences do not name the option's value; merging four maps
-here is shorter than taking those apart again, and the errors of the configuration's own checks pass through untouched.
+Errors never show the value of an unknown option, because it may be a misplaced secret.
 """
 
+import contextlib
 import difflib
 import os
 import tomllib
@@ -22,16 +17,17 @@ from pathlib import Path
 from typing import Any, Final
 
 import attrs
-from typed_settings.converters import TSConverter
 
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
+from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
+from dynacache.runtime.text_files import read_text
 
 __all__ = ["ENVIRONMENT_PREFIX", "load_config"]
 
 ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
-_SECRET_OPTIONS: Final = frozenset({"network.secret"})
-_CONVERTER: Final = TSConverter(strlist_sep=",", resolve_paths=False)
+_PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
+_TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
 
 
 def load_config(
@@ -47,9 +43,7 @@ def load_config(
     sections: dict[str, dict[str, Any]] = {}
     for name, value in merged.items():
         if name not in types:
-            raise InvalidOption(
-                f"{name}: got {_shown(name, value)}, expected the name of an option{_hint(name, types)}"
-            )
+            raise InvalidOption(f"{name}: unknown option{_hint(name, types)}")
         section, _, option = name.partition(".")
         sections.setdefault(section, {})[option] = _converted(name, types[name], value)
     classes = _section_types()
@@ -71,15 +65,17 @@ def _section_types() -> dict[str, Any]:
 
 
 def _of_file(path: Path) -> dict[str, object]:
+    context = f"configuration file {path}: expected a readable TOML file"
     try:
-        document = tomllib.loads(path.read_text(encoding="utf-8"))
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else error
-        raise InvalidOption(f"configuration file {path}: expected a readable TOML file: {reason}") from error
+        document = tomllib.loads(read_text(path, context))
+    except tomllib.TOMLDecodeError as error:
+        raise InvalidOption(f"{context}: {error}") from None
     found: dict[str, object] = {}
     for section, options in document.items():
         if not isinstance(options, dict):
-            raise InvalidOption(f"{section}: got {options!r} in {path}, expected a table of options")
+            raise InvalidOption(
+                f"{section} in {path}: expected an option inside a [section]{_hint(section, _option_types())}"
+            )
         found |= {f"{section}.{option}": value for option, value in options.items()}
     return found
 
@@ -91,40 +87,32 @@ def _of_environment(environment: Mapping[str, str], types: Mapping[str, Any]) ->
 
 
 def _converted(name: str, wanted: Any, value: object) -> Any:
-    if value is None or (isinstance(value, str) and value == "" and wanted == tuple[str, ...]):
-        value = () if wanted == tuple[str, ...] else value
-    if not _fits(wanted, value):
-        raise InvalidOption(f"{name}: got {_shown(name, value)}, expected {_described(wanted)}")
-    try:
-        return _CONVERTER.structure(value, wanted)
-    except (ValueError, TypeError) as error:
-        raise InvalidOption(f"{name}: got {_shown(name, value)}, expected {_described(wanted)}") from error
-
-
-def _fits(wanted: Any, value: object) -> bool:
-    """A text is converted; anything else must be of the type already, as a flag or TOML knows it."""
-    if isinstance(value, str):
-        return True
-    if isinstance(value, bool):
-        return wanted is bool
-    if isinstance(value, list | tuple):
-        return wanted == tuple[str, ...] and all(isinstance(each, str) for each in value)
-    kinds = typing.get_args(wanted) or (wanted,)
-    return type(value) in kinds or (isinstance(value, int) and float in kinds)
-
-
-def _described(wanted: Any) -> str:
-    words = {int: "a whole number", float: "a number", bool: "true or false", str: "a text"}
+    if wanted is bool:
+        return parse_bool(value, name)
     if wanted == tuple[str, ...]:
-        return "a list of texts"
-    kinds = [kind for kind in typing.get_args(wanted) or (wanted,) if kind is not type(None)]
-    return " or ".join(words.get(kind, str(kind)) for kind in kinds)
+        items = value if isinstance(value, list | tuple) else () if value is None else (value,)
+        if not all(isinstance(item, str) for item in items):
+            raise InvalidOption(f"{name}: got {_shown(name, value)}, expected a list of strings")
+        return tuple(items)
+    kinds = typing.get_args(wanted) or (wanted,)
+    if type(value) in kinds:
+        return value
+    if name.endswith("_level") and wanted is int and not str(value).strip().isdecimal():
+        return int(parse_level(value, name))
+    for suffix, parse in _PARSERS.items():
+        if name.endswith(suffix):
+            return parse(value, name)
+    if isinstance(value, str) or (type(value) is int and float in kinds):
+        with contextlib.suppress(ValueError, OverflowError):
+            return kinds[0](value)
+    raise InvalidOption(f"{name}: got {_shown(name, value)}, expected {_TYPE_NAMES[kinds[0]]}")
 
 
 def _shown(name: str, value: object) -> str:
-    return "a secret" if name in _SECRET_OPTIONS else repr(value)
+    return f"a value of type {type(value).__name__}" if "secret" in f"{name}{value}" else redact(repr(value))
 
 
 def _hint(name: str, types: Mapping[str, Any]) -> str:
-    close = difflib.get_close_matches(name, types, n=1)
-    return f" such as {close[0]}" if close else ""
+    misplaced = [known for known in types if known.partition(".")[2] == name.rpartition(".")[2]]
+    close = difflib.get_close_matches(name, misplaced or types, n=1, cutoff=0 if misplaced else 0.6)
+    return f"; did you mean {close[0]}?" if close else ""

@@ -180,7 +180,13 @@ class FakeClient:
         return key_of(key) in self.values
 
     def increment(
-        self, key: bytes | str, delta: int = 1, *, ttl: float | None = None, level: str | None = None
+        self,
+        key: bytes | str,
+        delta: int = 1,
+        *,
+        ttl: float | None = None,
+        ttl_on_create=False,
+        level: str | None = None,
     ) -> int | float:
         self._note("increment", key, delta, ttl, level)
         value: int = self.values.get(key_of(key), 0) + delta

@@ -48,7 +48,7 @@ def test_a_line_that_says_nothing_is_named(line: str) -> None:
 
 
 def test_a_number_that_is_none_is_shown() -> None:
-    with pytest.raises(InvalidRequest, match="line 1: got 'Lovelace', expected seconds to live"):
+    with pytest.raises(InvalidRequest, match="line 1: got 'Lovelace', expected a TTL"):
         atomic.atomic(FakeClient(), ["set a Ada Lovelace"], None)
     with pytest.raises(InvalidRequest, match="line 1: got 'few', expected a whole number"):
         atomic.atomic(FakeClient(), ["increment a few"], None)

@@ -81,7 +81,7 @@ def test_where_the_servers_come_from(
     monkeypatch.setenv("DYNACACHE_SERVER", "a:1 b:2")
     command("exists", "k")
     command("exists", "k", "--server", "c:3", "--server", "d:4", "--timeout", "0.5")
-    assert [each.server for each in opened] == [("127.0.0.1:7400",), ("a:1", "b:2"), ("c:3", "d:4")]
+    assert [each.addresses for each in opened] == [("127.0.0.1:7400",), ("a:1", "b:2"), ("c:3", "d:4")]
     assert opened[-1].timeout == 0.5
 
 

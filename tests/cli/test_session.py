@@ -17,7 +17,7 @@ def test_the_secret_is_the_first_line(tmp_path: Path) -> None:
     assert read_secret(None) == ""
 
 
-@pytest.mark.parametrize("content", [None, b"", b"\nsecond", b"\xff\xfe"])
+@pytest.mark.parametrize("content", [None, b"", b"\n \n", b"\xff\xfe", b"\xe9"])
 def test_a_secret_that_is_none_is_refused(tmp_path: Path, content: bytes | None) -> None:
     path = tmp_path / "secret"
     if content is not None:

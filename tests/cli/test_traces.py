@@ -25,7 +25,6 @@ def test_keys_come_in_order(tmp_path: Path, compressed: bool) -> None:
         ("missing.txt", None, "cannot read"),
         ("broken.txt.xz", b"this is not xz", "cannot read"),
         ("cut.txt.xz", lzma.compress(b"a\n" * 50_000)[:60], "cannot read"),
-        ("empty-line.txt", b"a\n\nb\n", "line 2"),
         ("long-key.txt", b"a" * 1025, "line 1"),
     ],
 )

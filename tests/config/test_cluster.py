@@ -4,28 +4,20 @@ from typing import Any
 
 import pytest
 
-from dynacache.config.cluster import ClusterConfig, parse_address
+from dynacache.config.cluster import ClusterConfig
 from dynacache.errors import InvalidOption
 
 
-@pytest.mark.parametrize(
-    ("text", "address"), [("a:1", ("a", 1)), ("127.0.0.1:0", ("127.0.0.1", 0)), ("[::1]:7", ("::1", 7))]
-)
-def test_addresses(text: str, address: tuple[str, int]) -> None:
-    assert parse_address(text, "seed") == address
-
-
-@pytest.mark.parametrize("text", ["", "a", "a:", ":1", "a:b", "a:70000", "a:-1"])
-def test_a_bad_address_is_named(text: str) -> None:
-    with pytest.raises(InvalidOption, match=r"seed: got .*, expected host:port"):
-        parse_address(text, "seed")
+@pytest.mark.parametrize("seeds", ["a:1 b,[::1]:7", ["a:1, b", "::1:7"], ("dynacache://a:1,b,[::1]:7",)])
+def test_seeds_are_normalised(seeds):
+    assert ClusterConfig(seeds=seeds).seeds == ("a:1", "b:7400", "[::1]:7")
 
 
 @pytest.mark.parametrize(
     "options",
     [
         *({"founders": 0}, {"partition_count": 1000}, {"partition_count": 8}, {"replication_factor": 0}),
-        *({"seeds": ["x"]}, {"auto_remove_after_s": -1.0}, {"join_undo_after_s": float("nan")}),
+        *({"seeds": ["x:y"]}, {"auto_remove_after_s": -1.0}, {"join_undo_after_s": float("nan")}),
         {"change_interval_s": -0.1},
     ],
 )

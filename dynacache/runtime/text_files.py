@@ -1,0 +1,36 @@
+"""Read text files as editors and shells save them.
+
+Files are UTF-8, or UTF-16 with a byte-order mark (the default of Windows PowerShell). The mark is dropped, and CRLF
+and CR line endings become LF.
+"""
+
+import codecs
+import io
+from pathlib import Path
+from typing import Any, TextIO
+
+from dynacache.errors import DynacacheError, InvalidOption
+
+__all__ = ["as_text", "read_text"]
+
+_LIMIT_CHARACTERS = 64 * 1024 * 1024
+
+
+def as_text(stream: Any, errors: str = "strict") -> TextIO:
+    """Decode a buffered binary stream. Closing the result closes the stream."""
+    is_utf16 = stream.peek(2).startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return io.TextIOWrapper(stream, "utf-16" if is_utf16 else "utf-8-sig", errors)
+
+
+def read_text(path: Path, context: str, error: type[DynacacheError] = InvalidOption) -> str:
+    """Return a whole file. Errors begin with `context` and never quote the content, which may be a secret."""
+    try:
+        with path.open("rb") as stream, as_text(stream) as file:
+            text = file.read(_LIMIT_CHARACTERS + 1)
+    except OSError as cause:
+        raise error(f"{context}: {cause.strerror}") from cause
+    except UnicodeError:
+        raise error(f"{context}: the file is not UTF-8 text") from None
+    if len(text) > _LIMIT_CHARACTERS:
+        raise error(f"{context}: the file is larger than {_LIMIT_CHARACTERS >> 20} MiB")
+    return text
