@@ -38,10 +38,14 @@ test *arguments:
 
 # First what only computes, a test for each core; then what mostly waits, four at a time; then what has to be alone.
 [private]
-all-tests:
-    {{python}} -m pytest --numprocesses auto --dist worksteal --ignore {{replace(outside, " ", " --ignore ")}}
+all-tests: && acceptance
+    {{python}} -m pytest --numprocesses auto --dist worksteal --ignore tests/acceptance --ignore {{replace(outside, " ", " --ignore ")}}
     {{python}} -m pytest --numprocesses 4 --dist loadgroup -m "not alone" {{outside}}
     {{python}} -m pytest -m alone {{outside}}
+
+# Real nodes against Redis, behind gunicorn and uvicorn, and with the previous release. Part of `just test`.
+acceptance:
+    {{python}} -m pytest --numprocesses 3 --dist loadgroup tests/acceptance
 
 # The simulator: 300 seeds over all cores, then its speed; other arguments go to `python -m sim` (`just sim --seed 17`).
 sim *arguments="run --seeds 300":

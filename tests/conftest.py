@@ -31,12 +31,19 @@ processes.PORTS = processes.PORTS[_WORKER :: int(os.environ.get("PYTEST_XDIST_WO
 
 
 @pytest.fixture(scope="session")
-def redis_server_path() -> str:
+def missing():
+    """Skip the test for lack of a requirement, or fail it if DYNACACHE_TEST_REQUIRE names the requirement."""
+
+    def skip_or_fail(requirement, reason):
+        if requirement in os.environ.get("DYNACACHE_TEST_REQUIRE", "").split(","):
+            pytest.fail(reason)
+        pytest.skip(reason)
+
+    return skip_or_fail
+
+
+@pytest.fixture(scope="session")
+def redis_server_path(missing) -> str:
     """The redis-server executable that comparisons run against."""
-    path = shutil.which("redis-server")
-    if path is not None:
-        return path
     reason = "redis-server is not installed (Debian: apt-get install redis-server)"
-    if "redis" in os.environ.get("DYNACACHE_TEST_REQUIRE", "").split(","):
-        pytest.fail(reason)
-    pytest.skip(reason)
+    return shutil.which("redis-server") or missing("redis", reason)

@@ -1,0 +1,52 @@
+"""Three real nodes, each of which runs the current or the released code."""
+
+import contextlib
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.processes.nodes import HOST, Process, filled, founding, free_ports, nodes_in
+
+CURRENT = Path(__file__).resolve().parents[2]
+
+
+class Cluster:
+    """Nodes always restart with the same command line, as under a service manager."""
+
+    def __init__(self, nodes):
+        self.nodes = nodes
+        self.ports = free_ports(3)
+        self.addresses = [f"{HOST}:{port}" for port in self.ports]
+        self.running = {}
+
+    def start(self, *indexes, source=CURRENT):
+        """Start nodes from the package in `source`, and wait until all have their data."""
+        for index in indexes:
+            port = self.ports[index]
+            log_path = self.nodes.folder / f"node-{port}-{len(self.nodes.started)}.log"
+            # With -m, the package in the working directory takes precedence over the installed one.
+            command = [sys.executable, "-m", "dynacache", "serve", "--port", str(port), *founding(self.ports, port)]
+            with log_path.open("wb") as log:
+                popen = subprocess.Popen(command, stdout=log, stderr=log, cwd=source)
+            self.running[index] = Process(port, popen, log_path)
+            self.nodes.started.append(self.running[index])
+        self.nodes.agree(list(self.running.values()))
+        for process in self.running.values():
+            filled(process)
+
+    def stop(self, *indexes, how=signal.SIGTERM):
+        for index in indexes:
+            self.running[index].popen.send_signal(how)
+        for index in indexes:
+            process = self.running.pop(index)
+            assert process.exit_code(30) == (0 if how == signal.SIGTERM else -how), process.said()
+
+
+@contextlib.contextmanager
+def running_cluster(folder, source=CURRENT):
+    with nodes_in(folder) as nodes:
+        cluster = Cluster(nodes)
+        cluster.start(0, 1, 2, source=source)
+        yield cluster
+        assert [process.said() for process in cluster.running.values() if process.popen.poll() is not None] == []

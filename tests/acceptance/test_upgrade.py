@@ -1,0 +1,101 @@
+"""Released and current clients and nodes work together, and a rolling upgrade keeps all data."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+
+import pytest
+
+import dynacache
+from dynacache.errors import UncertainError
+from tests.acceptance import dataset
+from tests.acceptance.cluster import CURRENT, running_cluster
+from tests.acceptance.traffic import traffic
+
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(300)]
+
+
+def run_client(source, cluster, *steps):
+    """Run steps of `dataset` in a process that imports dynacache from `source`."""
+    command = [sys.executable, dataset.__file__, json.dumps([cluster.addresses, steps])]
+    environment = os.environ | {"PYTHONPATH": str(source)}
+    result = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True)
+    if result.returncode:
+        pytest.fail(f"the client in {source}, running {steps}:\n{result.stderr}", pytrace=False)
+
+
+@pytest.mark.parametrize("old", ["client", "nodes"])
+def test_client_and_nodes_of_different_releases(old, released, tmp_path):
+    client, nodes = (released, CURRENT) if old == "client" else (CURRENT, released)
+    with running_cluster(tmp_path, nodes) as cluster:
+        run_client(client, cluster, ("create", "data"), ("check", "data", 0), ("other_features", "other"))
+        run_client(nodes, cluster, ("check", "data", 0), ("update", "data", 1))
+        run_client(client, cluster, ("check", "data", 1), ("update", "data", 2), ("check", "data", 2))
+
+
+class Writer:
+    """Writes new keys and counts, and remembers what was acknowledged."""
+
+    def __init__(self, cache, name):
+        self.cache, self.name = cache, name
+        self.rounds = self.uncertain = 0
+
+    def step(self):
+        self.cache.set(f"{self.name}:{self.rounds}", self.rounds)
+        self.cache.set(f"{self.name}:last", self.rounds)
+        assert self.cache.get(f"{self.name}:last") == self.rounds
+        try:
+            self.cache.increment(f"{self.name}:count:{self.rounds % 10}")
+        except UncertainError:
+            self.uncertain += 1
+        self.rounds += 1
+
+    def check(self):
+        written = {f"{self.name}:{n}": n for n in range(self.rounds)}
+        assert self.cache.get_many(list(written)) == written
+        total = sum(self.cache.get(f"{self.name}:count:{n}", 0) for n in range(10))
+        assert self.rounds - self.uncertain <= total <= self.rounds
+
+
+def test_rolling_upgrade_keeps_all_data(released, tmp_path):
+    with (
+        running_cluster(tmp_path, released) as cluster,
+        dynacache.Client(cluster.addresses, read_level="quorum", timeout=20) as cache,
+    ):
+        # "idle" keeps the records of the released nodes until the end. "busy" is updated at every stage.
+        run_client(released, cluster, ("create", "idle"), ("create", "busy"))
+        writers = [Writer(cache, f"writer{n}") for n in range(2)]
+        with traffic([writer.step for writer in writers]):
+            for node in range(3):
+                cluster.stop(node)
+                cluster.start(node)
+                dataset.check(cache, "idle", 0)
+                dataset.check(cache, "busy", 2 * node)
+                dataset.update(cache, "busy", 2 * node + 1)
+                run_client(released, cluster, ("check", "busy", 2 * node + 1), ("update", "busy", 2 * node + 2))
+                if node == 0:
+                    # A released node must be able to load what a current one wrote.
+                    cluster.stop(1)
+                    cluster.start(1, source=released)
+            dataset.update(cache, "idle", 1)
+            check_new_counter_operations(cache)
+            cluster.stop(0, how=signal.SIGKILL)
+            cluster.start(0)
+        for source in (released, CURRENT):
+            run_client(source, cluster, ("check", "idle", 1), ("check", "busy", 6))
+        for writer in writers:
+            writer.check()
+
+
+def check_new_counter_operations(client):
+    """A client that stayed open through the upgrade can use them on counters that released nodes created."""
+    for cache, prefix in dataset.copies(client, "idle"):
+        for key in (prefix + "quota", prefix + "window"):
+            assert cache.touch(key, 600)
+            assert 0 < cache.ttl(key) < 602
+            assert cache.persist(key)
+            cache.increment(key, 0, ttl=600, ttl_on_create=True)
+            assert cache.ttl(key) is None
+            assert cache.touch(key, dataset.TTL)
