@@ -40,7 +40,9 @@ def read_sized_trace(path: Path, limit: int | None = None) -> Iterator[tuple[byt
         with _OPENERS.get(path.suffix.lower(), open)(path, "rb") as stream, as_text(stream, "surrogateescape") as text:
             lines = (line.encode("utf-8", "surrogateescape") for line in text)
             requests = (_request_of(line, path, number) for number, line in enumerate(lines, 1) if line.strip())
-            yield from itertools.islice(requests, limit)
+            if (first := next(requests, None)) is None:
+                raise ValueError(f"{path} has no requests")
+            yield from itertools.islice(itertools.chain([first], requests), limit)
     except (OSError, EOFError, UnicodeError, lzma.LZMAError, zlib.error) as error:
         raise ValueError(f"cannot read the trace {path}: {error}") from error
 

@@ -27,6 +27,8 @@ __all__ = ["ENVIRONMENT_PREFIX", "load_config"]
 
 ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
+_PASTED: Final = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
+"""What copying from a web page leaves behind. The parser's own message does not name these."""
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
 
 
@@ -66,10 +68,12 @@ def _section_types() -> dict[str, Any]:
 
 def _of_file(path: Path) -> dict[str, object]:
     context = f"configuration file {path}: expected a readable TOML file"
+    text = read_text(path, context)
     try:
-        document = tomllib.loads(read_text(path, context))
+        document = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise InvalidOption(f"{context}: {error}") from None
+        hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
+        raise InvalidOption(f"{context}: {error}{hints}") from None
     found: dict[str, object] = {}
     for section, options in document.items():
         if not isinstance(options, dict):

@@ -87,6 +87,12 @@ def test_files(tmp_path, encoding, newline):
         assert list(read_sized_trace(saved("ä 5\n\nb\nc", name, compress), 2)) == [("ä".encode(), 5), (b"b", None)]
 
 
+def test_an_invisible_cause_of_a_toml_error_is_named(tmp_path):
+    (tmp_path / "node.toml").write_text("[network]\nport =\u00a01", "utf-8")
+    with pytest.raises(InvalidOption, match=r"line 2.*no-break space"):
+        load_config(tmp_path / "node.toml", None, {})
+
+
 def test_a_hash_sign_inside_a_word_of_a_batch_is_data():
     assert atomic._parsed(1, "SET page#top ' #1' 10m # it's a comment") == ("set", ["page#top", " #1", 600])
 

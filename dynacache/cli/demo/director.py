@@ -75,8 +75,6 @@ def shape_of(options: DemoOptions) -> Shape:
             trace = [keys.setdefault(key, len(keys)) for key in read_trace(options.trace, _TRACE_LIMIT)]
         except ValueError as error:
             raise InvalidOption(f"--trace: {error}") from error
-        if not trace:
-            raise InvalidOption(f"--trace: {options.trace} has no requests")
     return Shape(
         keys=tuple(keys),
         trace=tuple(trace),
