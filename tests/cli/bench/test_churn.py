@@ -2,7 +2,6 @@
 
 import json
 from collections import Counter
-from unittest import mock
 
 import pytest
 
@@ -19,7 +18,6 @@ class DictCache:
     def __init__(self, broken=None, result=True):
         self.broken, self.result = broken, result
         self.entries, self.results = {}, []
-        self.list = mock.Mock()
 
     def __len__(self):
         return len(self.results)
@@ -27,7 +25,7 @@ class DictCache:
     def pipeline(self, *_):
         return self
 
-    hash = pipeline
+    hash = list = push_left = trim = pipeline  # hash fields are stored as keys; lists are never read
 
     def reply(self, result):
         self.results.append(result)
