@@ -11,7 +11,7 @@ Why the world of terminals is only here: a run itself is pure.
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any, Literal
 
 import attrs
@@ -21,6 +21,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from dynacache.errors import DynacacheError, InvalidOption
 
+from .checkers.exemptions import used
 from .coverage import SEEDS_ENOUGH, unreached
 from .explain import register as register_explain
 from .faults.schedule import to_json
@@ -150,9 +151,7 @@ def many(
     if output == "json":
         _say(json.dumps(_tally_map(tally), sort_keys=True))
     else:
-        if coverage:
-            for name in sorted(tally.coverage):
-                _say(f"{tally.coverage[name]:10d}  {name}")
+        _print_counts(tally.coverage if coverage else used(tally.coverage))
         _say(tally.line)
     missing = unreached(tally.coverage) if tally.seeds >= SEEDS_ENOUGH and not values else []
     for name in missing:
@@ -176,6 +175,11 @@ def _say(text: str) -> None:
     sys.stdout.write(f"{text}\n")
 
 
+def _print_counts(counts: Mapping[str, int]) -> None:
+    for name in sorted(counts):
+        _say(f"{counts[name]:10d}  {name}")
+
+
 def _tell(result: Result) -> None:
     """Print what a person wants to know before the last line."""
     for violation in result.violations[:_SHOWN_LIMIT]:
@@ -183,6 +187,7 @@ def _tell(result: Result) -> None:
         _say(f"{violation.invariant}{key}: {violation.text}")
     if len(result.violations) > _SHOWN_LIMIT:
         _say(f"... and {len(result.violations) - _SHOWN_LIMIT} more")
+    _print_counts(used(result.coverage))
     if result.reason:
         _say(f"reason: {result.reason}")
     _say(f"{result.operations} operations, {result.events} events, {result.virtual_s:.1f} virtual s")

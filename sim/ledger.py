@@ -91,11 +91,13 @@ class Ledger:
     """By whom a dot was superseded, first hand."""
     life_ms: dict[Name, int] = attrs.field(factory=dict)
     """The longest expiry that a dot was ever given, 0 for never."""
-    touched: set[Name] = attrs.field(factory=set)
+    expiries_ms: dict[Name, set[int]] = attrs.field(factory=dict)
+    """Every expiry that a dot was given."""
+    touched: dict[Name, list[StoreEvent]] = attrs.field(factory=dict)
+    """The events that gave a dot a new expiry."""
     breaches: list[Breach] = attrs.field(factory=list)
     _dots: dict[bytes, list[Dot]] = attrs.field(factory=dict)
     _forms: dict[Name, Version] = attrs.field(factory=dict)
-    _lives: dict[Name, set[int]] = attrs.field(factory=dict)
     _made_way_s: dict[tuple[str, str, bytes], float] = attrs.field(factory=dict)
     """When a record last made way in a place: (node, place, key) to the moment."""
     _decoded: dict[bytes, tuple[Mapping[Dot, Version], Seen]] = attrs.field(factory=dict)
@@ -178,7 +180,7 @@ class Ledger:
         if known is None:
             self._forms[name] = version
             self.life_ms[name] = version.expire_ms
-            self._lives[name] = {version.expire_ms}
+            self.expiries_ms[name] = {version.expire_ms}
             return
         if known is version:
             return
@@ -188,12 +190,12 @@ class Ledger:
             if new_here:
                 self._breach(event, "I14", f"{event.node_id} has {dot} as another version than it was minted as")
             return
-        if version.expire_ms not in self._lives[name]:
+        if version.expire_ms not in self.expiries_ms[name]:
             if event.cause is StoreCause.MERGE and not event.place:
                 self._breach(event, "I3", f"{event.node_id} gave {dot} another life than anyone had")
-            self._lives[name].add(version.expire_ms)
+            self.expiries_ms[name].add(version.expire_ms)
             self.life_ms[name] = longest(self.life_ms[name], version.expire_ms)
-            self.touched.add(name)
+            self.touched.setdefault(name, []).append(event)
 
     def _mint(
         self, event: StoreEvent, dot: Dot, before: Mapping[Dot, Version], had_seen: Seen,
@@ -226,8 +228,11 @@ class Ledger:
         return bool(event.place) or (event.before is None and made_way_s == event.at_s)
 
     def _touch(self, event: StoreEvent, before: Mapping[Dot, Version], after: Mapping[Dot, Version]) -> None:
-        """What is stored over something without a mint is a touch. A hint takes in what other hints of its key hold."""
-        if set(after) != set(before) and not event.place:
+        """A put without a mint is a touch. It may add the losing siblings that its quorum read found, and a hint takes
+        in what other hints of its key hold."""
+        newest = max((version.time for version in before.values()), default=0)
+        adds_winner = any(version.time >= newest for dot, version in after.items() if dot not in before)
+        if (adds_winner or before.keys() - after.keys()) and not event.place:
             self._breach(event, "I3", f"a touch at {event.node_id} changed which versions are held")
         for dot in after:
             if dot in before and after[dot].time != before[dot].time:

@@ -26,6 +26,7 @@ from dynacache.types import Level
 from . import collection_calls
 from .batches import draw as draw_batches
 from .batches import keys_touched
+from .checkers.exemptions import counting
 from .drawn_options import draw as draw_options
 from .draws import Draws
 from .evidence import Evidence, Violation
@@ -115,7 +116,8 @@ def _run(scenario: Scenario, keep: bool, judge: Judge | None) -> Result:
     world = World(scenario.options)
     reason, end = _live(world, scenario)
     evidence = world.evidence(final_reads=_final_reads(world.history), **end)
-    violations, doubt = _judge(world, evidence, judge)
+    with counting(world.recorder.coverage):
+        violations, doubt = _judge(world, evidence, judge)
     reason = reason or doubt
     verdict = "violated" if violations else "unknown" if reason else "held"
     coverage = world.recorder.coverage + _counted(evidence)

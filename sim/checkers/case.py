@@ -186,6 +186,16 @@ class Case:
                 (tags,) = self.invalidations.all_tags()
         return self.invalidations.ends(key, oldest_of(form), tags, kept=kept)
 
+    def crossed_by_touch(self, key: bytes, dot: Dot, successor: Dot) -> bool:
+        """Return whether a touch ran concurrently with the write that superseded a version, and made it outlive that
+        write. The writer could not know that its own expiry would have to leave a tombstone."""
+        ledger, window_s = self.ledger, self.evidence.options.client_timeout_s
+        written_s = ledger.mints[key, successor].event.at_s
+        if not any(abs(touch.at_s - written_s) <= window_s for touch in ledger.touched.get((key, dot), ())):
+            return False
+        followers = (successor, *ledger.successors(key, successor))
+        return any(0 < ledger.life_ms[key, each] < ledger.life_ms[key, dot] for each in followers)
+
     def expired(self, key: bytes, dot: Dot) -> bool:
         """Return whether a version's longest life was over when the run ended."""
         return 0 < self.ledger.life_ms.get((key, dot), 0) <= self.end_ms

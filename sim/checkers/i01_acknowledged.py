@@ -2,7 +2,8 @@
 
 What: every write that was acknowledged at level quorum or above minted a version, and that version is accounted for at
 the end (``case``). Increments are checked as sums: a counter that was only incremented shows at least what was
-acknowledged, and at most that and what is unknown.
+acknowledged, and at most that and what is unknown. Expiry excuses only the increments before it, and nothing excuses an
+overcount.
 
 Invariant kept by: ``coordination.write_group``, ``repair.hints``, ``versioning.kernel``. Fault model: at most W-1 of
 the nodes that acknowledged a write lose their memory before W owners hold it again; hints lost at the end of their life
@@ -12,6 +13,8 @@ went with more memories than that is excused as well (``memory_losses``), and mu
 Why against versions and not values: a later write may rightly have replaced the value; only the ledger knows.
 """
 
+from math import inf
+
 import msgpack
 
 from dynacache.types import Level
@@ -20,8 +23,9 @@ from dynacache.versioning.attachments import value_start
 from dynacache.versioning.kernel import COUNTER, Version
 
 from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
+from ..history import OperationKind, OperationRecord, Outcome, StoreCause
 from .case import SETTERS, Case
+from .exemptions import exempt
 
 __all__ = ["check"]
 
@@ -50,7 +54,7 @@ def _versions(case: Case) -> list[Violation]:
             continue
         if mints:
             text = f"{_named(operation)}: version {mints[-1].dot} is gone from every node for no lawful reason"
-        elif _ended_as_it_came(case, operation):
+        elif exempt("I1", "invalidated as it was written", _ended_as_it_came(case, operation)):
             continue
         elif operation.kind in SETTERS:
             text = f"{_named(operation)}: no node ever stored it"
@@ -100,28 +104,36 @@ def _counters(case: Case) -> list[Violation]:
         if operation.writes:
             by_key.setdefault(operation.key, []).append(operation)
     for key, operations in by_key.items():
-        if any(operation.kind is not OperationKind.INCREMENT for operation in operations):
-            continue
-        if any(operation.arguments.get("ttl_s") for operation in operations) or _excused(case, key):
+        if {operation.kind for operation in operations} - {OperationKind.TOUCH} != {OperationKind.INCREMENT}:
             continue
         total = _final_total(case, key)
-        low, high = _bounds(operations)
-        if not low <= total <= high:
+        low, high = _bounds(operations, -inf)
+        if low <= total <= high:
+            continue
+        reason, until_s = _last_loss(case, key)
+        low, high = _bounds(operations, until_s)
+        if not exempt("I1", reason, low <= total <= high):
             text = f"the counter shows {total}, acknowledged and unknown increments allow {low} to {high}"
             found.append(Violation("I1", key, text, tuple(operation.call_sequence for operation in operations)))
     return found
 
 
-def _excused(case: Case, key: bytes) -> bool:
-    """Return whether eviction, the end of a life that its namespace gave it, or more losses than the fault model has,
-    may have taken part of a counter."""
-    return key in case.lost_hints or any(
-        case.ledger.life_ms.get((key, dot))
-        or case.evicted(key, dot)
-        or case.losses.exceeded_by(key, dot)
-        or case.invalidated(key, dot)
-        for dot in case.ledger.dots(key)
-    )
+def _last_loss(case: Case, key: bytes) -> tuple[str, float]:
+    """Return why increments of a counter may be gone, and the time up to which they may be."""
+    ledger, dots = case.ledger, case.ledger.dots(key)
+    if key in case.lost_hints or any(case.losses.exceeded_by(key, dot) for dot in dots):
+        return "undercount outside the fault model", inf
+    if any(case.evicted(key, dot) for dot in dots):
+        return "undercount after eviction", inf
+    if any(case.invalidated(key, dot) for dot in dots):
+        return "undercount after invalidation", inf
+    expiries_s = [
+        ledger.mints[key, dot].event.at_s + (expiry_ms - ledger.mints[key, dot].event.hybrid_ms) / 1000
+        for dot in dots
+        for expiry_ms in ledger.expiries_ms[key, dot]
+        if 0 < expiry_ms <= case.end_ms or (expiry_ms and ledger.left_by(key, dot, StoreCause.EXPIRE))
+    ]
+    return "undercount after expiry", max(expiries_s, default=-inf) + _AHEAD_S
 
 
 def _final_total(case: Case, key: bytes) -> int:
@@ -134,13 +146,13 @@ def _final_total(case: Case, key: bytes) -> int:
     return sum(int(msgpack.unpackb(value)) for value in values)
 
 
-def _bounds(operations: list[OperationRecord]) -> tuple[int, int]:
+def _bounds(operations: list[OperationRecord], lost_until_s: float) -> tuple[int, int]:
     low = high = 0
     for operation in operations:
         delta = int(operation.arguments.get("delta", 0))
         if operation.outcome is Outcome.FAILED:
             continue
-        sure = operation.outcome is Outcome.OK and operation.level >= Level.QUORUM
+        sure = operation.outcome is Outcome.OK and operation.level >= Level.QUORUM and operation.call_s > lost_until_s
         low += delta if sure else min(0, delta)
         high += delta if sure else max(0, delta)
     return low, high

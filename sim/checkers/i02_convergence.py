@@ -25,6 +25,7 @@ from ..evidence import Evidence, NodeSnapshot, Violation
 from ..history import StoreCause
 from . import i02_settings
 from .case import Case
+from .exemptions import exempt
 from .invalidations import namespace_of
 
 __all__ = ["check"]
@@ -46,15 +47,18 @@ def check(evidence: Evidence) -> list[Violation]:
             for node_id in owners
             if node_id in evidence.snapshots and node_id not in ghosts
         }
+        if len({_prefix(record) for record in held.values()}) < 2:
+            continue
         judged = {
             node_id: _prefix(record)
             for node_id, record in held.items()
-            if not _refused(case, node_id, key, held) and not _took_over(case, node_id, key, held)
+            if not exempt("I2", "full store", _refused(case, node_id, key, held))
+            and not exempt("I2", "eviction learned from another owner", _took_over(case, node_id, key, held))
         }
         if all(record is None or is_tombstone(record) for record in held.values()):
             # A tombstone is dropped here a moment before it is there, by the clock or since all are known to hold it.
             judged = {node_id: prefix for node_id, prefix in judged.items() if (node_id, key) not in reaped}
-        if len(set(judged.values())) > 1 and not _hidden(held, ghosts):
+        if len(set(judged.values())) > 1 and not exempt("I2", "newer version evicted", _hidden(held, ghosts)):
             shown = ", ".join(f"{node_id} {_shown(prefix)}" for node_id, prefix in judged.items())
             found.append(Violation("I2", key, f"the owners hold different versions: {shown}"))
     return [*found, *i02_settings.check(evidence)]

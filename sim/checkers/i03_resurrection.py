@@ -30,6 +30,7 @@ from ..history import OperationKind, OperationRecord, Outcome, StoreCause, Store
 from ..ledger import Mint, dots_of
 from . import i03_invalidations, i03_lives
 from .case import Case
+from .exemptions import exempt
 
 __all__ = ["check", "clock_slack_s"]
 
@@ -84,10 +85,13 @@ def _alive_at_the_end(case: Case) -> list[Violation]:
 def _binds(case: Case, key: bytes, dot: Dot, successor: Dot) -> bool:
     """Return whether the successor had to be remembered where the dot lives: neither it nor what took its place was
     evicted or lost, no touch crossed it, and the store that holds the dot did not refuse it for want of room."""
-    if (key, dot) in case.ledger.touched or _refused_there(case, key, dot):
-        return False
     followers = (successor, *case.ledger.successors(key, successor))
-    return not any(case.evicted(key, each) or case.unprotected(key, each) for each in followers)
+    return not (
+        exempt("I3", "old version held by a full store", _refused_there(case, key, dot))
+        or exempt("I3", "old version held, successor evicted", any(case.evicted(key, each) for each in followers))
+        or exempt("I3", "successor outside the fault model", any(case.unprotected(key, each) for each in followers))
+        or exempt("I3", "touch concurrent with a write", case.crossed_by_touch(key, dot, successor))
+    )
 
 
 def _refused_there(case: Case, key: bytes, dot: Dot) -> bool:
@@ -116,7 +120,9 @@ def _too_early(case: Case) -> list[Violation]:
             lasts_s = (version.expire_ms - mint.event.hybrid_ms) / 1000
             if version.expire_ms and event.at_s + slack_s < mint.event.at_s + lasts_s:
                 early_s = mint.event.at_s + lasts_s - event.at_s
-                if _believed_unanswered(case.evidence, event, early_s - slack_s):
+                if exempt(
+                    "I3", "undetectable clock jump", _believed_unanswered(case.evidence, event, early_s - slack_s)
+                ):
                     continue
                 text = f"{dot} expired at {event.node_id} {early_s:.1f} s before its time"
                 found.append(Violation("I3", key, text, (mint.event.sequence, event.sequence)))

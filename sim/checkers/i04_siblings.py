@@ -45,6 +45,7 @@ from ..evidence import Evidence, Violation
 from ..history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..ledger import Mint, Seen, covered, is_spent
 from .case import SETTERS, Case, value_of
+from .exemptions import exempt
 from .last_writes import is_rival
 
 __all__ = ["check"]
@@ -86,9 +87,13 @@ def _false_siblings(case: Case, bare: dict[Dot, int]) -> list[Violation]:
         judged.add((event.key, dots))
         for dot in dots:
             older = case.ledger.ancestors(event.key, dot).intersection(dots)
-            older = {each for each in older if not _may_return(case, event, each, versions[each])}
+            older = {
+                each
+                for each in older
+                if not exempt("I4", "hidden sibling", _may_return(case, event, each, versions[each]))
+            }
             older = {each for each in older if not _never_covered(case, event.key, dot, each)}
-            if older and event.sequence < bare.get(dot, inf):
+            if older and not exempt("I4", "stale replica dropped a clock", event.sequence >= bare.get(dot, inf)):
                 text = f"{event.node_id} holds {dot} and {min(older)} as siblings, but the first superseded the second"
                 found.append(Violation("I4", event.key, text, (event.sequence,)))
                 break
@@ -97,7 +102,9 @@ def _false_siblings(case: Case, bare: dict[Dot, int]) -> list[Violation]:
 
 def _never_covered(case: Case, key: bytes, newer: Dot, older: Dot) -> bool:
     """Return whether a version that counts as superseded may only have been left out where the newer one was stored."""
-    return _began_anew(case, key, newer, older) or _won_alone(case, key, older)
+    return exempt("I4", "invalidated hint", _began_anew(case, key, newer, older)) or exempt(
+        "I4", "last write wins", _won_alone(case, key, older)
+    )
 
 
 def _won_alone(case: Case, key: bytes, older: Dot) -> bool:
@@ -188,7 +195,7 @@ def _false_collected(case: Case, bare: dict[Dot, int]) -> list[Violation]:
             newer = seen.intersection(case.ledger.superseders.get((event.key, dot), ()))
             newer = {each for each in newer if event.sequence < bare.get(each, inf)}
             newer = {each for each in newer if not _never_covered(case, event.key, each, dot)}
-            if newer and not _may_return(case, event, dot, versions[dot]):
+            if newer and not exempt("I4", "hidden sibling", _may_return(case, event, dot, versions[dot])):
                 text = f"{event.node_id} holds {dot} beside others, but has had {min(newer)}, which superseded it"
                 found.setdefault((event.key, dot), Violation("I4", event.key, text, (event.sequence,)))
     return list(found.values())

@@ -36,6 +36,7 @@ from ..evidence import Evidence, Violation
 from ..history import OperationKind, OperationRecord, Outcome
 from . import i05_collections
 from .case import DELETERS, Case
+from .exemptions import exempt
 from .i03_resurrection import clock_slack_s
 from .item_traces import Trace
 from .type_models import Item, added, cells_of, kept, shown, taken, type_of, written
@@ -225,14 +226,14 @@ class _Collection:
             return any(self._stands(each, value, older) for each in kept(self.type_name, collection, item))
 
         tags = self._ending_tags(item, writer)
-        if Trace.ended(self.case, self.key, knows, tags):
+        if exempt("I5", "item expired, invalidated, evicted or lost", Trace.ended(self.case, self.key, knows, tags)):
             return ""
         trace = Trace.of(self.case, self.key, knows)
         if trace.first is None:
             end_s = writer.return_s if writer.return_s is not None else self.case.evidence.end_s
             ended = self.case.invalidations.known_between(self.key, tags, writer.call_s - _AHEAD_S, end_s)
             return "" if ended else "no node ever stored"
-        if trace.excuse(tags):
+        if exempt("I5", "item expired, invalidated, evicted or lost", trace.excuse(tags)):
             return ""
         holders = ", ".join(trace.holders())
         return f"{holders} still had, and the last reading does not show" if holders else "is gone for no lawful reason"
@@ -296,7 +297,7 @@ class _Collection:
         def knows(collection: Collection) -> bool:
             return covers(collection.state, dot) and not kept(self.type_name, collection, item)
 
-        return not Trace.of(self.case, self.key, knows).excuse()
+        return not exempt("I5", "removal forgotten", Trace.of(self.case, self.key, knows).excuse())
 
     # Numbers
 
@@ -312,7 +313,9 @@ class _Collection:
             total = self._number(item)
             if total in _sums_from(sure, [by for record, by in each if not _is_sure(record)]):
                 continue
-            if self._may_be_partial(item) and total in _sums_from(0, [by for _, by in each]):
+            if total in _sums_from(0, [by for _, by in each]) and exempt(
+                "I5", "undercount", self._may_be_partial(item)
+            ):
                 continue
             text = f"{item!r} is {total}; acknowledged were {sure}, and no uncertain part makes up for it"
             found.append(Violation("I5", self.key, text, tuple(record.call_sequence for record, _ in each)))

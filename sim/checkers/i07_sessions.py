@@ -7,9 +7,8 @@ session had seen or written last, although nothing explains a miss.
 
 Invariant kept by: ``coordination.sessions``, ``client.sessions``, and the strict quorum reads and writes beneath (I9).
 
-Left out: what may end by itself, or was ended from outside. A version that was evicted anywhere, had a time to live,
-was invalidated, or was lost with more memories than the fault model allows, shows what is beneath it, or a miss. And a
-value whose own writer tried it again may come back while that write is under way.
+Expiry, eviction and invalidation excuse a miss (``misses``), never a superseded value. A concurrent value may show
+again once the sibling that hid it is gone, and a value whose writer is still retrying may be written again.
 
 Why by values and by versions: values name the write they come from, so the order in which a session saw them needs no
 clock; versions tell of what a session never saw.
@@ -25,18 +24,16 @@ from dynacache.versioning.kernel import TOMBSTONE
 from dynacache.versioning.layout import decode_clock
 
 from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause
+from ..history import OperationKind, OperationRecord, Outcome
 from ..ledger import Mint, Seen, covered
-from .case import DELETERS, SETTERS, Case, value_of
-from .i09_placement import may_remove
+from .case import DELETERS, SETTERS, Case
+from .exemptions import exempt
+from .misses import may_be_invalidated, may_have_expired, miss_reason
 
 __all__ = ["check"]
 
 _CLOCK_AT = 9
 """Where the clock begins in the token of a version."""
-_EVICTING = frozenset({StoreCause.EVICT, StoreCause.DISCARD, StoreCause.REMOVE})
-_SLACK_S = 3.0
-"""Clocks that are believed differ by less."""
 
 
 @attrs.frozen
@@ -119,8 +116,14 @@ def _went_back(case: Case, read: OperationRecord, seen: list[_Seen]) -> _Seen | 
         if each.value == read.result:
             known = True
             continue
-        later = returned <= each.gone or (known and not _renewed(case, read, each))
-        if later and _lasts(case, each, read):
+        if returned <= each.gone:
+            if not exempt("I7", _forgotten(case, each, returned)):
+                return each
+        elif (
+            known
+            and not _renewed(case, read, each)
+            and not exempt("I7", "sibling of a removed value", _may_be_gone(case, each, read))
+        ):
             return each
     return None
 
@@ -134,52 +137,29 @@ def _renewed(case: Case, read: OperationRecord, later: _Seen) -> bool:
     )
 
 
-def _lasts(case: Case, seen: _Seen, read: OperationRecord) -> bool:
-    """Return whether only a later write can have ended, by the time of a read, what a session had seen."""
+def _forgotten(case: Case, seen: _Seen, returned: set[Dot]) -> str:
+    """Return why the cluster may have forgotten that these versions were superseded, or an empty string."""
     key = seen.operation.key
-    for mint in seen.mints:
-        if (key, mint.dot) in case.ledger.touched or _expired(case, key, mint.dot, read):
-            return False
-        followers = (mint.dot, *case.ledger.successors(key, mint.dot))
-        if any(_taken(case, key, dot, read) for dot in followers):
-            return False
-    return True
+    if any(case.unprotected(key, mint.dot) for mint in seen.mints):
+        return "successor outside the fault model"
+    crossed = any(case.crossed_by_touch(key, dot, mint.dot) for dot in returned for mint in seen.mints)
+    return "touch concurrent with a write" if crossed else ""
+
+
+def _may_be_gone(case: Case, seen: _Seen, read: OperationRecord) -> bool:
+    """Return whether what a session saw may have expired, or been evicted, invalidated or lost, before a read."""
+    key = read.key
+    dots = {dot for mint in seen.mints for dot in (mint.dot, *case.ledger.successors(key, mint.dot))}
+    return any(may_have_expired(case, mint, read) for mint in seen.mints) or any(
+        case.evicted(key, dot)
+        or case.unprotected(key, dot)
+        or may_be_invalidated(case, case.ledger.mints[key, dot], read)
+        for dot in dots
+    )
 
 
 def _missed(case: Case, read: OperationRecord, seen: list[_Seen]) -> _Seen | None:
-    """Return what the session had seen last, if it was a value and nothing of the key can have ended by then."""
-    key, until = read.key, read.return_sequence or 0
-    if not seen or seen[-1].value is None or not seen[-1].mints:
-        return None
-    if any(each.outcome is not Outcome.FAILED and may_remove(each, key, until) for each in case.evidence.history):
-        return None
-    if any(_expired(case, key, dot, read) or _taken(case, key, dot, read) for dot in case.ledger.dots(key)):
+    """Return what the session had seen last, if it was a value and nothing explains the miss."""
+    if not seen or seen[-1].value is None or exempt("I7", miss_reason(case, read, seen[-1].gone)):
         return None
     return seen[-1]
-
-
-def _expired(case: Case, key: bytes, dot: Dot, read: OperationRecord) -> bool:
-    """Return whether the life of a version may have been over when a read ended, whatever the clocks said."""
-    mint, life_ms = case.ledger.mints[key, dot], case.ledger.life_ms.get((key, dot), 0)
-    if not life_ms:
-        return False
-    if (key, dot) in case.ledger.touched or any(fault.kind == "clock_wrong" for fault in case.evidence.faults):
-        return True
-    ends_s = mint.event.at_s + (life_ms - mint.event.hybrid_ms) / 1000
-    return ends_s < (read.return_s or 0.0) + _SLACK_S
-
-
-def _taken(case: Case, key: bytes, dot: Dot, read: OperationRecord) -> bool:
-    """Return whether a version was evicted, invalidated or lost with too many memories before a read ended."""
-    if case.unprotected(key, dot):
-        return True
-    until = read.return_sequence or 0
-    if case.evicted(key, dot) and any(
-        each.event.sequence < until and each.event.cause in _EVICTING
-        for each in case.ledger.departures.get((key, dot), ())
-    ):
-        return True
-    if not case.invalidated(key, dot):
-        return False
-    value = value_of(case.ledger.mints[key, dot].version)
-    return case.invalidations.known_between(key, case.invalidations.tags_of(value), 0.0, read.return_s or 0.0)

@@ -7,7 +7,7 @@ acknowledged returns neither a version that this write superseded, nor (if nothi
 
 Invariant kept by: ``placement.placement``, ``coordination.read_operation``, ``coordination.replica`` (warming).
 
-Why misses are judged with care: expiry, eviction and any concurrent delete explain one.
+``misses`` decides what explains a miss. Eviction never excuses a superseded value.
 """
 
 import attrs
@@ -22,15 +22,13 @@ from ..evidence import Evidence, TableEvent, Violation
 from ..history import OperationKind, OperationRecord, Outcome
 from ..ledger import Mint
 from .case import Case
-from .invalidations import INVALIDATORS
+from .exemptions import exempt
+from .misses import miss_reason
 
-__all__ = ["check", "may_remove"]
+__all__ = ["check"]
 
 _IN_BETWEEN = frozenset({
     int(MemberState.JOINING), int(MemberState.SETTLING), int(MemberState.LEAVING), int(MemberState.RETIRING),
-})  # fmt: skip
-_REMOVERS = frozenset({
-    OperationKind.DELETE, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
 })  # fmt: skip
 _READ = frozenset({int(MemberState.NORMAL), int(MemberState.SETTLING), int(MemberState.LEAVING)})
 
@@ -138,17 +136,15 @@ def _strict_writes(case: Case) -> dict[bytes, list[_Write]]:
     for operation, mints in case.acknowledged(Level.STRICT_QUORUM):
         if len(mints) == 1:
             mint = mints[0]
-            lost = case.evicted(operation.key, mint.dot) or case.unprotected(operation.key, mint.dot)
-            if not lost:
-                superseded = frozenset(case.ledger.ancestors(operation.key, mint.dot))
-                found.setdefault(operation.key, []).append(_Write(operation, mint, superseded))
+            superseded = frozenset(case.ledger.ancestors(operation.key, mint.dot))
+            found.setdefault(operation.key, []).append(_Write(operation, mint, superseded))
     return found
 
 
 def _went_back(case: Case, read: OperationRecord, before: list[_Write]) -> list[Violation]:
     dots = {mint.dot for mint in case.minted_value(read.key, read.result)}
     for write in before:
-        if dots and dots <= write.superseded and not any((read.key, dot) in case.ledger.touched for dot in dots):
+        if dots and dots <= write.superseded and not _may_return(case, read.key, dots, write.mint.dot):
             text = (
                 f"operation {read.number} (get at {Level(read.level).name.lower()}) returned what operation "
                 f"{write.operation.number}, acknowledged before it began, had superseded"
@@ -157,24 +153,21 @@ def _went_back(case: Case, read: OperationRecord, before: list[_Write]) -> list[
     return []
 
 
+def _may_return(case: Case, key: bytes, dots: set[Dot], successor: Dot) -> bool:
+    crossed = any(case.crossed_by_touch(key, dot, successor) for dot in dots)
+    return exempt("I9", "successor outside the fault model", case.unprotected(key, successor)) or exempt(
+        "I9", "touch concurrent with a write", crossed
+    )
+
+
 def _missed(case: Case, read: OperationRecord, before: list[_Write]) -> list[Violation]:
-    until = read.return_sequence or 0
-    lasting = [write for write in before if write.mint.version.kind != TOMBSTONE]
-    if not lasting or any(operation.outcome is not Outcome.FAILED and may_remove(operation, read.key, until)
-                          for operation in case.evidence.history):  # fmt: skip
+    if not before or before[-1].mint.version.kind == TOMBSTONE:
         return []
-    if any(case.evicted(read.key, dot) or case.ledger.life_ms[read.key, dot] for dot in case.ledger.dots(read.key)):
+    last = before[-1]
+    if exempt("I9", miss_reason(case, read, last.superseded)):
         return []
     text = (
         f"operation {read.number} (get at {Level(read.level).name.lower()}) found nothing, although operation "
-        f"{lasting[-1].operation.number} had been acknowledged and nothing was ever deleted"
+        f"{last.operation.number} had been acknowledged and nothing removed its value"
     )
-    return [Violation("I9", read.key, text, (lasting[-1].mint.event.sequence, read.call_sequence))]
-
-
-def may_remove(operation: OperationRecord, key: bytes, until: int) -> bool:
-    """Return whether an operation that began before ``until`` may have ended the value of a key."""
-    if operation.kind in INVALIDATORS:
-        return operation.call_sequence < until  # whichever keys it concerns
-    removing = operation.kind in _REMOVERS
-    return operation.key == key and operation.call_sequence < until and removing
+    return [Violation("I9", read.key, text, (last.mint.event.sequence, read.call_sequence))]

@@ -17,6 +17,7 @@ from ..evidence import Evidence, Violation
 from ..history import OperationKind, OperationRecord, StoreCause
 from ..ledger import Breach, Mint, Seen, covered, dots_of
 from .case import Case
+from .exemptions import exempt
 
 __all__ = ["check"]
 
@@ -27,7 +28,7 @@ def check(evidence: Evidence) -> list[Violation]:
     found = [
         Violation("I14", breach.key, breach.text, (breach.sequence,))
         for breach in case.ledger.breaches
-        if breach.invariant == "I14" and not _was_over(case, breach)
+        if breach.invariant == "I14" and not exempt("I14", "invalidated record replaced", _was_over(case, breach))
     ]
     return [*found, *_departures(case), *_overreaching(case)]
 
@@ -49,7 +50,9 @@ def _departures(case: Case) -> list[Violation]:
             event = change.event
             if event.cause not in (StoreCause.PUT, StoreCause.MERGE):
                 continue
-            if (change.lawful and superseded) or case.invalidated(key, dot):
+            if (change.lawful and superseded) or exempt(
+                "I14", "invalidated record replaced", case.invalidated(key, dot)
+            ):
                 continue
             if change.lawful and case.last_writes.taken_by(event, dot):
                 continue

@@ -12,6 +12,8 @@ Why any node's mode: settings spread, and who met both versions first may have t
 of them yet.
 """
 
+from functools import cache
+
 import attrs
 
 from dynacache.versioning.actors import Dot
@@ -36,7 +38,7 @@ class LastWrites:
     """By namespace, each time that a node held so."""
     events: dict[bytes, list[StoreEvent]]
     """By key, if there is any such namespace."""
-    _winners: dict[tuple[bytes, Dot], tuple[Dot, ...]] = attrs.field(factory=dict)
+    _winners: dict[bytes, dict[Dot, tuple[Dot, ...]]] = attrs.field(factory=dict)
 
     @classmethod
     def of(cls, evidence: Evidence, ledger: Ledger) -> "LastWrites":
@@ -58,11 +60,30 @@ class LastWrites:
         """Return the later versions to which one has lost its place; empty for none."""
         if not self._spans_of(key):
             return ()
-        name = (key, dot)
-        if name not in self._winners:
-            found = (each for event in self.events.get(key, ()) for each in self.taken_by(event, dot))
-            self._winners[name] = tuple(dict.fromkeys(found))
-        return self._winners[name]
+        if key not in self._winners:
+            self._winners[key] = self._find_winners(key)
+        return self._winners[key].get(dot, ())
+
+    def _find_winners(self, key: bytes) -> dict[Dot, tuple[Dot, ...]]:
+        """Examine each version only at the events that drop it: every later record of a hot key covers it too."""
+
+        @cache
+        def dropped(record: bytes | None) -> set[Dot]:
+            if record is None:
+                return set()
+            state = decode(record)
+            seen = Seen(state.context, state.cloud)
+            return {dot for dot in self.ledger.dots(key) if covered(seen, dot) and dot not in state.dots}
+
+        found: dict[Dot, set[Dot]] = {}
+        examined: dict[bytes | None, set[Dot]] = {}
+        for event in self.events.get(key, ()):
+            done = examined.setdefault(event.after, set())
+            for dot in dropped(event.after) - dropped(event.before) - done:
+                if winners := self.taken_by(event, dot):
+                    found.setdefault(dot, set()).update(winners)
+                    done.add(dot)
+        return {dot: tuple(sorted(winners)) for dot, winners in found.items()}
 
     def successors(self, key: bytes, dot: Dot) -> set[Dot]:
         """Return all that took the place of a version, first hand or through others: by having seen it, or by winning

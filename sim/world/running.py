@@ -22,7 +22,7 @@ from .sessions import SimSession
 
 __all__ = ["OF_A_VERSION", "Running"]
 
-_NOT_RECORDED = ("level", "full", "session")
+_NOT_RECORDED = ("level", "full", "session", "pipeline")
 OF_A_VERSION = frozenset({
     OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
 })  # fmt: skip
@@ -61,6 +61,10 @@ class Running:
             metadata["session"] = session.number
         elif not operation.arguments.get("level"):
             metadata["unnamed"] = True
+        if self.call.uncertain is not None:
+            metadata["uncertain"] = True
+        if "pipeline" in operation.arguments:
+            metadata["pipeline"] = operation.arguments["pipeline"]
         reply = self.call.reply
         told = reply[-1] if outcome is Outcome.OK and reply is not None and type(reply[-1]) is dict else {}
         if kind is OperationKind.FILL:

@@ -107,7 +107,7 @@ def test_a_miss_of_what_the_session_wrote_is_found_unless_something_explains_it(
     assert accused(deleted) == []
 
 
-def test_what_was_evicted_or_had_an_end_may_show_what_is_beneath_it() -> None:
+def test_neither_eviction_nor_expiry_excuses_a_superseded_value() -> None:
     evicting = written()
     evicting.drop("a", StoreCause.EVICT)
     of(evicting, evicting.read(b"1:"))
@@ -115,4 +115,4 @@ def test_what_was_evicted_or_had_an_end_may_show_what_is_beneath_it() -> None:
     of(expiring, expiring.set("a", b"1:", "b", "c"))
     of(expiring, expiring.set("a", b"2:", "b", ttl_ms=10))
     of(expiring, expiring.read(b"1:"))
-    assert [accused(evicting), accused(expiring)] == [[], []]
+    assert [len(accused(evicting)), len(accused(expiring))] == [1, 1]
