@@ -49,6 +49,8 @@ class OperationKind(enum.StrEnum):
     SCAN = "scan"
     BATCH = "batch"
     """Several writes as one; it leaves a record for each of them."""
+    PIPELINE = "pipeline"
+    """Several operations on one key, sent together; it leaves a record for each of them."""
     CONFIGURE = "configure"
     """Settings of a namespace are changed."""
     CALL = "call"
@@ -120,6 +122,7 @@ class OperationRecord:
     values), ``previous``, ``receipt`` (map, see wire.messages), ``error`` (class name and text), ``attempts``,
     ``unnamed`` if it left its level to the namespace; of fills ``token_sequence``, when its token came. The result of a
     scan is its keys, qualified, in the order they came; that of a change of settings is their version.
+    ``uncertain`` marks an operation with an attempt of unknown outcome; ``pipeline`` is the number of its pipeline.
     """
 
     number: int

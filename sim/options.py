@@ -114,6 +114,11 @@ class Options:
     tag_epochs_limit: int = 50_000
     batches_per_s: float = 0.0
     """Batches a second, with single reads and writes of the same keys among them (``batches``)."""
+    pipelines_per_s: float = 0.0
+    counter_ttls_per_s: float = 0.0
+    """Operations a second on counters whose TTL is set, changed and removed (``counter_ttls``)."""
+    churn_keys_per_s: float = 0.0
+    """New short-lived keys a second (``churn``)."""
     storage_limit_bytes: int = 64 * 1024 * 1024
     eviction: str = "lru"
     ghost_share: float = 0.03

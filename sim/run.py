@@ -23,7 +23,7 @@ import attrs
 
 from dynacache.types import Level
 
-from . import collection_calls
+from . import churn, collection_calls, counter_ttls, pipelines
 from .batches import draw as draw_batches
 from .batches import keys_touched
 from .checkers.exemptions import counting
@@ -96,8 +96,8 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
     """Return the options, workload and faults of a seed, some options fixed."""
     options = draw_options(seed, **fixed)
     draws = Draws(options.seed)
-    operations = (*draw_workload(options, draws), *collection_calls.draw(options, draws), *draw_batches(options, draws))
-    operations = tuple(sorted(operations, key=lambda operation: operation.at_s))
+    parts = (draw_workload, collection_calls.draw, draw_batches, pipelines.draw, counter_ttls.draw, churn.draw)
+    operations = tuple(sorted((each for part in parts for each in part(options, draws)), key=lambda each: each.at_s))
     return Scenario(options, operations, fault_draw.draw(options, draws))
 
 

@@ -64,9 +64,11 @@ def first_call(requests: Requests, operation: Operation, kind: OperationKind, ve
     if kind in _EPOCHS:
         return _invalidate(_EPOCHS[kind], given, given["level"])
     if kind is OperationKind.TOUCH:
+        if "ttl_s" not in given:
+            return requests.persist(key, level=level)
         return requests.touch(key, given["ttl_s"], level=level)
     if kind is OperationKind.INCREMENT:
-        return requests.increment(key, given["delta"], level=level)
+        return requests.increment(key, given["delta"], ttl=given.get("ttl_s"), level=level)
     if kind is OperationKind.CALL:
         return _call(operation)
     if kind is OperationKind.CONFIGURE:

@@ -37,6 +37,7 @@ from dynacache.wire.messages import ERROR, GET, MISS
 from ..batches import records_of
 from ..draws import Draws
 from ..history import OperationKind, OperationRecord, Outcome
+from ..pipelines import steps_of
 from ..workload import Operation
 from .calls import first_call, following
 from .clocks import WallClock
@@ -104,6 +105,10 @@ class SimClient:
         """Begin one operation now."""
         if operation.kind is OperationKind.SCAN:
             self._start_scan(operation)
+            return
+        if operation.kind is OperationKind.PIPELINE:
+            for step in steps_of(operation):
+                self.start(step)
             return
         version = self.versions.get(operation.key)
         kind = operation.kind

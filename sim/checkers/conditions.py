@@ -1,0 +1,66 @@
+"""What an operator knows about a run without looking inside a node: its options, faults and restarts."""
+
+from collections.abc import Sequence
+
+import attrs
+
+from ..evidence import Evidence, MachineEvent
+from ..faults.schedule import Fault
+from ..history import OperationRecord
+from ..options import Options, write_quorum
+from .i03_resurrection import clock_slack_s
+from .invalidations import namespace_of
+
+__all__ = ["Conditions"]
+
+_RECOVERY_S = 10.0
+"""A fault counts as active for this long after it ends, while nodes reconnect and catch up."""
+_AMPLE_BYTES = 16 * 1024 * 1024
+"""No workload fills a store of this size."""
+_EXITS = frozenset({"crashed", "stopped", "halted"})
+
+
+@attrs.frozen
+class Conditions:
+    """The conditions under which a history was recorded."""
+
+    options: Options
+    faults: Sequence[tuple[float, float, str]]
+    """Start, end and kind of each fault."""
+    exits: Sequence[MachineEvent]
+    skew_s: float
+    """The most that clocks may disagree."""
+
+    @classmethod
+    def of(cls, evidence: Evidence) -> "Conditions":
+        """Extract them from a run."""
+        faults = [
+            (evidence.start_s + fault.at_s, evidence.start_s + max(fault.at_s, 0.0) + _active_s(fault), fault.kind)
+            for fault in evidence.faults
+        ]
+        exits = [event for event in evidence.machines if event.kind in _EXITS]
+        return cls(evidence.options, faults, exits, clock_slack_s(evidence))
+
+    def fault_during(self, operation: OperationRecord) -> bool:
+        """Return whether any fault was active during an operation."""
+        end_s = operation.return_s or operation.call_s
+        return any(begin_s <= end_s and operation.call_s <= until_s for begin_s, until_s, _ in self.faults)
+
+    def may_evict(self, read: OperationRecord) -> bool:
+        """Return whether a store may have had to evict before a read returned."""
+        is_small = self.options.storage_limit_bytes < _AMPLE_BYTES or self._had("memory", read)
+        return is_small and self.options.eviction != "noeviction"
+
+    def outside_fault_model(self, write: OperationRecord, read: OperationRecord) -> str:
+        """Return why nothing guarantees that a write survived until a read, or an empty string."""
+        exits = sum(write.call_sequence < event.sequence < (read.return_sequence or 0) for event in self.exits)
+        if exits >= write_quorum(self.options, namespace_of(read.key)[0].decode()):
+            return "a quorum of nodes restarted"
+        return "a clock was beyond the allowed skew" if self._had("clock_wrong", read) else ""
+
+    def _had(self, kind: str, read: OperationRecord) -> bool:
+        return any(each == kind and begin_s <= (read.return_s or 0.0) for begin_s, _, each in self.faults)
+
+
+def _active_s(fault: Fault) -> float:
+    return sum(float(value) for name, value in fault.arguments.items() if name.endswith("_s")) + _RECOVERY_S
