@@ -21,6 +21,7 @@ from dynacache.coordination.routes import Route
 from dynacache.coordination.sessions import mark_of
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write import Writer
+from dynacache.datatypes.counter import increment
 from dynacache.datatypes.members import Operate
 from dynacache.datatypes.reading import View, read
 from dynacache.datatypes.text import joined
@@ -33,6 +34,7 @@ from dynacache.versioning.attachments import attach_life, join_tags
 from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
+from dynacache.versioning.kernel import longest
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -272,11 +274,30 @@ class Minter:
         return Minted(local, replica, (DONE, prepared.request.rid, prepared.found))
 
     def _increment(self, prepared: Prepared, route: Route) -> Minted:
-        request = prepared.request
-        local, replica, value = self.writer.mint_increment(
-            route, prepared.partition, request.key, request.delta, request.ttl_ms, prepared.blind
+        request, shared, ttl_ms = prepared.request, self.shared, self._ttl_of_increment(prepared)
+        local, replica, value = increment(
+            self.writer.held(route, prepared.partition, request.key),
+            shared.issuer,
+            request.delta,
+            self.writer._tick(),
+            shared.now_ms + ttl_ms if ttl_ms else 0,
+            shared.now_ms,
+            prepared.blind,
+            persist=ttl_ms == 0,
+            protocol=shared.cluster_version,
         )
         return Minted(local, replica, (NUMBER, request.rid, value))
+
+    def _ttl_of_increment(self, prepared: Prepared) -> int | None:
+        """Return the TTL in ms that an increment sets: 0 for no expiry, None to keep the key's TTL."""
+        request, view = prepared.request, prepared.view
+        if view is None or not view.found:
+            return request.ttl_ms
+        namespace = self.shared.namespaces.of(request.key)
+        if not request.ttl_on_create and (request.names_ttl or namespace.default_ttl_ms):
+            return request.ttl_ms
+        maximum_ms = namespace.maximum_ttl_ms
+        return maximum_ms if maximum_ms and not 0 < view.expire_ms <= self.shared.now_ms + maximum_ms else None
 
     def _call(self, prepared: Prepared, route: Route) -> Minted:
         request = prepared.request
@@ -285,8 +306,7 @@ class Minter:
         return Minted(performed.local, performed.replica, (RESULT, request.rid, performed.result), performed.rest)
 
     def _touch(self, prepared: Prepared, route: Route) -> Minted:
-        """Raise the expiry of the version named; shortening or removing it is a write over that version, and a value
-        that never expires and shall not is left alone.
+        """Set the key's TTL. Shortening or removing the TTL of a single value is a write over that version.
 
         That write keeps the time of the value it repeats, so it never wins over a value set elsewhere meanwhile.
         """
@@ -301,14 +321,17 @@ class Minter:
             relived = self.writer.mint_life(route, prepared.partition, request.key, view.collection, expire_ms)
             assert relived.replica is not None, "a collection that is visible has members"
             return Minted(relived.local, relived.replica, reply)
-        if view.expire_ms and expire_ms >= view.expire_ms:
-            touched = packed.touch(record, expire_ms)
+        is_many, extends = record[1] == packed.MANY, longest(view.expire_ms, expire_ms) == expire_ms
+        if is_many or (extends and expire_ms):
+            if is_many and shared.cluster_version >= 2:
+                touched = packed.set_expiry(record, expire_ms, shared.clock.last, shared.now_ms)
+            elif extends:
+                touched = packed.touch(record, expire_ms)
+            else:
+                raise WrongType("touch: upgrade every node to shorten the TTL of a counter or of concurrent values")
             held = self.writer.held(route, prepared.partition, request.key)
             local = touched if held is None else packed.merge(held, packed.strip_local(touched))
             return Minted(local, packed.without_members(touched), reply)
-        if record[1] == packed.MANY:
-            expected = "can only be extended (an increment with a ttl gives a counter another one)"
-            raise WrongType(f"touch: the expiry of a counter, or of concurrent versions, {expected}")
         key_print = fingerprint(request.key)
         context = parse_context(make_context(record, key_print), key_print)
         flags, payload = view.flags & _VALUE_FLAGS, view.attached + view.payload

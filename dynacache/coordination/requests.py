@@ -77,7 +77,7 @@ _FIELDS: dict[int, tuple[str, ...]] = {
     ),
     DELETE: ("level", "timeout_ms", "flags", "condition", "context", "operation_id", "seen"),
     TOUCH: ("ttl_ms", "level", "timeout_ms", "seen"),
-    INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen"),
+    INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create"),
     CALL: ("call", "arguments", "level", "timeout_ms", "ttl_ms", "tags", "seen"),
 }
 _WRITE_TIMEOUT_AT = {kind: 3 + names.index("timeout_ms") for kind, names in _FIELDS.items() if kind != GET}
@@ -113,6 +113,10 @@ class Request:
     """Of a text or of bytes, from where to where."""
     until_s: float = 0.0
     """When its client gives up, if it had to be tried again."""
+    ttl_on_create: bool = False
+    """An increment sets the TTL only if it creates the key."""
+    names_ttl: bool = False
+    """The client gave the TTL. Otherwise ``ttl_ms`` comes from the namespace."""
 
     @property
     def wants_part(self) -> bool:
@@ -153,7 +157,7 @@ def parse(message: Message, default_level: int, default_timeout_ms: int, longest
         fields["tags"] = tuple(fields["tags"])
     if "fill" in fields and ("context" in fields or fields.get("condition")):
         raise InvalidRequest("fill: got a condition or a version beside it, expected neither")
-    request = Request(operation, rid, key, level, timeout_ms, **fields)
+    request = Request(operation, rid, key, level, timeout_ms, names_ttl=bool(fields.get("ttl_ms")), **fields)
     if request.condition == WriteCondition.IF_VERSION and request.context is None:
         raise InvalidRequest("context: got nothing, expected the version that condition 3 demands")
     return request
@@ -192,6 +196,11 @@ def _bytes(high: int) -> Any:
 def _number(name: str, value: Any) -> None:
     if type(value) not in (int, float):
         raise InvalidRequest(f"{name}: got {_shown(value)}, expected a whole number or a float")
+
+
+def _boolean(name: str, value: Any) -> None:
+    if type(value) is not bool:
+        raise InvalidRequest(f"{name}: got {_shown(value)}, expected true or false")
 
 
 def _operation(name: str, value: Any) -> None:
@@ -241,4 +250,5 @@ _CHECKS: dict[str, Any] = {
     "fill": _bytes(CONTEXT_LIMIT_BYTES),
     "seen": lambda _, value: parse_mark(value),
     "part": _part,
+    "ttl_on_create": _boolean,
 }

@@ -12,8 +12,7 @@ live, or its namespace's maximum, from now. Of a key at most one renewal is unde
 for another eighth of the life; one that failed is not tried again for ``PATIENCE_S``.
 
 Why coarsely: renewed to the millisecond each read would be a write at every owner. So at most eight renewals in a
-life are, however often it is read. Why only what is one value: of concurrent ones each would have to be renewed on its
-own, and they are rare and soon resolved.
+life are, however often it is read. Of concurrent values only the winner is renewed.
 """
 
 from collections.abc import Iterable
@@ -25,6 +24,7 @@ from dynacache.coordination.read_operation import ReadOperation
 from dynacache.coordination.read_reply import Concluded
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write import Writer
+from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError
 from dynacache.placement.partitions import partition_of_key
 from dynacache.types import Level
@@ -50,12 +50,15 @@ _TIMEOUT_MS = 1_000
 
 
 def life_of(record: bytes) -> tuple[int, int]:
-    """Return (time to live, expiry), both in ms, of a record that is one sliding value or collection; (0, 0) for any
+    """Return (time to live, expiry), both in ms, of a record that shows a sliding value or collection; (0, 0) for any
     other."""
     if packed.is_collected(record):
         lives = [version for version in decode(record).dots.values() if version.kind == COLLECTION]
         newest = max(lives, key=lambda version: version.time, default=None)
         return (0, 0) if newest is None else (sliding_ms_of(newest.flags, newest.payload), newest.expire_ms)
+    if record[1] == packed.MANY:
+        view = read(record, 0)
+        return (sliding_ms_of(view.flags, view.attached), view.expire_ms) if view.flags & packed.SLIDING else (0, 0)
     if record[1] != packed.VALUE or not record[2] & packed.SLIDING:
         return 0, 0
     start = HEADER_BYTES + ENTRY_BYTES * record[3]
@@ -77,9 +80,9 @@ class Slider:
         shared = self.shared
         if not shared.sliding:
             return
-        read, shared.sliding = shared.sliding, {}
+        records, shared.sliding = shared.sliding, {}
         self._forget_old()
-        self._renew(read.items())
+        self._renew(records.items())
 
     def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
         """Raise the expiry of the version that a strict quorum shows, unless this node has seen it superseded since."""
@@ -109,9 +112,9 @@ class Slider:
         reply = (NOBODY, (DONE, 0, True))
         self.writer.replicate(route, partition, key, packed.without_members(touched), Level.QUORUM, _TIMEOUT_MS, reply)
 
-    def _renew(self, read: Iterable[tuple[bytes, bytes]]) -> None:
+    def _renew(self, records: Iterable[tuple[bytes, bytes]]) -> None:
         shared, under_way = self.shared, self._under_way
-        for key, record in read:
+        for key, record in records:
             if key in under_way or not self._later_end(key, record):
                 continue
             if len(under_way) >= SLIDES_LIMIT:

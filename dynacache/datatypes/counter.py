@@ -9,7 +9,7 @@ Invariants: a coordinator reports what its replica knows after its own increment
 leaves them by merging is clamped on reading.
 
 Known limit: a cell is cumulative, so an increment concurrent with a delete brings back what its actor had added before.
-The cells of a key live and expire together, at the latest expiry among them; an increment without expiry keeps the one
+A key has one TTL: an increment sets the same expiry on every cell and on the base register, by default the one
 that the key has. It takes over the tags too. A cell that an invalidation has ended is not gone on from: its actor's
 next cell starts at zero. Where the actor had not heard of it and counted on, the cell ends with the first increment in
 it (``fates``). After riak_dt's embedded counter and Almeida et al.
@@ -29,6 +29,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, united, value_start
 from dynacache.versioning.collected import member_count
+from dynacache.versioning.encoding import pack
 from dynacache.versioning.fates import oldest_of
 from dynacache.versioning.kernel import (
     BLIND,
@@ -51,7 +52,6 @@ from dynacache.versioning.packed import mint, split
 __all__ = ["Counter", "increment"]
 
 _unpack = msgpack.unpackb
-_pack = msgpack.Packer(autoreset=True).pack
 
 
 @attrs.frozen
@@ -64,8 +64,7 @@ class Counter:
         """Return the msgpack of the cells' sum, plus the base register if that is a number."""
         numbers = [_number(version) for _, version in cells]
         below = None if base is None else number_of(base[1].flags, base[1].payload)
-        packed: bytes = _pack(total(numbers if below is None else [below, *numbers]))
-        return packed
+        return pack(total(numbers if below is None else [below, *numbers]))
 
 
 def increment(
@@ -76,21 +75,31 @@ def increment(
     expire_ms: int,
     now_ms: int,
     history_unknown: bool = False,
+    *,
+    persist: bool = False,
+    protocol: int = 2,
 ) -> tuple[bytes, bytes, int | float]:
     """Add ``delta`` and return (record to keep, record to send, value after it).
 
-    ``expire_ms`` 0 keeps the expiry that the key has. Raises InvalidRequest if ``delta`` is not an int or a finite
-    float or the result leaves 64 signed bits, WrongType if the visible value is not a number; then nothing changed.
+    ``expire_ms`` 0 keeps the key's expiry, or removes it with ``persist``. Under ``protocol`` 1, digits are not a
+    number and only a counter with a single cell can have its TTL shortened.
+
+    Raises InvalidRequest if ``delta`` is not an int or a finite float or the result leaves 64 signed bits, WrongType if
+    the visible value is not a number; then nothing changed.
     """
     check_increment(delta)
     state = EMPTY if old is None else decode(old)
     seen = kernel.resolve(state.dots, now_ms)
     if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
         raise WrongType("increment needs a number or an absent key; the key holds a collection")
-    below = _base_number(state, seen)
-    if expire_ms == 0:
-        expire_ms = _held_expiry(state, seen)
+    below = _base_number(state, seen, digits=protocol >= 2)
     dot = mint(old, state, None, issuer)
+    parts = seen.parts
+    if expire_ms == 0 and not persist:
+        expire_ms = _held_expiry(state, seen)
+    if protocol < 2:
+        parts = tuple(part for part in parts if part == seen.base or part[0] != dot[0])
+        expire_ms = reduce(kernel.longest, [state.dots[part].expire_ms for part in parts], expire_ms)
     own = _own_cell(state, seen, dot[0])
     cell_sum = bounded(delta if own is None else _number(own) + delta)
     others = [_number(state.dots[cell]) for cell in seen.cells if cell[0] != dot[0]]
@@ -103,8 +112,10 @@ def increment(
         )
     # Rounded up: what was invalidated in the same millisecond, before this cell began, must not end it.
     began_ms = time >> 16 if own is None else -(-oldest_of(own) >> 16)
-    cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + _pack(cell_sum))
-    return *split(_with_cell(kernel.expire(state, now_ms), dot, cell)), value
+    state = kernel.set_expiry(kernel.expire(state, now_ms), parts, expire_ms, time)
+    ttl_time = state.dots[parts[0]].ttl_time if parts else 0
+    cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
+    return *split(_with_cell(state, dot, cell)), value
 
 
 def _number(cell: Version) -> Number:
@@ -115,18 +126,17 @@ def _number(cell: Version) -> Number:
 def _seen_tags(state: State, seen: Resolution) -> bytes:
     """Return the tags of the number that is visible, packed; empty for none. A cell takes them over, so that it ends
     with the number it adds to."""
-    parts = [*([] if seen.base is None else [seen.base]), *seen.cells]
-    return united([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in parts])
+    return united([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in seen.parts])
 
 
-def _base_number(state: State, seen: Resolution) -> Number | None:
+def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:
     """Return the number that visible cells add to; raise WrongType if the visible value is none."""
     if seen.base is None:
         return None
     base = state.dots[seen.base]
-    number = number_of(base.flags, base.payload)
+    number = number_of(base.flags, base.payload, digits)
     if number is None and seen.winner == seen.base:
-        raise WrongType("increment needs a number or an absent key, found another value (text of digits is text)")
+        raise WrongType("increment needs a number or an absent key, found another value")
     return number
 
 

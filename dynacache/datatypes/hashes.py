@@ -22,6 +22,7 @@ from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import Number, bounded, bounded_total, each_actor_once, own_increments, total
 from dynacache.errors import WrongType
 from dynacache.versioning.cells import cell_payload
+from dynacache.versioning.encoding import pack
 
 __all__ = [
     "contains",
@@ -40,7 +41,6 @@ _INCREMENT = 2
 """The first byte of an increment cell: no payload flag has this bit."""
 
 _unpack = msgpack.unpackb
-_pack = msgpack.Packer(autoreset=True).pack
 
 
 def set_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -108,13 +108,23 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     held = members.cells(field)
     cells = each_actor_once(held, _INCREMENT)
     if cells and _addends([cell.payload for cell in cells]) is None:
-        raise WrongType("increment needs a number or an absent field, found another value (text of digits is text)")
+        raise WrongType("increment needs a number or an absent field, found another value")
     own = own_increments(held, _INCREMENT, call.actor)
     own_sum = bounded(sum([_unpack(cell.payload[1:]) for cell in own[:1]], by))
-    written = bytes([_INCREMENT]) + _pack(own_sum)
+    written = bytes([_INCREMENT]) + pack(own_sum)
     addends = _addends([written, *(cell.payload for cell in cells if cell not in own)])
     assert addends is not None, "the newest cell is an increment"
-    return Outcome(bounded_total(addends), [Change(field, written, tuple([cell.dot for cell in own]), True)])
+    change = Change(field, written, tuple([cell.dot for cell in own]), True)
+    return Outcome(bounded_total(addends), [*_digits_as_number(field, cells), change])
+
+
+def _digits_as_number(field: bytes, cells: Sequence[MemberCell]) -> list[Change]:
+    """Rewrite a string of digits as a number, which protocol 1 nodes add to as well."""
+    value = next((cell for cell in cells if cell.payload[0] != _INCREMENT), None)
+    if value is None or number_of(value.payload[0], value.payload[1:], digits=False) is not None:
+        return []
+    number = number_of(value.payload[0], value.payload[1:])
+    return [] if number is None else [Change(field, bytes(1) + pack(bounded(number)), (value.dot,), True)]
 
 
 def _entries(members: Members) -> list[tuple[bytes, int, bytes]]:
@@ -134,7 +144,7 @@ def _value(cells: Sequence[MemberCell]) -> tuple[int, bytes]:
     if all(cell.payload[0] != _INCREMENT for cell in cells):
         return newest[0], newest[1:]
     addends = _addends([cell.payload for cell in each_actor_once(cells, _INCREMENT)])
-    return (newest[0], newest[1:]) if addends is None else (0, _pack(total(addends)))
+    return (newest[0], newest[1:]) if addends is None else (0, pack(total(addends)))
 
 
 def _addends(payloads: Sequence[bytes]) -> list[Number] | None:

@@ -21,7 +21,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, united, value_start
 from dynacache.versioning.collected import opened
 from dynacache.versioning.collecting import expire, without_hidden
-from dynacache.versioning.kernel import COLLECTION, EXPIRED, SLIDING, TAGGED, UNEVEN, Resolution, State
+from dynacache.versioning.kernel import COLLECTION, EXPIRED, RAW, SLIDING, TAGGED, UNEVEN, Resolution, State
 from dynacache.versioning.layout import COLLECTED, ENTRY_BYTES, HEADER, HEADER_BYTES, MANY, TOMBSTONE, decode
 
 __all__ = ["Sibling", "View", "read"]
@@ -149,7 +149,11 @@ def _read_with_cells(state: State, seen: Resolution, base: Cell | None, siblings
     parts = cells if base is None else [*cells, base]
     winner = max(parts, key=lambda cell: (cell[1].time, cell[0]))
     view = _found(winner, _counter.payload(base, cells), expire_ms, siblings)
-    return attrs.evolve(view, created_ms=min(version.created_ms for _, version in parts))
+    flags, attached = view.flags & ~RAW, view.attached
+    if base is not None and base[1].flags & ~flags & SLIDING:
+        flags, attached = flags | SLIDING, base[1].payload[:SLIDING_BYTES] + attached
+    created_ms = min(version.created_ms for _, version in parts)
+    return attrs.evolve(view, flags=flags, attached=attached, created_ms=created_ms)
 
 
 def _found(winner: Cell, payload: bytes, expire_ms: int, siblings: list[Sibling]) -> View:

@@ -1,15 +1,11 @@
-"""The register: a plain value, replaced as a whole. (Those that a HyperLogLog counts with are in ``registers``.)
+"""The register: a plain value, replaced as a whole. (HyperLogLog registers are in ``registers``.)
 
-What: reading a register gives the payload of the winning version, untouched; the others are its siblings. ``number_of``
-tells whether a register can be the base that counter cells add to.
-
-Invariant: a number here is an int or a finite float packed by msgpack. A bool is not a number, and neither are raw
-bytes that look like one: the application that stored bytes gets bytes back.
-
-Why so strict: adding to something that merely resembles a number would change the type of a user's value in silence.
+A read returns the payload of the winning version. The other versions are its siblings. A register can be the base that
+counter cells add to if it holds an integer, a finite float, or decimal digits as text or bytes.
 """
 
 import math
+import re
 from collections.abc import Sequence
 
 import attrs
@@ -21,8 +17,10 @@ from dynacache.versioning.kernel import COMPRESSED, RAW, REGISTER
 
 __all__ = ["Register", "number_of"]
 
-_NUMBER_LIMIT_BYTES = 9
-"""The longest msgpack of an int or a float."""
+_NUMBER_LIMIT_BYTES = 21
+"""The longest encoded number: a string header, a sign and 19 digits."""
+
+_DIGITS = re.compile(rb"-?[0-9]{1,19}")
 
 
 @attrs.frozen
@@ -38,16 +36,18 @@ class Register:
         return payload[value_start(flags, payload, 0) :] if flags & ATTACHED else payload
 
 
-def number_of(flags: int, payload: bytes) -> int | float | None:
-    """Return the number that a register's payload holds; None if it holds anything else."""
+def number_of(flags: int, payload: bytes, digits: bool = True) -> int | float | None:
+    """Return the number that a register's payload holds, or None. With ``digits``, strings of digits count."""
     if flags & ATTACHED:
         payload = payload[value_start(flags, payload, 0) :]
-    if flags & (RAW | COMPRESSED) or not 1 <= len(payload) <= _NUMBER_LIMIT_BYTES:
+    if flags & COMPRESSED or not 1 <= len(payload) <= _NUMBER_LIMIT_BYTES:
         return None
     try:
-        number = msgpack.unpackb(payload, strict_map_key=False)
+        number = payload if flags & RAW else msgpack.unpackb(payload, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map whose keys cannot be keys here
         return None
+    if type(number) is bytes:
+        return int(number) if digits and _DIGITS.fullmatch(number) else None
     if type(number) is int:
         return number
     return number if type(number) is float and math.isfinite(number) else None

@@ -26,6 +26,7 @@ from dynacache.datatypes.members import Call, Change, MemberCell, Members, Order
 from dynacache.datatypes.removals import remove_between
 from dynacache.datatypes.sums import each_actor_once, own_increments, total
 from dynacache.errors import InvalidRequest
+from dynacache.versioning.encoding import pack
 
 __all__ = [
     "ABOVE_MINIMUM",
@@ -75,7 +76,6 @@ _INCREMENT = 0xC1
 """The first byte of an increment cell: msgpack never uses it."""
 _EXACT_INTEGERS: Final = 2.0**53
 _unpack = msgpack.unpackb
-_pack = msgpack.Packer(autoreset=True).pack
 
 
 def check_flags(name: str, value: Any) -> int:
@@ -231,8 +231,7 @@ def _is_wanted(conditions: int, old: float | None, score: float) -> bool:
 
 
 def _pack_score(score: float) -> bytes:
-    packed: bytes = _pack(int(score) if abs(score) <= _EXACT_INTEGERS and score.is_integer() else score)
-    return packed
+    return pack(int(score) if abs(score) <= _EXACT_INTEGERS and score.is_integer() else score)
 
 
 def _addends(payloads: Iterable[bytes]) -> list[float]:

@@ -28,6 +28,7 @@ import msgpack
 
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.cells import Cells
+from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import COLLECTION, SLIDING, State, Version, next_change
 from dynacache.versioning.layout import (
     COLLECTED,
@@ -80,7 +81,6 @@ _ONE_PAGE: Final = 0x92
 _CONTAINER_BYTES: Final = 1_200
 """What a ``Collected`` costs beside its head and pages: its dictionary, the versions as objects, two tuples."""
 
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
 _unpack = msgpack.unpackb
 
 
@@ -232,13 +232,10 @@ def packed_head(record: bytes) -> bytes:
 
 def _pack_versions(cloud: bytes, dots: Mapping[Dot, Version]) -> bytes:
     versions = [
-        [actor[0], actor[1], n, v.kind, v.flags, v.time, v.expire_ms, v.created_ms, v.payload]
-        for (actor, n), v in sorted(dots.items(), key=lambda item: item[0])
+        [actor[0], actor[1], n, *v.fields()] for (actor, n), v in sorted(dots.items(), key=lambda item: item[0])
     ]
-    packed: bytes = _pack([cloud, versions])
-    return packed
+    return pack([cloud, versions])
 
 
 def _pack_pages(pages: Pages) -> bytes:
-    packed: bytes = _pack([pages.starts, *pages.pages])
-    return packed
+    return pack([pages.starts, *pages.pages])

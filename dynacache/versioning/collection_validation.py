@@ -90,7 +90,7 @@ def _is_dot(incarnation: object, base: object, n: object) -> bool:
 
 
 def _is_version(version: Version) -> bool:
-    numbers = (version.kind, version.flags, version.time, version.expire_ms, version.created_ms)
+    numbers = (version.kind, version.flags, version.time, version.expire_ms, version.created_ms, version.ttl_time)
     if not all(type(number) is int and number >= 0 for number in numbers) or type(version.payload) is not bytes:
         return False
     if version.kind not in _FLAGS or version.flags & ~_FLAGS[version.kind]:

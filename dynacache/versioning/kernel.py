@@ -8,6 +8,7 @@ Invariants: ``merge`` is associative, commutative and idempotent, resolves nothi
 the only thing that supersedes, and it supersedes exactly what its writer saw. One dot at two replicas is one version,
 of which only the expiry may have been raised (by a touch): the longer life wins, 0 meaning never, and a tombstone that
 an expiry left gives way to a life that reaches as long as its own, so that whoever missed a touch does not undo it.
+A TTL shortened in place takes precedence over both (``set_expiry``).
 
 Which version a reader gets is decided on reading, by ``resolve``, from (time, actor, n) alone. A tombstone loses to any
 concurrent value unless it is BLIND: the deleter did not know the history, so its time decides. A register that expired
@@ -21,7 +22,7 @@ touch and a write that cross each other on the wire, with a replica cut off betw
 After Almeida, Baquero et al., dotted version vectors and delta-state types (arXiv 1410.2803).
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import attrs
 
@@ -63,6 +64,7 @@ __all__ = [
     "prune_context",
     "remains",
     "resolve",
+    "set_expiry",
     "write",
 ]
 
@@ -101,6 +103,7 @@ class Version:
     ``time`` is a hybrid timestamp; ``expire_ms`` an instant on that clock (0 never; always 0 in a tombstone);
     ``created_ms`` when the key began to exist, when a tombstone became one, or when its actor began a counter's cell;
     ``payload`` the value, for a counter the msgpack of its cumulative sum, empty in a tombstone.
+    ``ttl_time`` is the hybrid time at which the TTL was last shortened in place (``set_expiry``), or 0.
     """
 
     kind: int
@@ -109,6 +112,12 @@ class Version:
     expire_ms: int
     created_ms: int
     payload: bytes
+    ttl_time: int = 0
+
+    def fields(self) -> list[int | bytes]:
+        """Return the fields as a record lists them. Only protocol 2 accepts the last one."""
+        fields: list[int | bytes] = [self.kind, self.flags, self.time, self.expire_ms, self.created_ms, self.payload]
+        return [*fields, self.ttl_time] if self.ttl_time else fields
 
 
 @attrs.frozen
@@ -131,6 +140,11 @@ class Resolution:
     cells: tuple[Dot, ...]
     losers: tuple[Dot, ...]
     collections: tuple[Dot, ...] = ()
+
+    @property
+    def parts(self) -> tuple[Dot, ...]:
+        """The versions that make up a plain value or a counter."""
+        return self.cells if self.base is None else (*self.cells, self.base)
 
 
 EMPTY = State({}, frozenset(), {})
@@ -248,13 +262,15 @@ def _fills_yield(dots: Mapping[Dot, Version]) -> bool:
 
 def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
     """Return the instant at which all counter cells, or all writes of collections, expire together; 0 if never or if
-    there are none. Those that are hidden by time have no say in it, unless there are no others."""
-    ends = [version.expire_ms for version in dots.values() if version.kind == kind]
-    if 1 < len(ends) < len(dots):
+    there are none. It is the longest expiry since the TTL was last shortened. Hidden versions count only if there
+    are no others."""
+    versions = [version for version in dots.values() if version.kind == kind]
+    if len(versions) < 2:
+        return versions[0].expire_ms if versions else 0
+    if len(versions) < len(dots):
         until = _hidden_until(dots, kind)
-        seen = [v.expire_ms for dot, v in dots.items() if v.kind == kind and (v.time, dot) > until]
-        ends = seen or ends
-    return 0 if 0 in ends else max(ends, default=0)
+        versions = [v for dot, v in dots.items() if v.kind == kind and (v.time, dot) > until] or versions
+    return max(versions, key=lambda v: (v.ttl_time, v.expire_ms or _NEVER)).expire_ms
 
 
 def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
@@ -280,11 +296,15 @@ def expire(state: State, now_ms: int) -> State:
     together = {kind: 0 < cells_expiry(state.dots, kind) <= now_ms for kind in (COUNTER, COLLECTION)}
     dots: dict[Dot, Version] = {}
     changed = False
+    ttl_time = max([v.ttl_time for v in state.dots.values() if v.kind == COUNTER], default=0)
     for dot, version in state.dots.items():
         gone = together.get(version.kind, 0 < version.expire_ms <= now_ms)
         if gone:
             changed = True
             lives_on = version.expire_ms == 0 or version.expire_ms > now_ms
+            if version.kind == COUNTER and version.ttl_time < ttl_time:
+                # Its tombstone must beat the copy at a replica that missed the shorter TTL.
+                version = attrs.evolve(version, expire_ms=cells_expiry(state.dots), ttl_time=ttl_time)
             version = remains(version)
             if lives_on:
                 version = attrs.evolve(version, flags=version.flags | MAY_BE_OUTLIVED)
@@ -311,7 +331,7 @@ def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
     """Raise the life of what a reader sees to ``expire_ms``; the same state if ``dot`` is not part of it, or nothing
     would live longer. No dot is minted and no order changes."""
     seen = resolve(state.dots, None)
-    parts = [part for part in (seen.base, *seen.cells[:1], *seen.collections[:1]) if part is not None]
+    parts = [*seen.parts, *seen.collections[:1]]
     if dot is not None and dot not in (seen.base, *seen.cells, *seen.collections):
         return state
     raised = {part: attrs.evolve(state.dots[part], expire_ms=expire_ms) for part in parts}
@@ -319,6 +339,24 @@ def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
     if all(state.dots[part] == version for part, version in raised.items()):
         return state
     return State(state.context, state.cloud, {**state.dots, **raised})
+
+
+def set_expiry(state: State, parts: Sequence[Dot], expire_ms: int, time: int) -> State:
+    """Give versions one expiry (0 for never) without minting a dot, so that no concurrent write is superseded.
+
+    A merge keeps the longer expiry of a version unless the other has a higher ``ttl_time``. Shortening therefore
+    stamps the versions with ``time``, and makes them leave tombstones for replicas that missed the change.
+    """
+    versions = {dot: state.dots[dot] for dot in parts}
+    ttl_time, flags = max([v.ttl_time for v in versions.values()], default=0), 0
+    if any(longest(v.expire_ms, expire_ms) != expire_ms for v in versions.values()):
+        ttl_time, flags = max(time, ttl_time + 1), MAY_BE_OUTLIVED
+    changed = {
+        dot: Version(v.kind, v.flags | flags, v.time, expire_ms, v.created_ms, v.payload, ttl_time)
+        for dot, v in versions.items()
+        if v.expire_ms != expire_ms or v.ttl_time != ttl_time
+    }
+    return State(state.context, state.cloud, {**state.dots, **changed}) if changed else state
 
 
 def prune_context(
@@ -345,15 +383,15 @@ def remains(version: Version) -> Version:
         flags |= YIELDING
     elif version.kind != COUNTER:
         flags |= BLIND
-    return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"")
+    return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"", version.ttl_time)
 
 
-def _rank(version: Version) -> tuple[int, bool, int, int, int, int, int, bytes]:
+def _rank(version: Version) -> tuple[int, int, bool, int, int, int, int, int, bytes]:
     """A total order over the forms that one dot's version can take."""
     alive = version.kind != TOMBSTONE
     end_ms = version.created_ms if version.flags & EXPIRED else version.expire_ms
     rest = (version.time, version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
-    return (end_ms or _NEVER, alive, *rest)
+    return (version.ttl_time, end_ms or _NEVER, alive, *rest)
 
 
 def _join_version(first: Version, second: Version) -> Version:

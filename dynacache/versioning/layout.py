@@ -10,6 +10,7 @@ the context; TOMBSTONE likewise, without payload; the dot is that of entry ``dot
 payload is a msgpack list of ``[entry_index, n, kind, flags, time, expire_ms, created_ms, payload]``, sorted by dot, and
 its header carries the newest ``time`` and in ``expire_ms`` the next instant at which something expires. With the flag
 COLLECTED it has another payload, and members (``collected``); ``decode`` returns its versions alone.
+A version whose TTL was shortened in place has a ninth field, ``ttl_time``.
 
 Invariant: equal states have equal bytes but for byte 0, which is this process's own and always 0 on the wire. Integers
 are big-endian and entries sorted, so that packed clocks compare as bytes.
@@ -26,6 +27,7 @@ import msgpack
 
 from dynacache.errors import Overloaded
 from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version, next_change
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 
@@ -84,7 +86,6 @@ N_LIMIT = 2**32 - 1
 """The largest n of a dot; beyond it a coordinator takes a new base."""
 
 _unpack = msgpack.unpackb
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
 
 
 def check_entry_count(count: int) -> None:
@@ -107,8 +108,7 @@ def closed(state: State) -> State:
 def encode_clock(context: Mapping[Actor, int] | Iterable[Dot]) -> bytes:
     """Pack a version vector, or any dots, in canonical order."""
     pairs = context.items() if isinstance(context, Mapping) else context
-    pack = ENTRY.pack
-    return b"".join(sorted([pack(incarnation, base, n) for (incarnation, base), n in pairs]))
+    return b"".join(sorted([ENTRY.pack(incarnation, base, n) for (incarnation, base), n in pairs]))
 
 
 def decode_clock(entries: bytes) -> dict[Actor, int]:
@@ -124,7 +124,7 @@ def encode(state: State, local: int) -> bytes:
     entries = encode_clock(context)
     if len(state.dots) == 1:
         ((actor, n), version), *_ = state.dots.items()
-        if version.kind != COUNTER and context[actor] == n:
+        if version.kind != COUNTER and context[actor] == n and not version.ttl_time:
             index = sorted(context).index(actor)
             times = (version.time, version.expire_ms, version.created_ms)
             header = HEADER.pack(local, version.kind, version.flags, len(context), index, *times)
@@ -161,9 +161,5 @@ def _decode_collected(clock: dict[Actor, int], record: bytes, end: int) -> State
 
 def _encode_dots(context: dict[Actor, int], state: State) -> bytes:
     index = {actor: position for position, actor in enumerate(sorted(context))}
-    listed = [
-        [index[actor], n, v.kind, v.flags, v.time, v.expire_ms, v.created_ms, v.payload]
-        for (actor, n), v in sorted(state.dots.items(), key=lambda item: item[0])
-    ]
-    packed: bytes = _pack(listed)
-    return packed
+    listed = [[index[actor], n, *v.fields()] for (actor, n), v in sorted(state.dots.items(), key=lambda item: item[0])]
+    return pack(listed)

@@ -89,6 +89,7 @@ __all__ = [
     "merge",
     "mint",
     "same",
+    "set_expiry",
     "since",
     "split",
     "strip_local",
@@ -156,6 +157,13 @@ def touch(old: bytes, expire_ms: int, dot: Dot | None = None) -> bytes:
     if kernel.longest(held, expire_ms) == held or (dot is not None and live_dot(old) != dot):
         return old
     return old[:_EXPIRY_AT] + _EXPIRY.pack(expire_ms) + old[_EXPIRY_END:]
+
+
+def set_expiry(old: bytes, expire_ms: int, time: int, now_ms: int) -> bytes:
+    """Set the expiry of the visible value or counter in place (``kernel.set_expiry``). Needs protocol 2."""
+    before = opened(old)
+    state = kernel.set_expiry(before.state, kernel.resolve(before.state.dots, now_ms).parts, expire_ms, time)
+    return sealed(attrs.evolve(before, state=state), old[0])
 
 
 def clean(record: bytes, now_ms: int) -> bytes | None:

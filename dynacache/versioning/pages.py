@@ -29,6 +29,7 @@ import mmh3
 import msgpack
 
 from dynacache.versioning.cells import Cells, cell_origin, listed
+from dynacache.versioning.encoding import pack
 
 __all__ = [
     "DIGEST_BYTES",
@@ -70,7 +71,6 @@ _OBJECT_BYTES: Final = 65
 _LARGE_MAP: Final = 0xDE
 """How msgpack begins a map of more than 15 entries, whose number follows in 2 bytes, and after the next code in 4."""
 
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
 _unpack = msgpack.unpackb
 _hash: Callable[[bytes, int], bytes] = mmh3.mmh3_32_digest
 _digest: Callable[[bytes, int], int] = mmh3.mmh3_x64_128_uintdigest
@@ -203,7 +203,7 @@ class Pages:
         """Return what stands in place of a page, as (start, page), when it has other contents."""
         if not contents and place:
             return []  # the page before it covers its addresses from now on
-        page = digest.to_bytes(DIGEST_BYTES, "big") + _pack(contents)
+        page = digest.to_bytes(DIGEST_BYTES, "big") + pack(contents)
         if len(contents) > PAGE_MEMBERS or (len(page) > PAGE_BYTES and len(contents) > 1):
             return _cut(self.starts[place], self._end(place), contents)
         return [(self.starts[place], page)]
@@ -239,7 +239,7 @@ def pages_of(members: dict[bytes, Cells]) -> Pages:
 def one_page(members: dict[bytes, Cells]) -> Pages:
     """Return members in a single page, however many they are: to list them, and not to keep them."""
     oldest = min([_oldest(cells) for cells in members.values() if cells], default=NEVER_OLD)
-    page = _page(members, _pack(members))
+    page = _page(members, pack(members))
     return assembled([(b"", page)], len(members), int.from_bytes(page[:DIGEST_BYTES], "big"), oldest)
 
 
@@ -277,7 +277,7 @@ def _oldest(cells: Cells) -> int:
 def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[bytes, bytes]]:
     """Return (start, page) for members with addresses from ``start`` to ``end``, cut until each page is small."""
     if len(contents) < 2:
-        return [(start, _page(contents, _pack(contents)))]
+        return [(start, _page(contents, pack(contents)))]
     pages, left = [], [(start, end, sorted([(address(member), member) for member in contents]))]
     while left:
         start, end, members = left.pop()
@@ -287,7 +287,7 @@ def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[b
         is_whole = not max(start, lowest) < border < end
         if len(members) <= PAGE_MEMBERS or is_whole:
             part = {member: contents[member] for _, member in members}
-            packed = _pack(part)
+            packed = pack(part)
             if len(packed) <= PAGE_BYTES or is_whole:
                 pages.append((start, _page(part, packed)))
                 continue

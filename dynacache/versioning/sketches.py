@@ -22,6 +22,7 @@ import msgpack
 
 from dynacache.versioning.cells import Cells
 from dynacache.versioning.collected import Collected, Collection, flat, opened, packed_head, sealed
+from dynacache.versioning.encoding import pack
 from dynacache.versioning.pages import DIGEST_BYTES, END, Pages, address, cells_digest, pages_of, unpack_page
 from dynacache.versioning.validation import is_well_formed
 
@@ -33,8 +34,6 @@ SKETCHED_PAGES: Final = 16
 _MARK: Final = b"S"
 _HEAD_BYTES: Final = 17
 
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
-
 
 def is_large(record: bytes) -> bool:
     """Tell whether a record is worth a sketch."""
@@ -45,7 +44,7 @@ def sketch(record: bytes) -> bytes:
     """Return the head of a large record, and the starts and digests of its pages."""
     pages = opened(record).pages
     digests = b"".join([page[:DIGEST_BYTES] for page in pages.pages])
-    return b"".join((_MARK, packed_head(record), _pack([digests, *pages.starts])))
+    return b"".join((_MARK, packed_head(record), pack([digests, *pages.starts])))
 
 
 def is_sketch(prefix: object) -> bool:
@@ -73,7 +72,7 @@ def answer(record: bytes, asked: bytes) -> Any:
             borders += (start, end)
     members = _between(pages, borders)
     part = Collection(collection.state, pages_of(members), is_partial=True)
-    return [flat(sealed(part, 0)), _pack(borders)]
+    return [flat(sealed(part, 0)), pack(borders)]
 
 
 def told_by_difference(own: bytes, told: object) -> bytes | None:

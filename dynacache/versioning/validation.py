@@ -53,7 +53,7 @@ DOT_LIMIT = 2048
 _TOMBSTONE_FLAGS = MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING
 _VALUE_FLAGS = RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED
 _COUNTER_FLAGS = MAY_BE_OUTLIVED | TAGGED
-_FIELD_COUNT = 8
+_FIELD_COUNTS = (8, 9)
 _U64 = 2**64
 
 
@@ -102,11 +102,11 @@ def _are_canonical_versions(record: bytes, count: int, end: int) -> bool:
 
 
 def _is_version(fields: Any, count: int) -> bool:
-    if not isinstance(fields, list) or len(fields) != _FIELD_COUNT or not isinstance(fields[-1], bytes):
+    if not isinstance(fields, list) or len(fields) not in _FIELD_COUNTS or not isinstance(fields[7], bytes):
         return False
-    if not all(type(number) is int and 0 <= number < _U64 for number in fields[:-1]):
+    if not all(type(number) is int and 0 <= number < _U64 for number in fields[:7] + fields[8:]):
         return False
-    index, n, kind, flags, _, expire_ms, _, payload = fields
+    index, n, kind, flags, _, expire_ms, _, payload = fields[:8]
     if index >= count or n == 0:
         return False
     if kind == TOMBSTONE_VERSION:

@@ -89,7 +89,7 @@ def test_an_increment_of_a_stored_integer_adds_to_it() -> None:
     assert not view(record).siblings
 
 
-@pytest.mark.parametrize("value", ["5", True, None, [1], b"5"])
+@pytest.mark.parametrize("value", ["5x", True, None, [1], b"5x"])
 def test_an_increment_of_anything_else_is_refused(value: object) -> None:
     by = ActorIssuer(1)
     record = put(None, by, value)
@@ -240,8 +240,7 @@ def test_a_counter_that_older_versions_may_outlive_says_so() -> None:
     doubtful = increment(None, by, 1, 1, NOW + 50, NOW, history_unknown=True)[0]
     assert packed.clean(doubtful, NOW + 50) is not None
     shorter = add(put(None, by, 5), by, 1, expire_ms=NOW + 50)
-    (cell,) = [v for v in decode(shorter).dots.values() if v.expire_ms]
-    assert cell.flags & MAY_BE_OUTLIVED
+    assert [v.flags & MAY_BE_OUTLIVED for v in decode(shorter).dots.values()] == [MAY_BE_OUTLIVED] * 2
 
 
 def test_a_touch_lengthens_the_life_of_a_counter_over_a_value() -> None:

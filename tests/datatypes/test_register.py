@@ -21,7 +21,7 @@ def test_a_packed_number_is_a_number(number: int | float) -> None:
     assert number_of(0, msgpack.packb(number)) == number
 
 
-@pytest.mark.parametrize("value", [True, False, None, "5", b"5", [5], {}, float("inf"), float("nan")])
+@pytest.mark.parametrize("value", [True, False, None, "5x", b"5x", [5], {}, float("inf"), float("nan")])
 def test_nothing_else_is(value: object) -> None:
     assert number_of(0, msgpack.packb(value)) is None
 
