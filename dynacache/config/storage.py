@@ -47,16 +47,13 @@ class StorageSettings:
     needs more room is refused while reads and deletes go on. A namespace may have its own."""
 
     tombstone_share: float = attrs.field(default=0.125, validator=_share)
-    """Part of the limit that tombstones may take. They are never evicted; a delete beyond it is refused and changes
-    nothing. What a value leaves that expires where an older one may outlive it is kept even beyond: it takes less than
-    the value did, and deletes wait for it. So is what a delete leaves of a value under ``noeviction``, if it takes no
-    more than that did; writes there leave this part free. More allows more deletes within the grace limit."""
+    """Share of the limit for tombstones. Beyond it the oldest are evicted behind a watermark. A larger share means
+    fewer misses after a replica was unreachable. Under ``noeviction``, writes leave this share free for deletes, and a
+    tombstone is evicted only after every owner has received it."""
 
     ghost_share: float = attrs.field(default=0.03, validator=_share)
-    """Part of the limit for the memory of what was evicted, witnessed at a full node or reaped early, 29 bytes each. A
-    partition whose part is full forgets its oldest, and from then on any read that misses there asks every owner, since
-    the key may have been evicted; what it forgot is a difference for repair. More spares those questions for longer.
-    Why a key went is remembered beside it, in a 256th of the limit."""
+    """Share of the limit for ghosts, the 30-byte entries that remember evicted versions. Beyond it the oldest are
+    discarded behind a watermark. A larger share means less anti-entropy work on a full cache."""
 
     gc_grace_min_ms: int = attrs.field(default=60 * 60 * 1000, validator=_positive)
     """Least age of a tombstone before it may be reaped because every owner is known to hold it. Must exceed the life of

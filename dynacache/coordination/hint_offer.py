@@ -19,6 +19,7 @@ from dynacache.coordination.routes import Route, Target
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.tally import Tally
 from dynacache.coordination.timeline import timeout_class_ms
+from dynacache.coordination.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
@@ -84,7 +85,8 @@ class Offer:
         target = self._waiting.pop(connection, None)
         if target is not None:
             exceptions = (message[3] or ()) if len(message) > 3 else ()
-            self._taken.append((target, {position for position, _ in exceptions}))
+            # Below an owner's watermark a hint counts as stored and evicted.
+            self._taken.append((target, {position for position, code in exceptions if code != BELOW_WATERMARK}))
             for position, code in exceptions:
                 if code == NeedsWhole.code:
                     self._lacking.setdefault(position, set()).add(target.node_id)
@@ -105,10 +107,13 @@ class Offer:
         owners = {owner for each in self.route.owner_sets for owner in each}
         for position, each in enumerate(hints):
             tally = Tally.at_level(Level.QUORUM, self.route.owner_sets)
+            # An owner that has evicted the collection can never take the change, so nothing more can be done for it.
+            settled = set(self._lacking.get(position, ()))
             for target, left_out in self._taken:
                 if position not in left_out and WHOLE_GROUP not in left_out:
                     tally.add(target.node_id, target.stands_for)
-            self.asker.offered(each, tally.won(), self._lacking.get(position, set()) >= owners)
+                    settled.add(target.node_id)
+            self.asker.offered(each, tally.won(), position in self._lacking and settled >= owners)
 
     def refused(self, connection: ConnectionId) -> bool:
         """The member tables differed: the hints are offered again, to the owners of that time."""
@@ -119,6 +124,8 @@ class Offer:
         shared = self.shared
         left_out: set[int] = set() if self.route.counts_self else {WHOLE_GROUP}
         for position, each in enumerate(self.hints):
+            if shared.store.doubts(each.hint.partition, each.key, each.record):
+                continue
             try:
                 shared.merge(each.hint.partition, each.key, packed.strip_local(each.record))
             except DynacacheError as error:

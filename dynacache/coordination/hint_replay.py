@@ -28,6 +28,7 @@ from dynacache.coordination.ports import HintsToReplay, KeptHint
 from dynacache.coordination.routes import Route
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.timeline import timeout_class_ms
+from dynacache.coordination.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
@@ -36,6 +37,8 @@ from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
 __all__ = ["HintReplay"]
 
+_FINAL = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
+"""Answers after which sending a hint again would change nothing."""
 _OFFERS_PER_TICK = 200
 _CHECKS_PER_TICK = 2_000
 _TICK_S = 0.1
@@ -60,7 +63,7 @@ class _Delivery:
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         """Remove what was taken."""
         exceptions = message[3] if len(message) > 3 else None
-        refused = {each[0]: each[1] for each in exceptions if each[1] != TAKEN_UNCOUNTED} if exceptions else {}
+        refused = {each[0]: each[1] for each in exceptions if each[1] not in _FINAL} if exceptions else {}
         self.replay.delivered(self, refused)
         return True
 
@@ -290,7 +293,7 @@ class HintReplay:
         owners = shared.routes.placement.write_owners(hint.partition)
         if target not in owners:
             self._enqueue(target, key, hint)
-        elif shared.node_id in owners:
+        elif shared.node_id in owners and not shared.store.doubts(hint.partition, key, hint.record):
             try:
                 shared.merge(hint.partition, key, packed.strip_local(hint.record))
             except DynacacheError:

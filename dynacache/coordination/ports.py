@@ -127,6 +127,22 @@ class StorePort(Protocol):
         """Return the hybrid time up to which a version of a key may have been here that is not held, 0 for none."""
         ...
 
+    def watermark_of(self, partition: int, key: bytes) -> int:
+        """Return the timestamp below which this replica abstains on a key that it does not hold, or 0."""
+        ...
+
+    def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record is below the watermark, and nothing is known here about its key."""
+        ...
+
+    def evict(self, partition: int, key: bytes) -> None:
+        """Evict a value that may be outdated. Values of ``noeviction`` namespaces stay."""
+        ...
+
+    def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
+        """Merge a record if nothing has to be evicted for it."""
+        ...
+
 
 class HintPort(Protocol):
     """Records kept for owners that are away."""

@@ -178,7 +178,7 @@ class ReadBatch:
             if answer is True and record is not None:
                 counters.hits += 1
                 reply = (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:])
-            elif answer is None and record is None:
+            elif record is None and (answer is None or (type(answer) is int and answer < 0)):
                 counters.misses += 1
                 reason = shared.store.why_gone(partition, key)
                 shared.misses.fresh.append((key, shared.now_ms, level, reason, shared.node_id, self.target.node_id))
@@ -216,7 +216,7 @@ class ReadBatch:
         )
         # A batch goes to one machine for many partitions: of this key it is an owner, whatever it is for the others.
         owner = Target(self.target.node_id, self.target.connection, self.target.node_id)
-        operation.resume(operation.own_answer() if afresh else record, owner)
+        operation.resume(operation.own_answer() if afresh or record is None else record, owner)
         return operation
 
 

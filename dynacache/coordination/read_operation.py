@@ -10,6 +10,9 @@ only what is too young to have been deleted and forgotten meanwhile. At the quor
 write quorum holds the merged version (or marked ``unrepaired``), at the strict ones in every set of owners: that makes
 them monotonic, also while owners change. Merging never resolves; only the reply picks a winner.
 
+A replica that holds nothing abstains on a record below its watermark. The read then asks all owners, and is a miss
+unless a majority of them remains.
+
 Why an object here and not on the hot path: almost every read finds equal versions; those that do not are worth a
 microsecond. (Dynamo section 5; blocking repair as in Cassandra.)
 """
@@ -23,6 +26,7 @@ from dynacache.coordination.read_reply import Concluded, absence_reason, reply_t
 from dynacache.coordination.routes import Route, Target
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.tally import required_answers
+from dynacache.coordination.watermarks import absence
 from dynacache.errors import ConnectionLost, DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId
 from dynacache.types import Level, MissReason, NodeId
@@ -70,10 +74,13 @@ class ReadOperation:
     done: bool = False
     widened: bool = False
     ended: bytes | None = None  # what was found and has been invalidated
+    rejected: bool = False  # what was found may have been superseded
     repairing: bool = False
     records: dict[NodeId, bytes] = attrs.field(factory=dict)
     absent: list[NodeId] = attrs.field(factory=list)
     evicted: dict[NodeId, int] = attrs.field(factory=dict)
+    watermarks: dict[NodeId, int] = attrs.field(factory=dict)
+    """Of the replicas that hold nothing and may have forgotten the key."""
     unknown: list[NodeId] = attrs.field(factory=list)
     incomplete: dict[NodeId, bytes] = attrs.field(factory=dict)
     """What copies that are warming or stale found: data, but no answers that count."""
@@ -82,6 +89,7 @@ class ReadOperation:
     asked: dict[NodeId, Target] = attrs.field(factory=dict)
     outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
     _restarts: int = 0
+    _began: int = attrs.field(init=False, default=attrs.Factory(lambda self: self.shared.clock.last, takes_self=True))
     _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
 
     def begin(self) -> None:
@@ -172,13 +180,16 @@ class ReadOperation:
         record = shared.store.get(self.partition, self.key, shared.now_ms)
         if not route.complete:
             return False if record is None else shared.incomplete_answer(self.partition, record)
-        return record if record is not None else shared.store.missing(self.partition, self.key)
+        return record if record is not None else absence(shared.store, self.partition, self.key)
 
     def _take(self, node_id: NodeId, answer: Any) -> None:
         if answer is None:
             self.absent.append(node_id)
         elif answer is False or answer is True:
             self._lacks_memory(node_id)
+        elif type(answer) is int and answer < 0:
+            self.absent.append(node_id)
+            self.watermarks[node_id] = -answer
         elif type(answer) is int:
             self.evicted[node_id] = answer
         elif type(answer) is list:
@@ -239,12 +250,28 @@ class ReadOperation:
             if not self.outstanding:
                 self._conclude()
             return
-        if (self.evicted or self._behind_session()) and not self.widened and self.level != Level.ONE:
+        is_unsure = self.level != Level.ONE and (self.evicted or self._behind_session())
+        if (is_unsure or self._is_unconfirmed()) and not self.widened:
             self.widened = True
             self._ask(len(self.route.readers))
         if self.widened and self.outstanding:
             return
         self._evaluate()
+
+    def forgotten_until(self) -> int:
+        """Return the newest timestamp that a replica which answered may have evicted, or 0."""
+        return max((0, *self.evicted.values(), *self.watermarks.values()))
+
+    def _is_unconfirmed(self) -> bool:
+        """Return whether a replica abstains on what was found, and the other owners that answered are no majority."""
+        if not self.watermarks or self.merged is None:
+            return False
+        time, readers = packed.time_of(self.merged), self.route.readers
+        if max(self.watermarks.values()) <= time:
+            return False
+        answered = (*self.records, *self.absent, *self.evicted)
+        votes = sum(node_id in readers and self.watermarks.get(node_id, 0) <= time for node_id in answered)
+        return votes < required_answers(Level.QUORUM, len(readers))
 
     def _behind_session(self) -> bool:
         context = self.minimum_context
@@ -323,14 +350,31 @@ class ReadOperation:
         self.trusted = met_complete or not stale
         if self.merged is None:
             return
-        newest_evicted = max(self.evicted.values(), default=0)
-        if packed.time_of(self.merged) < newest_evicted:
-            self.merged = None
-        elif self.shared.node_id in self.absent:
+        own, time = self.shared.node_id, packed.time_of(self.merged)
+        if time < max(self.evicted.values(), default=0) or self._is_unconfirmed() or self._is_overtaken():
+            self._reject(time)
+        elif own in self.absent:
             self.merged = self.shared.not_superseded(self.partition, self.key, self.merged)
+        for node_id in [node_id for node_id in self.absent if self.watermarks.get(node_id, 0) >= time]:
+            self.absent.remove(node_id)  # it may have evicted the key, so it gets no read repair
+            self.evicted[node_id] = 0
         if self.merged is not None:
             found, self.merged = self.merged, self.shared.store.left(self.key, self.merged)
             self.ended = None if found is self.merged else found
+
+    def _is_overtaken(self) -> bool:
+        """Return whether this replica may have received and forgotten a newer version while the read was waiting."""
+        store, merged = self.shared.store, self.merged
+        if merged is None or not store.doubts(self.partition, self.key, merged):
+            return False
+        return store.watermark_of(self.partition, self.key) > self._began
+
+    def _reject(self, time: int) -> None:
+        """Turn the read into a miss. This node's own value goes too, so that no write builds on it."""
+        self.merged, self.rejected = None, True
+        held = self.shared.store.peek(self.partition, self.key)
+        if held is not None and packed.time_of(held) <= time:
+            self.shared.store.evict(self.partition, self.key)
 
     def _repair_self(self) -> None:
         """Bring this node's own copy up to date; what it evicted stays evicted."""
@@ -339,6 +383,8 @@ class ReadOperation:
         # It may have handed the partition over while it waited: nothing would ever replace or drop the record then.
         is_owner = self.route.is_owner and shared.routes.route(self.partition).is_owner
         if merged is None or not is_owner or own in self.evicted or packed.same(self.records.get(own), merged):
+            return
+        if not self.route.complete and shared.store.doubts(self.partition, self.key, merged):
             return
         try:
             shared.merge(self.partition, self.key, merged)

@@ -106,6 +106,8 @@ def absence_reason(operation: "ReadOperation", degraded: bool) -> MissReason:
     if operation.merged is not None:
         return MissReason.NEVER_WRITTEN
     evicted = max(operation.evicted.values(), default=0)
+    if operation.rejected and not evicted:
+        return MissReason.EVICTED
     if degraded and not evicted:
         is_filling = any(node_id in operation.route.readers for node_id in operation.unknown)
         return MissReason.UNREPAIRED if is_filling else MissReason.UNKNOWN

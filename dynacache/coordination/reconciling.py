@@ -1,14 +1,10 @@
-"""Large collections that differ between owners are brought together by a read of all of them.
+"""Reads of all owners on behalf of anti-entropy.
 
-What: repair, having found that a large collection differs, asks ``Reconciler`` for it instead of sending it whole. That
-is a read at level ``all``, which learns from each owner what it has that this one lacks, and gives each what it lacks
-(``versioning.sketches``).
-
-Invariant: it changes nothing that a client's read would not; of one key at most one is under way, and ``LIMIT`` in all.
-What is refused or fails is found to differ by the next exchange.
-
-Why by a read: it knows already how to meet copies that are warming, stale or have evicted the key.
+``reconcile`` merges a large collection by sending each owner only what it lacks (``versioning.sketches``). ``verify``
+settles a value that is below another replica's watermark. A read that fails is repeated by the next exchange.
 """
+
+from contextlib import suppress
 
 import attrs
 
@@ -20,10 +16,13 @@ from dynacache.errors import DynacacheError
 from dynacache.placement.partitions import partition_of_key
 from dynacache.types import Level
 
-__all__ = ["LIMIT", "Reconciler"]
+__all__ = ["LIMIT", "VERIFY_LIMIT", "Reconciler"]
 
 LIMIT = 8
 """Collections that a node brings together at a time."""
+
+VERIFY_LIMIT = 256
+"""Values that a node verifies at a time."""
 
 _NOBODY = 0
 _TIMEOUT_MS = 5_000
@@ -31,15 +30,26 @@ _TIMEOUT_MS = 5_000
 
 @attrs.define(eq=False)
 class Reconciler:
-    """Reads large collections on behalf of repair."""
+    """Runs at most one read per key."""
 
     shared: Shared
     reader: Reader
     _under_way: set[bytes] = attrs.field(factory=set)
 
     def reconcile(self, key: bytes) -> None:
-        """Begin with a key, unless enough is under way."""
-        if key in self._under_way or len(self._under_way) >= LIMIT:
+        """Bring the replicas of a large collection together, unless enough reads are under way."""
+        if len(self._under_way) < LIMIT:
+            self._read(key)
+
+    def verify(self, key: bytes) -> bool:
+        """Fetch a value if a quorum confirms it, and evict it otherwise. Return False if too busy to try."""
+        if len(self._under_way) >= VERIFY_LIMIT:
+            return False
+        self._read(key)
+        return True
+
+    def _read(self, key: bytes) -> None:
+        if key in self._under_way:
             return
         shared = self.shared
         partition = partition_of_key(key, shared.partition_shift)
@@ -53,5 +63,11 @@ class Reconciler:
             self._under_way.discard(key)
 
     def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
-        """The read is over, and with it whatever it could repair."""
+        """Store a confirmed record on which this replica abstained, if there is room."""
         self._under_way.discard(operation.key)
+        shared, partition = self.shared, operation.partition
+        if outcome.record and shared.node_id in operation.watermarks and shared.routes.route(partition).is_owner:
+            record = shared.not_superseded(partition, operation.key, outcome.record)
+            if record is not None:
+                with suppress(DynacacheError):
+                    shared.store.merge_cold(partition, operation.key, record, shared.now_ms)

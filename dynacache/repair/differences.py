@@ -1,19 +1,11 @@
-"""What to do about one key that two owners hold differently: a table, and the entries that travel.
+"""What anti-entropy does about one key that two owners hold differently.
 
-What: an ``Entry`` is what one side has of a key: kind, version hash, time, when it goes by itself. ``decide`` says what
-is to be done, in the words of the side that decides, which is the asker (``exchange_decisions``): *ours* is its own.
+An ``Entry`` is what one side has of a key. ``decide`` speaks for the asker: *ours* is its own entry. After a decision
+has been carried out, both sides contribute the same to their trees, or a second visit decides ``LEAVE``.
 
-Invariant: a decision never moves a value to a node that has no room for what it was not asked for. A value never falls
-to the ghost of another value; to that of a younger tombstone it does, for every owner has held that one. After it was
-carried out on both sides either both contribute the same to their trees, or a second visit decides ``LEAVE``.
-Tombstones always travel.
-
-Why ghosts take part: trees describe the versions *witnessed*. A ghost against nothing is dropped, a resident value
-against nothing at a full node is witnessed there, so that eviction alone never makes traffic; a value older than what
-the other side has evicted is not sent, since the other side would refuse it as superseded.
-
-Which of two records travels: the newer one. The side that takes it answers with the merged record if that is a third
-one, so a plain missed update costs one record and concurrent writes cost two.
+The newer of two records travels. Its receiver returns the merged record if that is a third version, so a missed update
+costs one record and concurrent writes cost two. A full node gets a ghost in place of a value, so that eviction causes
+no traffic. A value that is older than the other side's ghost is evicted.
 """
 
 import struct
@@ -25,9 +17,8 @@ from dynacache.repair.exchange_store import GHOST, REAPED, RESIDENT, TOMBSTONE, 
 
 __all__ = [
     "BOTH",
-    "DROP_OURS",
-    "DROP_THEIRS",
     "ENTRY_BYTES",
+    "EVICT",
     "LEAVE",
     "SEND",
     "TELL",
@@ -40,9 +31,9 @@ __all__ = [
     "unpack_entries",
 ]
 
-LEAVE, SEND, WANT, BOTH, TELL, WITNESS, DROP_OURS, DROP_THEIRS = range(8)
-"""Nothing to do; our record to them; their record to us; both; they remember ours as a ghost; we theirs; we forget our
-ghost; they theirs."""
+LEAVE, SEND, WANT, BOTH, TELL, WITNESS, EVICT = range(7)
+"""Nothing to do; our record to them; their record to us; both; they remember ours as a ghost; we theirs; we evict
+our value."""
 
 _ENTRY = struct.Struct(">QQQIB")
 
@@ -100,15 +91,17 @@ def decide(ours: Entry | None, theirs: Entry | None, we_admit: bool, they_admit:
     """
     if ours is None:
         assert theirs is not None
-        return _of_one(theirs, we_admit, WANT, WITNESS, DROP_THEIRS)
+        return _of_one(theirs, we_admit, WANT, WITNESS)
     if theirs is None:
-        return _of_one(ours, they_admit, SEND, TELL, DROP_OURS)
+        return _of_one(ours, they_admit, SEND, TELL)
     if ours.version_hash == theirs.version_hash:
         return LEAVE
     if ours.is_held and theirs.is_held:
         if ours.time_ms == theirs.time_ms:
             return BOTH
         return SEND if ours.time_ms > theirs.time_ms else WANT
+    if ours.kind == RESIDENT and theirs.kind == GHOST and ours.time_ms < theirs.time_ms:
+        return EVICT
     if ours.is_held:
         return _against_ghost(ours, theirs, they_admit, SEND, TELL, WITNESS)
     if theirs.is_held:
@@ -126,14 +119,14 @@ def has_room(room: object, key: bytes | None) -> bool:
     return room is True
 
 
-def _of_one(entry: Entry, admitted: bool, travel: int, witness: int, drop: int) -> int:
+def _of_one(entry: Entry, admitted: bool, travel: int, witness: int) -> int:
     """Return what to do about what only one side has."""
     if entry.kind == TOMBSTONE:
         return travel
     if entry.kind == RESIDENT:
         return travel if admitted else witness
     assert entry.kind in (GHOST, REAPED)
-    return drop
+    return LEAVE
 
 
 def _against_ghost(held: Entry, ghost: Entry, admitted: bool, travel: int, witness: int, bury: int) -> int:

@@ -190,6 +190,14 @@ class Exchange:
             view.is_clean(partition, prefix, level) for view in ground.peers.values() if partition in view.shared
         )
 
+    def replicated_ms(self, partition: int) -> int:
+        """Return the millisecond before which every other owner has received this replica's deletes."""
+        if partition in self.engine.warming or partition in self.engine.stale or partition not in self.ground.owned:
+            return 0
+        others = self.ground.other_owners(partition)
+        times = [view.replicated_ms if partition in view.replicated else 0 for view in others]
+        return min(times, default=self.port.now_ms + 1)
+
     def repair_now(self, partitions: BitMap | None = None) -> None:
         """Exchange with every peer at once, walking all (or some) shared partitions whatever is known of them."""
         self._requests += 1

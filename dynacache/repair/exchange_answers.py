@@ -196,6 +196,7 @@ class ExchangeAnswers:
             [listing.fields() for listing in listings],
             pack_numbers("I", later),
             pack_numbers("I", [node for listing in listings for node in listing.more]),
+            [ground.engine.watermark(listing.partition) for listing in listings],
         )
         self._reply(connection, message, answer)
 
@@ -208,7 +209,7 @@ class ExchangeAnswers:
     # RECORDS
 
     def records(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Merge records, remember and forget ghosts, and give what is wanted and what became a third version."""
+        """Merge records, remember ghosts, and give what is wanted and what became a third version."""
         ground = self.ground
         _, request_id, _, _, payload, wanted, orders = message[:7]
         if not isinstance(payload, list) or len(payload) & 1 or len(payload) > 2 * GROUP_LIMIT_KEYS:
@@ -257,17 +258,13 @@ class ExchangeAnswers:
         return len(wanted)
 
     def _obey(self, view: PeerView, orders: object) -> None:
-        """Remember and forget what the asker says."""
+        """Remember the ghosts that the asker sends."""
         if not isinstance(orders, list) or len(orders) > SCAN_LIMIT:
             raise ValueError(f"records: got {orders!r:.80}, expected at most {SCAN_LIMIT} partitions")
-        read = [
-            (partition, unpack_entries(ghosts), unpack_numbers("Q", drops, len(drops)))
-            for partition, ghosts, drops in orders
-        ]
-        for partition, entries, dropped in read:
+        for partition, entries in [(partition, unpack_entries(ghosts)) for partition, ghosts, _ in orders]:
             self._check_place(partition, 0, [])
             if self._may_meet(view, partition):
-                self.ground.remember(partition, entries, dropped if partition in view.shared else [])
+                self.ground.remember(partition, entries)
 
     # Sending
 

@@ -1,7 +1,7 @@
 """The asker's part: what to do about each entry in which the two sides differ, and doing our share of it.
 
 What: ``Decisions`` takes both sides' entries of some leaves, decides about every key (``differences``), and gathers
-what goes to the peer: records it lacks, keys of records we lack, ghosts to remember, ghosts to forget. What concerns
+what goes to the peer: records it lacks, keys of records we lack, ghosts to remember. What concerns
 our own ghosts it does at once.
 
 Invariant: what is young or about to go on either side is left alone and its leaf is not finished. To a peer that owns
@@ -18,8 +18,7 @@ import attrs
 from dynacache.errors import DynacacheError
 from dynacache.repair.differences import (
     BOTH,
-    DROP_OURS,
-    DROP_THEIRS,
+    EVICT,
     LEAVE,
     SEND,
     TELL,
@@ -30,8 +29,9 @@ from dynacache.repair.differences import (
     has_room,
     pack_entries,
 )
-from dynacache.repair.exchange_nodes import PREFIX_BITS, pack_numbers
+from dynacache.repair.exchange_nodes import PREFIX_BITS
 from dynacache.repair.exchange_session import Session
+from dynacache.repair.exchange_store import RESIDENT
 from dynacache.versioning import packed
 from dynacache.versioning.sketches import is_large
 
@@ -60,9 +60,8 @@ class Decisions:
 
     _levels: dict[int, int] = attrs.field(factory=dict)
     _tell: dict[int, list[Entry]] = attrs.field(factory=dict)
-    _drop_theirs: dict[int, list[int]] = attrs.field(factory=dict)
 
-    def decide(self, partition: int, level: int, mine: Side, theirs: Side) -> None:
+    def decide(self, partition: int, level: int, mine: Side, theirs: Side, their_watermark: int = 0) -> None:
         """Decide about the entries of one partition that are not the same on both sides."""
         session = self.session
         ground = session.ground
@@ -71,7 +70,7 @@ class Decisions:
         soon_s = (now_ms + ground.settings.young_ms) // 1000
         self._levels[partition] = level
         witness: list[Entry] = []
-        drop_ours: list[int] = []
+        our_watermark = ground.engine.watermark(partition)
         for fingerprint in sorted(mine.keys() | theirs.keys()):
             our, our_key = mine.get(fingerprint, (None, None))
             their, their_key = theirs.get(fingerprint, (None, None))
@@ -79,8 +78,13 @@ class Decisions:
             action = decide(our, their, has_room(our_room, key), has_room(self.their_room, key))
             if action == LEAVE:
                 continue
-            ground.counters.differences += 1
             leaf = ground.forest.node(partition, level, fingerprint >> 64 - level)
+            only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
+            if only and key and self._is_below(partition, only, key, watermark):
+                if only.kind == RESIDENT and action != WITNESS and not session.one_way:
+                    self._verify(partition, leaf, key, our)
+                continue
+            ground.counters.differences += 1
             sides = [entry for entry in (our, their) if entry is not None]
             if session.one_way:
                 # What clients overwrite over there all the time is always young there, and nothing to wait for: ours
@@ -100,26 +104,14 @@ class Decisions:
                 self.wanted.append(their_key)
             elif action == WITNESS and their is not None:
                 witness.append(their)
-            elif action == DROP_THEIRS:
-                self._drop_theirs.setdefault(partition, []).append(fingerprint)
-            elif action == DROP_OURS:
-                drop_ours.append(fingerprint)
-        session.result.gained += ground.remember(partition, witness, drop_ours)
+            elif action == EVICT and our_key is not None:
+                ground.engine.evict(partition, our_key)
+        session.result.gained += ground.remember(partition, witness)
 
     def orders(self) -> list[list[object]]:
-        """Return, once, what the peer shall remember and forget: [[partition, entries, fingerprints], ...]."""
-        partitions = sorted(self._tell.keys() | self._drop_theirs.keys())
-        found: list[list[object]] = [
-            [
-                partition,
-                pack_entries(self._tell.get(partition, ())),
-                pack_numbers("Q", self._drop_theirs.get(partition, ())),
-            ]
-            for partition in partitions
-        ]
-        self._tell.clear()
-        self._drop_theirs.clear()
-        return found
+        """Return, once, the ghosts that the peer should remember. The third field is unused since protocol 2."""
+        told, self._tell = self._tell, {}
+        return [[partition, pack_entries(told[partition]), b""] for partition in sorted(told)]
 
     def take(self, payload: object) -> None:
         """Merge records that the peer sent; what became of one is sent back if it is a third version. Who hands over
@@ -151,6 +143,23 @@ class Decisions:
         forest = self.session.ground.forest
         id_ = forest.id_of(key)
         return forest.leaf_of_id(id_, self._levels.get(id_ >> PREFIX_BITS, 0))
+
+    def _is_below(self, partition: int, entry: Entry, key: bytes, watermark: int) -> bool:
+        """Return whether the side that lacks an entry may have forgotten it, or a newer one."""
+        if entry.time_ms << 16 >= watermark:
+            return False
+        return entry.kind != RESIDENT or self.session.ground.engine.may_evict(partition, key)
+
+    def _verify(self, partition: int, leaf: int, key: bytes, our: Entry | None) -> None:
+        """Let a read of all owners decide about a value below a watermark: theirs is fetched if a quorum confirms it,
+        and ours is evicted unless one does."""
+        ground = self.session.ground
+        if our is not None and not ground.abstains(self.session.view, partition, our.fingerprint):
+            return
+        if ground.verify is not None and ground.can_vote(partition):
+            ground.counters.verified += 1
+            if not ground.verify(key):
+                self.later.add(leaf)
 
     def _is_reconciled(self, partition: int, key: bytes | None, their_key: bytes | None) -> bool:
         """Leave a large collection that both sides hold to a read of all owners, which brings only what differs.

@@ -19,7 +19,7 @@ from pyroaring import BitMap
 
 from dynacache.repair.exchange_nodes import PREFIX_BITS
 from dynacache.repair.exchange_repair import repair_leaves
-from dynacache.repair.exchange_session import Session
+from dynacache.repair.exchange_session import SUSPECT_LIMIT, Session
 from dynacache.repair.exchange_steps import Pause, Steps
 
 __all__ = ["CATCH_UP_LIMIT", "HAND_OVER_LEAVES", "exchange", "hand_over", "hand_over_batch"]
@@ -54,6 +54,9 @@ def exchange(session: Session) -> Steps[None]:
         ground.sync.synced_all(resolved, session.started_ms)
         view.requested -= resolved
         ground.visited(resolved)
+        if result.is_explained and not result.refused:
+            view.replicated = session.comparable - ground.excluded(view)
+            view.replicated_ms = session.started_ms - ground.settings.young_ms
     yield from _catch_up(session)
 
 
@@ -61,7 +64,7 @@ def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]
     """Push to one present owner what it lacks of partitions that we do not own; those finished join ``done``."""
     ground = session.ground
     frontier = [ground.forest.node(partition, 0, 0) for partition in partitions]
-    nodes = yield from session.narrow(frontier, limit=2 * HAND_OVER_LEAVES)
+    nodes = yield from session.narrow(frontier)
     for _ in range(_HAND_OVER_ROUNDS):
         if not nodes:
             break
@@ -87,10 +90,21 @@ def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
 
 
 def _mend(session: Session, frontier: list[int]) -> Steps[BitMap]:
-    """Find what differs below ``frontier``, repair it, settle what remains; return the partitions not finished."""
+    """Find what differs below ``frontier``, repair it, settle what remains; return the partitions not finished.
+
+    It goes on in rounds to the end of the tree. On a busy, full cache most leaves differ all the time, so starting
+    again from the top would never reach the last partitions.
+    """
+    unfinished = BitMap()
+    while frontier:
+        nodes, frontier = yield from session.search(frontier, SUSPECT_LIMIT)
+        unfinished |= yield from _mend_leaves(session, sorted(nodes))
+    return unfinished
+
+
+def _mend_leaves(session: Session, nodes: list[int]) -> Steps[BitMap]:
     ground, view, result = session.ground, session.view, session.result
     forest, counters = ground.forest, ground.counters
-    nodes = yield from session.narrow(frontier)
     if nodes:
         result.is_explained = True
         yield Pause(ground.settings.confirm_s)
@@ -100,14 +114,12 @@ def _mend(session: Session, frontier: list[int]) -> Steps[BitMap]:
     counters.leaves_differing += len(nodes)
     later = yield from repair_leaves(session, nodes)
     left = yield from session.differing(nodes)
-    unfinished = BitMap()
     for node, difference in left.items():
         if node not in later and view.settle(node, difference):
             counters.settled_leaves += 1
         else:
             counters.postponed_leaves += 1
-            unfinished.add(forest.partition(node))
-    return unfinished
+    return BitMap([forest.partition(node) for node in left if node in later])
 
 
 def _catch_up(session: Session) -> Steps[None]:

@@ -25,8 +25,7 @@ from dynacache.repair.differences import Entry
 from dynacache.repair.exchange_nodes import PREFIX_BITS, Forest
 from dynacache.repair.exchange_pace import Pace
 from dynacache.repair.exchange_peer import PeerView
-from dynacache.repair.exchange_regrets import Regrets
-from dynacache.repair.exchange_store import WITNESSED, ExchangeStore
+from dynacache.repair.exchange_store import REAPED, WITNESSED, ExchangeStore
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.sync_times import SyncTimes
 from dynacache.types import NodeId
@@ -36,6 +35,9 @@ from dynacache.wire.messages import KEY_LIMIT_BYTES
 __all__ = ["ExchangeCounters", "ExchangeGround", "Fresh", "size_of"]
 
 _IDS = 1 << PREFIX_BITS
+
+_ABSTENTION_MASK = (1 << 24) - 1
+_ABSTENTION_LIMIT = 1 << 20
 
 Fresh = Callable[[int, bytes, bytes], "bytes | None"]
 """(partition, key, record) -> what of the record was not superseded by something remembered here, None for nothing."""
@@ -60,6 +62,7 @@ class ExchangeCounters:
     records_received: int = 0
     witnessed: int = 0
     ghosts_dropped: int = 0
+    """Always 0; kept for readers of the statistics."""
     settled_leaves: int = 0
     postponed_leaves: int = 0
     superseded: int = 0
@@ -67,6 +70,7 @@ class ExchangeCounters:
     conflicts_merged: int = 0
     pushed_partitions: int = 0
     became_stale: int = 0
+    verified: int = 0
 
 
 def size_of(value: object) -> int:
@@ -92,10 +96,11 @@ class ExchangeGround:
     owned: BitMap = attrs.field(factory=BitMap)
     peers: dict[NodeId, PeerView] = attrs.field(factory=dict)
     departing: BitMap = attrs.field(factory=BitMap)
-    regrets: Regrets = attrs.field(factory=Regrets)
     counters: ExchangeCounters = attrs.field(factory=ExchangeCounters)
     reconcile: Callable[[bytes], None] | None = None
     """Brings a large collection together at all of its owners; None: it is sent whole. The node's to set."""
+    verify: Callable[[bytes], bool] | None = None
+    """Starts a read of all owners that fetches or evicts a key; returns False when busy. Set by the node."""
     has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
     """Tells whether we know of every invalidation that a peer knew of at some time since then. The node's to set."""
 
@@ -166,6 +171,30 @@ class ExchangeGround:
                 if not any(view.dirty.range_cardinality(first, first + _IDS) for view in self.peers.values()):
                     dirty.discard(partition)
 
+    # Watermarks
+
+    def other_owners(self, partition: int) -> list[PeerView]:
+        """Return the peers that own a partition."""
+        return [view for view in self.peers.values() if partition in view.shared]
+
+    def can_vote(self, partition: int) -> bool:
+        """Return whether all other owners of a partition are reachable and complete."""
+        return all(
+            self.port.is_up(view.node_id) and partition not in view.warming and partition not in view.stale
+            for view in self.other_owners(partition)
+        )
+
+    def abstains(self, view: PeerView, partition: int, fingerprint: int) -> bool:
+        """Note that a peer abstains on one of our values; return whether too few owners are left to confirm it.
+
+        This only saves reads: on a full cache many values are missing from just one replica.
+        """
+        if len(view.abstentions) >= _ABSTENTION_LIMIT:
+            view.abstentions.clear()
+        number, others = fingerprint & _ABSTENTION_MASK, self.other_owners(partition)
+        view.abstentions.add(number)
+        return 2 * sum(number in each.abstentions for each in others) > len(others)
+
     # Digests
 
     def digests(self, nodes: Sequence[int], comparable: BitMap) -> "array[int]":
@@ -214,7 +243,7 @@ class ExchangeGround:
         counters, engine = self.counters, self.engine
         counters.records_received += 1
         held = engine.peek(partition, key)
-        incoming = self.fresh(partition, key, record)
+        incoming = None if engine.doubts(partition, key, record) else self.fresh(partition, key, record)
         if incoming is None:
             counters.superseded += 1
             return partition, key, None
@@ -246,17 +275,18 @@ class ExchangeGround:
                 (kept if left is record else changed).add(number)
         return kept, changed
 
-    def remember(self, partition: int, witness: Sequence[Entry], drop: Sequence[int]) -> int:
-        """Remember versions that we do not take, forget ghosts; return how many things changed at most."""
-        if witness:
-            self.engine.witness_many(partition, [entry.ghost for entry in witness])
-            self.regrets.remembered(partition, [entry.fingerprint for entry in witness])
-        if drop:
-            drop = self.regrets.to_drop(partition, drop)
-            self.engine.drop_ghosts(partition, drop)
-        self.counters.witnessed += len(witness)
-        self.counters.ghosts_dropped += len(drop)
-        return len(witness) + len(drop)
+    def remember(self, partition: int, witness: Sequence[Entry]) -> int:
+        """Keep ghosts of versions that we do not take; return how many were offered to the store."""
+        engine = self.engine
+        ghosts = [
+            entry.ghost
+            for entry in witness
+            if entry.kind == REAPED or not engine.doubts_ghost(partition, entry.fingerprint, entry.time_ms << 16)
+        ]
+        if ghosts:
+            engine.witness_many(partition, ghosts)
+        self.counters.witnessed += len(ghosts)
+        return len(ghosts)
 
 
 def _group_digest(roots: "array[int]", comparable: BitMap, first: int, end: int) -> int:

@@ -45,6 +45,13 @@ class PeerView:
     doubted: dict[int, int] = attrs.field(factory=dict)
     """Leaves that a repair left different, and by what; they are settled when the next repair leaves the same."""
 
+    abstentions: BitMap = attrs.field(factory=BitMap)
+    """Hashes of our values that the peer lacked and that were below its watermark."""
+
+    replicated_ms: int = 0
+    replicated: BitMap = attrs.field(factory=BitMap)
+    """The peer has received all deletes in these partitions that we had before ``replicated_ms``."""
+
     requested: BitMap = attrs.field(factory=BitMap)
     """Partitions that someone asked to have repaired now."""
 
@@ -86,6 +93,7 @@ class PeerView:
 
     def distrust(self, partitions: BitMap) -> None:
         """Treat partitions as never compared."""
+        self.replicated -= partitions
         for partition in partitions:
             self.dirty.add_range(partition << PREFIX_BITS, partition + 1 << PREFIX_BITS)
         self.fresh |= self.forest.mask(partitions)

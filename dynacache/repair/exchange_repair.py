@@ -2,7 +2,7 @@
 
 What: tags of what stands in the leaves go to the peer in bounded batches; it answers with its entries that we have not
 and says which of ours it has not. We decide (``exchange_decisions``), send records that it lacks and what it shall
-remember or forget, and ask for records that we lack; it answers with those.
+remember, and ask for records that we lack; it answers with those.
 
 Invariant: what is young or about to go is left alone, what is refused is not settled. No message is larger than
 ``MESSAGE_LIMIT_BYTES`` unless one record is; a record above ``LARGE_RECORD_BYTES`` travels alone. Each side merges and
@@ -144,7 +144,8 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
     later.update(unpack_numbers("I", answer[5], LEAVES_LIMIT))
     more.update(unpack_numbers("I", answer[6], LEAVES_LIMIT))
     decisions = Decisions(session, answer[3], later)
-    for partition, missing, entries, keys in answer[4]:
+    watermarks = answer[7] if len(answer) > 7 else [0] * len(answer[4])
+    for (partition, missing, entries, keys), watermark in zip(answer[4], watermarks, strict=True):
         level, listed = listings.pop(partition)
         missing_here = [listed[place] for place in unpack_numbers("I", missing, len(listed))]
         mine: Side = {each[1]: (Entry.of(each), each[6]) for each in missing_here}
@@ -153,7 +154,7 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
             changed = _discard_old(session, partition, mine)
             more.update(forest.node(partition, level, number >> 64 - level) for number in changed)
             theirs = {number: entry for number, entry in theirs.items() if number not in changed}
-        decisions.decide(partition, level, mine, theirs)
+        decisions.decide(partition, level, mine, theirs, watermark)
     yield from _carry_out(session, decisions)
 
 

@@ -14,6 +14,7 @@ of leaves, nearly all of them equal again by the time they are looked at; digest
 bytes for each leaf that differs *now*. A short list of dirty leaves is cheaper still, so that is tried first.
 """
 
+import sys
 from collections.abc import Iterable
 from itertools import islice
 
@@ -47,7 +48,7 @@ DIRECT_LIMIT = 1024
 """Leaves known as changed, on either side, up to which they are compared directly; a walk is cheaper beyond."""
 
 SUSPECT_LIMIT = 4096
-"""Leaves that one exchange repairs; the rest is for the next, which begins at once."""
+"""Leaves that one round of an exchange repairs."""
 
 DEEPER_LIMIT = NODES_LIMIT
 """Partitions in one answer whose tree is less deep than was asked."""
@@ -119,13 +120,17 @@ class Session:
                 return compared
         raise GaveUp
 
-    def narrow(self, frontier: Iterable[int], limit: int = SUSPECT_LIMIT) -> Steps[list[int]]:
-        """Return the leaves below ``frontier`` whose digests differ, at most about ``limit`` of them."""
-        found = yield from self.differing(frontier, limit)
-        return sorted(found)
+    def narrow(self, frontier: Iterable[int]) -> Steps[list[int]]:
+        """Return the leaves below ``frontier`` whose digests differ."""
+        return sorted((yield from self.differing(frontier)))
 
-    def differing(self, frontier: Iterable[int], limit: int = SUSPECT_LIMIT) -> Steps[dict[int, int]]:
+    def differing(self, frontier: Iterable[int]) -> Steps[dict[int, int]]:
         """Return, for each leaf below ``frontier`` that differs, the XOR of both sides' digests."""
+        found, _ = yield from self.search(frontier, sys.maxsize)
+        return found
+
+    def search(self, frontier: Iterable[int], limit: int) -> Steps[tuple[dict[int, int], list[int]]]:
+        """As ``differing``, but stop at about ``limit`` leaves and also return the nodes that were not visited."""
         ground, view = self.ground, self.view
         stack = sorted(frontier, reverse=True)
         found: dict[int, int] = {}
@@ -148,8 +153,7 @@ class Session:
                     found[node] = mine ^ theirs
                     view.dirty.add_range(*ground.forest.ids(node))
             stack.extend(sorted(again, reverse=True))
-        self.result.more |= bool(stack)
-        return found
+        return found, stack
 
     def frontier(self, theirs: list[int] | None) -> list[int]:
         """Return where to look after the tops differed: leaves known as changed, or the first step of a walk."""

@@ -82,8 +82,24 @@ class ExchangeStore(Protocol):
         """Remember versions that are not held here. Pushes out no other ghost."""
         ...
 
-    def drop_ghosts(self, partition: int, fingerprints: Sequence[int]) -> None:
-        """Forget some ghosts."""
+    def watermark(self, partition: int) -> int:
+        """Return the watermark of a partition, or 0."""
+        ...
+
+    def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record is below the watermark, and nothing is known here about its key."""
+        ...
+
+    def doubts_ghost(self, partition: int, number: int, time: int) -> bool:
+        """As ``doubts``, for a ghost."""
+        ...
+
+    def may_evict(self, partition: int, key: bytes) -> bool:
+        """Return whether the key's namespace has an evicting policy."""
+        ...
+
+    def evict(self, partition: int, key: bytes) -> None:
+        """Evict a value that may be outdated."""
         ...
 
     def discard_older(self, partition: int, before_ms: int) -> None:

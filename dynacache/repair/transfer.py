@@ -330,7 +330,8 @@ class Transfer:
             complete = partition not in page.warming and partition not in page.stale
             begun = Begun(0, complete, asked.since_ms)
         refused = self.merger.refused
-        merged = self.merger.merge(part)
+        is_first = not any(partition in each.complete for each in self.sources.values())
+        merged = self.merger.merge(part, begun, is_first=is_first)
         if self.merger.refused > refused and partition in page.stale:
             begun = attrs.evolve(begun, lacking=True)
         if not merged:

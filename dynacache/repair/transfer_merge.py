@@ -1,23 +1,24 @@
-"""Merge one part of a page into the store.
+"""Merge one part of a state transfer's page into the store.
 
-What: ``Merger.merge`` takes what the source remembers of evicted and deleted keys, then its records.
+The sources vote as replicas do in a read: an entry stays only if no source may have forgotten a newer one. Everything
+is taken from the first source, and then its watermark, which guards against the later sources. Each complete source
+in turn evicts the entries below its own watermark that it did not send.
 
-Invariant: a record that something this node has witnessed supersedes is not taken; memory pressure on one side brings
-nothing back on the other. Where a delete does not fit into memory the part counts as not merged, so that its partition
-stays warming: a copy without it would answer *absent* where it does not know.
-
-Why a record may be left out for good: one that is larger than this node accepts, or whose clock has no room for another
-writer, would be refused as a write as well; it is counted and noted.
+A record that a write could not store either (too large, or its clock is full) is skipped, counted and logged.
 """
 
 import attrs
 
 from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.repair.ports import RepairPort
-from dynacache.repair.transfer_messages import Part
+from dynacache.repair.transfer_messages import Outcome, Part
+from dynacache.repair.transfer_source import Begun
 from dynacache.repair.transfer_store import REFUSED, Fresh, TransferStore
 
 __all__ = ["Merger"]
+
+_ASSUMED_AGE_MS = 6_000
+"""Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
 
 
 @attrs.define(eq=False)
@@ -32,16 +33,18 @@ class Merger:
     refused: int = 0
     """Values for which there was no room, not even for their ghosts."""
 
-    def merge(self, part: Part) -> bool:
+    def merge(self, part: Part, begun: Begun, *, is_first: bool = True) -> bool:
         """Merge a part; False when memory is too full even for the memory of a delete: then it must come again."""
         partition, records, now_ms = part.partition, part.records, self.port.now_ms
         fresh, merge = self.fresh, self.store.merge_cold
         if part.ghosts:
-            self.store.take_ghosts(partition, part.ghosts)
-        if part.forgot:
-            self.store.note_forgotten(partition)
+            self.store.take_ghosts(partition, part.ghosts, is_first)
+        begun.keys.update(records[::2])
+        begun.ghosts.extend(part.ghosts)
         for place in range(0, len(records), 2):
             key = records[place]
+            if not is_first and self.store.doubts(partition, key, records[place + 1]):
+                continue
             try:
                 record = fresh(partition, key, records[place + 1])
                 if record is not None and merge(partition, key, record, now_ms) == REFUSED:
@@ -52,4 +55,14 @@ class Merger:
             except DynacacheError as error:
                 self.left_out += 1
                 self.port.note("transfer.left_out", "warning", partition=partition, reason=str(error))
+        if part.outcome is Outcome.LAST:
+            self._take_watermark(part, begun)
         return True
+
+    def _take_watermark(self, part: Part, begun: Begun) -> None:
+        if part.watermark is None:
+            self.store.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
+        elif part.watermark:
+            if begun.complete and not part.equal:
+                self.store.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
+            self.store.inherit_watermark(part.partition, part.watermark)

@@ -88,13 +88,15 @@ class Part:
     cursor: int = 0
     records: list[Any] = attrs.field(factory=list)
     ghosts: bytes = b""
-    forgot: bool = False
-    """Whether the source has forgotten evictions here; said with the last part only."""
+    watermark: int | None = 0
+    """The source's watermark, sent with the last part. None: a protocol 1 source has forgotten evictions."""
+    equal: bool = False
+    """The part is empty because the puller's replica equals the source's."""
 
     def to_wire(self) -> list[object]:
         """Return the list that travels."""
         fields = [self.partition, int(self.outcome), self.cursor, self.records, self.ghosts]
-        return [*fields, True] if self.forgot else fields
+        return [*fields, True, self.watermark, self.equal] if self.watermark else fields
 
 
 @attrs.frozen
@@ -160,7 +162,9 @@ def read_page(message: Message, asked: Collection[int], placement: Placement) ->
 def _part(item: object, shift: int) -> Part:
     fields = sequence(item, "part", 5, 64)
     partition, outcome, cursor, records, ghosts = fields[:5]
-    forgot = len(fields) > 5 and fields[5] is True
+    watermark, equal = None if len(fields) > 5 and fields[5] is True else 0, False
+    if len(fields) > 7:
+        watermark, equal = integer(fields[6], "watermark", 0, U64_MAX), fields[7] is True
     if type(records) is not list or len(records) & 1:
         raise WireValueError(f"records: got {shown(records)}, expected pairs of key and record")
     for place in range(0, len(records), 2):
@@ -177,4 +181,4 @@ def _part(item: object, shift: int) -> Part:
     cursor = integer(cursor, "cursor", 0, U64_MAX)
     if (kind is Outcome.MORE) != (cursor > 0):
         raise WireValueError(f"cursor: got {cursor}, expected one above 0 exactly where more follows")
-    return Part(integer(partition, "partition", 0, 1 << 32), kind, cursor, records, ghosts, forgot)
+    return Part(integer(partition, "partition", 0, 1 << 32), kind, cursor, records, ghosts, watermark, equal)

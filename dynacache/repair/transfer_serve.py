@@ -121,14 +121,15 @@ class Server:
                 self.refused += 1
                 return Part(partition, Outcome.LOST)
         elif wanted.root == self.store.root(partition):
-            return Part(partition, Outcome.LAST, forgot=self.store.has_forgotten(partition))
+            # A root of 0 asks for everything, so it says nothing about what the puller holds.
+            return Part(partition, Outcome.LAST, watermark=self.store.watermark(partition), equal=wanted.root != 0)
         else:
             self._number += 1
             kept = _Open(partition, self._number, self.store.snapshot(partition), 0.0)
         position = cursor & ((1 << _POSITION_BITS) - 1)
         records, ghosts, following = kept.pages.page(position, limit_bytes)
         if following is None:
-            return Part(partition, Outcome.LAST, 0, records, ghosts, self.store.has_forgotten(partition))
+            return Part(partition, Outcome.LAST, 0, records, ghosts, self.store.watermark(partition))
         if len(self._open) >= self.settings.snapshot_limit:
             self.refused += 1
             return Part(partition, Outcome.BUSY)

@@ -51,6 +51,9 @@ class Begun:
     since_ms: int
     lacking: bool = False
     """Whether the source was stale and had values for which there was no room here."""
+    keys: set[bytes] = attrs.field(factory=set)
+    ghosts: bytearray = attrs.field(factory=bytearray)
+    """The keys and packed ghosts that the source has sent so far."""
 
 
 @attrs.define(eq=False)

@@ -62,7 +62,7 @@ class TransferStore(Protocol):
         the tree, OutOfMemory when a delete does not fit."""
         ...
 
-    def take_ghosts(self, partition: int, ghosts: bytes) -> None:
+    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> None:
         """Take what another copy remembers of what it evicted or reaped; malformed: ValueError, and nothing taken."""
         ...
 
@@ -70,12 +70,20 @@ class TransferStore(Protocol):
         """Tell whether a value is remembered here that is not held."""
         ...
 
-    def has_forgotten(self, partition: int) -> bool:
-        """Tell whether a miss may be an eviction that is not remembered."""
+    def watermark(self, partition: int) -> int:
+        """Return the watermark of a partition, or 0."""
         ...
 
-    def note_forgotten(self, partition: int) -> None:
-        """Take note that a source has forgotten evictions."""
+    def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record is below the watermark, and nothing is known here about its key."""
+        ...
+
+    def inherit_watermark(self, partition: int, time: int) -> None:
+        """Take over the watermark of a source."""
+        ...
+
+    def evict_unlisted(self, partition: int, watermark: int, keys: set[bytes], ghosts: bytes) -> None:
+        """Evict all that is below the watermark of a source and missing from its ``keys`` and ``ghosts``."""
         ...
 
     def discard_older(self, partition: int, before_ms: int) -> None:

@@ -1,21 +1,18 @@
-"""What is known of keys that are not held: when a version was evicted, what is newer than what comes in late, and why.
+"""What a replica knows about keys that it does not hold.
 
-What: ``missing`` and ``superseded_before`` tell the times that reads and merges rest on; they know them of ghosts.
-``why_gone`` tells people the reason, and knows more: ghosts are few, and ``gone`` remembers keys that have none.
-
-Invariant: a reason decides nothing. Reads, merges and repair rest on times alone.
-
-Why two answers: to be right, a read asks further wherever an eviction *may* have been forgotten, and on a full node
-that is everywhere. Who is told *evicted* wants to know whether more memory would have helped.
+A ghost or a trace gives the exact timestamp of the version that went. Otherwise the partition's watermark gives an
+upper bound. Reads, merges and anti-entropy rest on these timestamps alone; ``why_gone`` only explains a miss to people.
 """
 
 from collections.abc import Iterable
 
 import attrs
 
-from dynacache.storage.contributions import DELETED, LEAVES_TOMBSTONE
+from dynacache.storage.accounting import stored_bytes
+from dynacache.storage.contributions import DELETED, LEAVES_TOMBSTONE, key_hash
 from dynacache.storage.ghost_shard import Ghost
 from dynacache.storage.invalidation import Invalidation
+from dynacache.storage.records import read_times
 from dynacache.types import MissReason
 
 __all__ = ["Absence"]
@@ -29,23 +26,55 @@ class Absence(Invalidation):
 
     def missing(self, partition: int, key: bytes) -> int | None:
         """Return why a key is not held: None if it was never seen to be evicted or is known to be deleted, else the
-        hybrid time of the version that was evicted, 0 if that is not remembered (this partition has forgotten some of
-        its evictions)."""
+        hybrid time of the version that was evicted, 0 if that is not remembered (the partition has a watermark)."""
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
         if ghost is None:
-            return 0 if partition in self._ghosts.forgot else None
+            return 0 if partition in self.watermarks.highest else None
         return None if ghost[2] & DELETED else ghost[1]
 
     def superseded_before(self, partition: int, key: bytes) -> int | None:
         """Return the hybrid time of the version that this node remembers of a key it does not hold, evicted or deleted:
         what is older was superseded by it. None if nothing is remembered."""
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
-        return None if ghost is None else ghost[1]
+        if ghost is not None:
+            return ghost[1]
+        if partition not in self.watermarks.highest:
+            return None
+        return self.watermarks.trace(partition, self._fingerprint(key)) or None
 
     def may_have_held_until(self, partition: int, key: bytes) -> int:
-        """Return the hybrid time up to which a version of a key may have been here that this node does not hold: that
-        of its ghost, else of the latest one in the partition whose eviction was forgotten, 0 for none."""
-        return self.superseded_before(partition, key) or self._ghosts.forgot.get(partition, 0)
+        """Return the newest timestamp that a key which is not held may have had here, or 0."""
+        number, watermarks = self._fingerprint(key), self.watermarks
+        ghost = self._ghosts.find(partition, number, self._now_ms // 1000)
+        return max(watermarks.of(partition), watermarks.trace(partition, number)) if ghost is None else ghost[1]
+
+    def watermark_of(self, partition: int, key: bytes) -> int:
+        """Return the timestamp below which this replica abstains on a key that it does not hold, or 0."""
+        if not (self._ghosts.count or self.watermarks.highest) or not self.may_evict(partition, key):
+            return 0
+        return self.may_have_held_until(partition, key)
+
+    def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record is below the watermark, and nothing is known here about its key."""
+        return (
+            partition in self.watermarks.highest
+            and read_times(record)[0] < self.watermarks.of(partition)
+            and key not in self._tables[partition].entries
+            and key not in self._tombstones.tables[partition].entries
+            and self._ghost_of(partition, key) is None
+            and self.may_evict(partition, key)
+        )
+
+    def evict(self, partition: int, key: bytes) -> None:
+        """Evict a value that may be outdated, without a ghost. Values of ``noeviction`` namespaces stay."""
+        record = self._tables[partition].entries.get(key)
+        if record is None or not self.may_evict(partition, key):
+            return
+        self._forget(partition, key, record)
+        self.watermarks.forget(partition, [(self._fingerprint(key), read_times(record)[0])], self._now_ms)
+        self._gone_keys.add(key, MissReason.EVICTED)
+        self._evicted([(partition, key, key_hash(key), record, stored_bytes(key, record))], [])
+        self.unconfirmed_evicted += 1
 
     def _ghost_of(self, shard: int, key: bytes) -> Ghost | None:
         return self._ghosts.find(shard, self._fingerprint(key), self._now_ms // 1000)
@@ -61,7 +90,7 @@ class Absence(Invalidation):
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
         if ghost is not None and ghost[2] & DELETED:
             return MissReason.EXPIRED if ghost[2] & LEAVES_TOMBSTONE else MissReason.DELETED
-        return MissReason.NEVER_OR_LONG_AGO if partition in self._ghosts.forgot_elsewhere else reason
+        return MissReason.NEVER_OR_LONG_AGO if partition in self._reasons_lost else reason
 
     def remembers(self, partition: int) -> bool:
         """Tell whether a value is remembered here that was evicted or only witnessed."""
@@ -69,20 +98,23 @@ class Absence(Invalidation):
 
     def has_forgotten(self, partition: int) -> bool:
         """Tell whether a miss in a partition may be an eviction that is not remembered."""
-        return partition in self._ghosts.forgot
+        return partition in self.watermarks.highest
 
-    def note_forgotten(self, partition: int) -> None:
-        """Take note that the copy which this one was filled from has forgotten evictions."""
-        self._ghosts.note_forgotten(partition, (), self._now_ms << 16)
-        self._ghosts.forgot_elsewhere.add(partition)
+    def watermark(self, partition: int) -> int:
+        """Return the watermark of a partition as other replicas see it, traces included."""
+        return self.watermarks.highest.get(partition, 0)
+
+    def inherit_watermark(self, partition: int, time: int) -> None:
+        """Take over the watermark of a state transfer's source."""
+        self.watermarks.raise_to(partition, time)
+        self._reasons_lost.add(partition)
 
     def drop_ghosts(self, partition: int, fingerprints: Iterable[int]) -> None:
-        """Forget some ghosts: no replica is known to hold what they stand for. A third one may hold it all the same, so
-        a miss in the partition may be an eviction from then on."""
+        """Discard ghosts behind the watermark."""
         ghosts, now_s, before = self._ghosts, self._now_ms // 1000, self._ghosts.size_bytes
         for number in fingerprints:
             ghost = ghosts.find(partition, number, now_s)
-            if ghost is not None and not ghost[2] & DELETED:
-                ghosts.note_forgotten(partition, [number], ghost[1])
+            if ghost is not None:
+                ghosts.note_forgotten(partition, ghost, now_s)
             ghosts.discard(partition, number)
         self._used_bytes += ghosts.size_bytes - before

@@ -5,8 +5,7 @@ was made at a time that an earlier call has told.
 
 Invariants: ``usage() == recount()``. The total exceeds the limit by no more than one entry, after every call. A
 record whose expiry has come is never returned: what ``packed.clean`` leaves of it is, a tombstone or nothing.
-Tombstones are dropped by age alone, never in a partition that is ``warming`` or ``stale``. A key that is stored has
-no ghost.
+Tombstones are reaped by age, or evicted behind a watermark. A key that is stored has no ghost.
 
 Why hot calls repeat lines of each other: a call to a helper costs a fifth of a whole read.
 """
@@ -271,6 +270,7 @@ class Engine(Replica):
         budget = self.settings.collect_count if budget_count is None else budget_count
         self._now_ms = now_ms
         self._key_orders.tend(now_ms)
+        self.watermarks.tend(now_ms)
         done = self._collect_expired(now_ms, budget)
         for step in (self._reap, self._tend, self._divide):
             if done < budget:
@@ -282,6 +282,9 @@ class Engine(Replica):
             done += EVICTION_COST * self._evict(None, self._limit_bytes, most)
         if self._grouped:
             done += self._trim_groups(budget - done)
+        evicted = self.tombstones_evicted
+        self._trim_tombstones(budget - done)
+        done += EVICTION_COST * (self.tombstones_evicted - evicted)
         return done
 
     def next_deadline_ms(self) -> int | None:
@@ -367,5 +370,7 @@ class Engine(Replica):
             witnessed=self.witnessed,
             refused=self.refused,
             discarded=self.discarded,
-            forgetful_partitions=len(self._ghosts.forgot),
+            forgetful_partitions=len(self.watermarks.highest),
+            tombstones_evicted=self.tombstones_evicted,
+            unconfirmed_evicted=self.unconfirmed_evicted,
         )

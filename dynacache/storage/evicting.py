@@ -173,24 +173,22 @@ class Evicting(Leaves):
         in_use = f"{self._used_bytes} of {limit} in use" + (f" and {kept} kept for deletes" if kept else "")
         raise OutOfMemory(f"{growth} more bytes needed, {in_use}, nothing to evict for it")
 
-    def _admit_tombstones(self, shard: int, records: Sequence[tuple[bytes, bytes]], growth: int) -> None:
-        """Raise OutOfMemory if tombstones, (key, record), that take ``growth`` more bytes are beyond the share of all.
+    def _admit_tombstones(self, shard: int, keys: Sequence[bytes], growth: int) -> None:
+        """Raise OutOfMemory for a delete that only adds to a full ``noeviction`` store.
 
-        Not where they take no more than entries that they replace and that are never evicted: nothing but deletes would
-        ever free that memory. For their tables writes have left room.
+        All other deletes are accepted: their tombstones can be evicted, or replace a record.
         """
-        taken = self._tombstone_bytes + self._tombstones.size_bytes
-        if growth <= 0 or taken + growth <= self._tombstone_limit_bytes:
+        if self._used_bytes + growth <= self._limit_bytes:
             return
-        entries, free = self._tables[shard].entries, max(0, self._limit_bytes - self._used_bytes)
-        lasting = [key for key, _ in records if key in entries and not self._policy_of(shard, key).evicts]
-        freed = sum([stored_bytes(key, entries[key]) for key in lasting])
-        if lasting and sum([stored_bytes(*each) for each in records]) <= free + freed:
+        held = self._tables[shard].entries, self._tombstones.tables[shard].entries
+        if all(self.may_evict(shard, key) or key in held[0] or key in held[1] for key in keys):
             return
-        self.refused += 1
-        raise OutOfMemory(
-            f"{growth} more bytes needed for tombstones, {taken} of {self._tombstone_limit_bytes} in use by them"
-        )
+        if self._used_bytes + growth - self.evictable_bytes > self._limit_bytes:
+            self.refused += 1
+            raise OutOfMemory(
+                f"no room for the tombstone of an absent key: {self._used_bytes} of {self._limit_bytes} bytes in use"
+                " and the eviction policy is noeviction"
+            )
 
     def _shrink(self, spared: bytes | None) -> None:
         """Evict down to the limit after something grew by more than was foreseen."""

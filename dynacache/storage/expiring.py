@@ -18,6 +18,7 @@ import attrs
 
 from dynacache.storage.accounting import object_bytes, objects_bytes, stored_bytes
 from dynacache.storage.contributions import CONTRIBUTION_MASK, PLAIN_HEADS, PLAIN_PREFIX, digest, key_hash
+from dynacache.storage.evicting import EVICTION_COST
 from dynacache.storage.holdings import Holdings
 from dynacache.storage.records import due_of, is_tombstone, leaves_nothing
 from dynacache.types import KeyChange, MissReason
@@ -46,8 +47,8 @@ class Expiring(Holdings):
         return left
 
     def _expire(self, shard: int, key: bytes, record: bytes, now_ms: int, scheduled: bool = True) -> bytes | None:
-        """Put what a record leaves at ``now_ms`` in its place and return it. Never refused, even beyond the share of
-        tombstones: it takes no more room than before, and without it what has ended would come back."""
+        """Put what a record leaves at ``now_ms`` in its place and return it. Never refused: it takes no more
+        room than before."""
         left = packed.clean(record, now_ms)
         if left is record:
             assert scheduled, "a bucket of the wheel is due only when everything in it has expired"
@@ -108,6 +109,7 @@ class Expiring(Holdings):
                 self._expire(shard, key, record, now_ms, scheduled=False)
         if plain:
             self._drop_plain(*zip(*plain, strict=True))
+        self._trim_tombstones(EVICTION_COST * len(taken))
         return len(taken)
 
     def _drop_plain(self, keys: Sequence[bytes], shards: Sequence[int], records: Sequence[bytes]) -> None:

@@ -124,12 +124,11 @@ class GhostShard:
         # Copies, as an array keeps the memory of what is deleted from it, which the account takes to be free.
         self.numbers, self.rows = numbers.copy(), rows.copy()
 
-    def take_oldest(self, count: int) -> tuple[list[int], list[int], int]:
-        """Delete the ghosts of the oldest versions; return their fingerprints, their contributions, and the latest of
-        their times."""
+    def take_oldest(self, count: int) -> tuple[list[int], list[int], list[int]]:
+        """Delete the ghosts of the oldest versions; return their fingerprints, contributions and timestamps."""
         numbers, rows = array("Q", self.numbers), self.rows
         times = [time for (time,) in _TIME_OF_ROW.iter_unpack(rows)]
         oldest = sorted(range(len(times)), key=times.__getitem__)[:count]
         contributions = [_unpack_row(rows, place * _ROW_BYTES)[1] for place in oldest]
         self.drop(oldest)
-        return [numbers[place] for place in oldest], contributions, times[oldest[-1]]
+        return [numbers[place] for place in oldest], contributions, [times[place] for place in oldest]

@@ -9,9 +9,8 @@ Invariants: a key that is stored has no ghost. A ghost's contribution is in its 
 the moment it is not; ``Ghosts`` takes it out when it drops one. At its second a ghost goes, as the entry would have; if
 the entry would have left a tombstone, the ghost becomes one that is ``DELETED`` and goes with that. A shard holds at
 most ``shard_limit`` ghosts and all together ``limit_bytes``; one more makes its shard drop the quarter whose versions
-are oldest, expired ones first, tombstones last. If any eviction is among them that could still matter the shard is
-marked ``forgot``: from then on a miss there may be an eviction of which no time is known, and reads ask further. Why a
-key went is told for longer, by ``gone_keys``, to which ghosts of values are handed on. What the first ghost of a shard
+are oldest, expired ones first, tombstones last. A ghost that is dropped before its time raises the shard's watermark.
+``gone_keys`` remembers for longer why the key went. What the first ghost of a shard
 takes is counted from the beginning.
 
 Why: a reader must tell "was never here" from "was thrown out", repair must not pour back what
@@ -25,12 +24,12 @@ all of a part.
 from collections.abc import Iterable, Iterator
 
 import attrs
-from pyroaring import BitMap
 
 from dynacache.storage.contributions import DELETED, LEAVES_TOMBSTONE, PREFIX_BITS
 from dynacache.storage.ghost_shard import NEVER_S, Ghost, GhostShard
 from dynacache.storage.gone import GoneKeys
 from dynacache.storage.trees import Trees
+from dynacache.storage.watermarks import Watermarks
 from dynacache.types import MissReason
 
 __all__ = ["GHOST_BYTES", "GHOST_SHARD_BYTES", "PART_COUNT", "Ghosts", "ShardGhost"]
@@ -60,11 +59,7 @@ class Ghosts:
     limit_bytes: int
     grace_s: int = 0
     count: int = 0
-    forgot: dict[int, int] = attrs.field(factory=dict)
-    """By shard the latest hybrid time of a version whose eviction was forgotten."""
-
-    forgot_elsewhere: BitMap = attrs.field(factory=BitMap)
-    """Of those, shards that were filled from a copy which had forgotten: not even ``gone_keys`` knows of that."""
+    watermarks: Watermarks = attrs.field(factory=Watermarks)
 
     _parts: dict[int, GhostShard] = attrs.field(factory=dict)
     """By ``shard << _part_bits | first bits of the fingerprint``."""
@@ -180,12 +175,11 @@ class Ghosts:
         return contribution != 0
 
     def clear(self, shard: int) -> None:
-        """Forget all of a shard, and that it ever forgot. The trees are the caller's to change."""
+        """Forget all of a shard, including its watermark. The trees are the caller's to change."""
         for place, held in self._parts_of(shard):
             del self._parts[place]
             self.count -= held.count
-        self.forgot.pop(shard, None)
-        self.forgot_elsewhere.discard(shard)
+        self.watermarks.clear(shard)
 
     def count_of(self, shard: int) -> int:
         """Return the number of ghosts of a shard."""
@@ -254,11 +248,11 @@ class Ghosts:
 
     # Room.
 
-    def note_forgotten(self, shard: int, numbers: Iterable[int], until: int) -> None:
-        """Take note that some evictions, by fingerprint, of versions up to a hybrid time have no ghost any more, or
-        never had one."""
-        self.forgot[shard] = max(until, self.forgot.get(shard, 0))
-        self.gone_keys.add_numbers(numbers, MissReason.EVICTED)
+    def note_forgotten(self, shard: int, ghost: Ghost, now_s: int) -> None:
+        """Cover a ghost that is not kept with the watermark."""
+        self.watermarks.forget(shard, [ghost[:2]], now_s * 1000)
+        if not ghost[2] & DELETED:
+            self.gone_keys.add_numbers([ghost[0]], MissReason.EVICTED)
 
     def recount_bytes(self) -> int:
         """Return ``size_bytes`` by visiting every shard."""
@@ -269,14 +263,12 @@ class Ghosts:
         self.trees.toggle(shard, ghost[0] >> _PREFIX_SHIFT, ghost[2] & ~DELETED, marked)
 
     def _forget(self, shard: int, ghost: Ghost, now_s: int) -> None:
-        """Take a ghost out of its tree, and mark the shard if the ghost could still matter: it goes before its time."""
+        """Take a ghost out of its tree, and raise the watermark if it goes before its time."""
         later = self._at(ghost, now_s)
         self._toggle(shard, ghost, later is not None)
-        if ghost[2] & DELETED:
-            return
-        if later is ghost:
-            self.note_forgotten(shard, [ghost[0]], ghost[1])
-        else:  # by now it would have expired, had there been room for it
+        if later is not None:
+            self.note_forgotten(shard, later, now_s)
+        if later is not ghost and not ghost[2] & DELETED:  # by now it would have expired, had there been room for it
             self.gone_keys.add_numbers([ghost[0]], MissReason.EXPIRED)
 
     def _forget_oldest(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
@@ -294,9 +286,10 @@ class Ghosts:
                 self._forget(shard, ghosts[place], now_s)
             held.drop(gone)
         else:
-            numbers, contributions, until = held.take_oldest(dropped)
+            numbers, contributions, times = held.take_oldest(dropped)
             self.trees.toggle_many(shard, [number >> _PREFIX_SHIFT for number in numbers], contributions)
-            self.note_forgotten(shard, numbers, until)
+            self.watermarks.forget(shard, zip(numbers, times, strict=True), now_s * 1000)
+            self.gone_keys.add_numbers(numbers, MissReason.EVICTED)
         if not held.numbers:
             del self._parts[part]
         return dropped

@@ -14,6 +14,8 @@ Why a class of its own under the engine: the hot calls touch four structures,
 and each call between objects costs as much as the dictionary does; as a base class the state is one attribute away.
 """
 
+from itertools import islice
+
 import attrs
 
 from dynacache.storage.accounting import object_bytes, stored_bytes
@@ -31,7 +33,7 @@ from dynacache.storage.contributions import (
     key_hash,
 )
 from dynacache.storage.ghosts import GHOST_BYTES
-from dynacache.storage.records import deleted_s, due_of, expired_before, read_times
+from dynacache.storage.records import deleted_ms, deleted_s, due_of, expired_before, read_times
 from dynacache.storage.reserving import Reserving
 from dynacache.types import KeyChange
 
@@ -39,6 +41,16 @@ __all__ = ["Holdings"]
 
 _NEVER = bytes(8)
 _EXPIRY = slice(13, 21)
+_TIME = slice(5, 13)
+
+_TRIM_SHARDS = 4
+"""Shards that are compared to find old tombstones."""
+
+_TRIM_WINDOW = 64
+"""Tombstones of one shard that are examined together. The oldest eighth is evicted."""
+
+_TRIM_LOOKS = 64
+"""Work that one delete may spend on evicting tombstones."""
 
 
 @attrs.define(eq=False)
@@ -143,8 +155,7 @@ class Holdings(Reserving):
     # Tombstones.
 
     def _put_tombstone(self, shard: int, key: bytes, record: bytes) -> None:
-        """Store what a delete leaves. Only their own share limits tombstones, however full the store is: others are
-        evicted for them, and where nothing is, writes have left that share free."""
+        """Store a tombstone. Values are evicted for it up to the tombstones' share, older tombstones beyond."""
         live = self._tables[shard].entries.get(key)
         table = self._tombstones.tables[shard]
         held = table.entries.get(key)
@@ -153,7 +164,7 @@ class Holdings(Reserving):
             growth += object_bytes(len(key)) + table.next_growth_bytes()
         else:
             growth -= object_bytes(len(held))
-        self._admit_tombstones(shard, ((key, record),), growth)
+        self._admit_tombstones(shard, (key,), growth)
         difference = self._contribution(key, record) ^ self._contribution(key, held if live is None else live)
         if live is not None:
             self._drop_live(shard, key, live)
@@ -163,6 +174,7 @@ class Holdings(Reserving):
             difference ^= self._take_ghost(shard, key, self._trees.prefix(key_hash(key)))
         self._store_tombstone(shard, key, record)
         self._toggle(shard, key, difference)
+        self._trim_tombstones(_TRIM_LOOKS, key)
         if self._used_bytes > self._limit_bytes:
             self._shrink(key)
 
@@ -185,6 +197,49 @@ class Holdings(Reserving):
         self._tombstone_bytes -= objects
         self._used_bytes += self._tombstones.remove(shard, key) - objects
         return record
+
+    def _trim_tombstones(self, budget: int, spared: bytes | None = None) -> int:
+        """Evict old tombstones while they exceed their share; return how many were examined."""
+        tombstones, looked = self._tombstones, 0
+        limit_bytes = min(self._tombstone_limit_bytes, self._limit_bytes >> 1)
+        while self._tombstone_bytes + tombstones.size_bytes > limit_bytes and tombstones.count and looked < budget:
+            shard = self._shard_to_trim()
+            window = list(islice(tombstones.tables[shard].entries.items(), _TRIM_WINDOW))
+            looked += len(window)
+            oldest = sorted([(record[_TIME], key) for key, record in self._dispensable(shard, window) if key != spared])
+            for _, key in oldest[: len(window) + 7 >> 3]:
+                self._evict_tombstone(shard, key)
+        return looked
+
+    def _shard_to_trim(self) -> int:
+        """Of the next few shards with tombstones, return the one whose first tombstone is oldest."""
+        tables, occupied = self._tombstones.tables, self._tombstones.occupied
+        self._next_trimmed = first = (self._next_trimmed + 1) % len(occupied)
+        shards = occupied[first : first + _TRIM_SHARDS]
+        return min(shards, key=lambda shard: next(iter(tables[shard].entries.values()))[_TIME])
+
+    def _dispensable(self, shard: int, window: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Return the tombstones that may be evicted, and move the others to the end of their table.
+
+        Watermarks do not apply to ``noeviction`` keys, so their tombstones stay until every owner has received them.
+        """
+        if not self._grouped and self._policy.evicts:
+            return window
+        replicated_ms, found = self.replicated_ms(shard), []
+        for key, record in window:
+            if self.may_evict(shard, key) or deleted_ms(record) < replicated_ms:
+                found.append((key, record))
+            elif self._grouped:
+                self._used_bytes += self._tombstones.rotate(shard, key)
+        return found
+
+    def _evict_tombstone(self, shard: int, key: bytes) -> None:
+        record = self._drop_tombstone(shard, key)
+        self._toggle(shard, key, self._contribution(key, record))
+        # One tick more: the tombstone of an expiry has the timestamp of the value that it replaced.
+        self.watermarks.forget(shard, [(self._fingerprint(key), read_times(record)[0] + 1)], self._now_ms)
+        self._reasons_lost.add(shard)
+        self.tombstones_evicted += 1
 
     def _reap(self, now_ms: int, budget: int) -> int:
         held = (self.warming, self.stale)

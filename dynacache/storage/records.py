@@ -69,7 +69,7 @@ def leaves_nothing(record: bytes) -> bool:
 
 
 def is_tombstone(record: bytes) -> bool:
-    """Return whether no version in the record is a value: the record is then never evicted."""
+    """Return whether no version in the record is a value."""
     kind = record[1]
     if kind != MANY:
         return kind == TOMBSTONE

@@ -24,7 +24,7 @@ from dynacache.storage.evicting import EVICTION_COST
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.ghost_shard import Ghost
 from dynacache.storage.listing import Listed, Listing
-from dynacache.storage.records import is_tombstone
+from dynacache.storage.records import is_tombstone, read_times
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.versioning import packed
 
@@ -198,8 +198,7 @@ class Replica(Absence):
         if 0 < ghost[3] <= now_s:
             return False
         if held is None and not self._ghosts.has_room(partition, ghost[0]):
-            if not ghost[2] & DELETED:
-                self._ghosts.note_forgotten(partition, [ghost[0]], ghost[1])
+            self._ghosts.note_forgotten(partition, ghost, now_s)
             return False
         self._used_bytes += self._trees.toggle(partition, ghost[0] >> 50, ghost[2] & ~DELETED)
         self._leave_ghost(partition, ghost)
@@ -251,6 +250,7 @@ class Replica(Absence):
         """Drop everything of a partition without a trace: records, tombstones, ghosts and their tree."""
         before = self._ghosts.size_bytes
         self._ghosts.clear(partition)
+        self._reasons_lost.discard(partition)
         self._used_bytes += self._ghosts.size_bytes - before
         for key, record in list(self._tables[partition].entries.items()):
             self._drop_live(partition, key, record)
@@ -264,20 +264,43 @@ class Replica(Absence):
         tables, tombstones, ghosts = self._tables, self._tombstones.tables, self._ghosts
         return Snapshot.of(tables[partition], tombstones[partition], lambda: list(ghosts.of(partition)))
 
-    def take_ghosts(self, partition: int, ghosts: bytes) -> None:
+    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool = True) -> None:
         """Remember what the source of a transfer remembers. Raises ValueError for malformed bytes.
+
+        Unless the ghosts are ``confirmed``, the watermark applies to those of unknown keys.
 
         What is held here of a key, from another source, and is older than what this one has evicted goes: the source
         would not have taken it either, and whose page came first must not matter.
         """
+        listed = unpack_ghosts(ghosts)
+        stored = set() if confirmed else self.find_fingerprint(partition, {ghost[0] for ghost in listed})
         self.witness_many(
             partition,
             [
                 (number, added & ~DELETED, time, second, bool(added & DELETED))
-                for number, time, added, second in unpack_ghosts(ghosts)
+                for number, time, added, second in listed
+                if confirmed or number in stored or not self.doubts_ghost(partition, number, time)
             ],
             superseding=True,
         )
+
+    def doubts_ghost(self, partition: int, number: int, time: int) -> bool:
+        """As ``doubts``, for the ghost of a key that is not stored. A ghost votes in reads as its record would."""
+        if time >= max(self.watermarks.of(partition), self.watermarks.trace(partition, number)):
+            return False
+        return self._ghosts.find(partition, number, self._now_ms // 1000) is None
+
+    def evict_unlisted(self, partition: int, watermark: int, keys: set[bytes], ghosts: bytes) -> None:
+        """Evict all that is below the watermark of a transfer's source and missing from its ``keys`` and ``ghosts``."""
+        numbers = {ghost[0] for ghost in unpack_ghosts(ghosts)}
+        for tables, evict in ((self._tables, self.evict), (self._tombstones.tables, self._evict_tombstone)):
+            for key, record in [item for item in tables[partition].entries.items() if item[0] not in keys]:
+                is_doubted = read_times(record)[0] < watermark and self._fingerprint(key) not in numbers
+                if is_doubted and self.may_evict(partition, key):
+                    evict(partition, key)
+        unlisted = {ghost[0] for ghost in self._ghosts.of(partition) if ghost[1] < watermark} - numbers
+        if unlisted:
+            self.drop_ghosts(partition, sorted(unlisted.difference(map(self._fingerprint, keys))))
 
     # Background.
 

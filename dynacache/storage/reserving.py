@@ -38,12 +38,11 @@ class Reserving(Evicting):
         """Make room for records that the block is going to store, (key, record) as they will stand there, each of
         another key. Raises as ``put``."""
         self._reserve(partition, records)
-        limits = self._limit_bytes, self._tombstone_limit_bytes
-        self._limit_bytes, self._tombstone_limit_bytes = sys.maxsize, sys.maxsize >> 1  # the one has to hold the other
+        limit_bytes, self._limit_bytes = self._limit_bytes, sys.maxsize
         try:
             yield
         finally:
-            self._limit_bytes, self._tombstone_limit_bytes = limits
+            self._limit_bytes = limit_bytes
             if self._used_bytes > self._limit_bytes:
                 self._shrink(None)
 
@@ -52,7 +51,7 @@ class Reserving(Evicting):
             self._check_size(record)
         live = [(key, record) for key, record in records if not is_tombstone(record)]
         dead = [(key, record) for key, record in records if is_tombstone(record)]
-        self._admit_tombstones(shard, dead, self._growth(self._tombstones, shard, dead))
+        self._admit_tombstones(shard, [key for key, _ in dead], self._growth(self._tombstones, shard, dead))
         if self._grouped:
             self._keep_shares(shard, live)
         made = 0

@@ -33,6 +33,7 @@ from dynacache.storage.reaper import SHARD_REAPER_BYTES, Reaper
 from dynacache.storage.records import due_of
 from dynacache.storage.tables import TABLE_BYTES, Table, TableSet
 from dynacache.storage.trees import SHARD_TREE_BYTES, Trees
+from dynacache.storage.watermarks import Watermarks
 
 __all__ = ["PENDING_BYTES", "PENDING_LIMIT_COUNT", "SHARD_FIELD_BYTES", "Shape"]
 
@@ -78,6 +79,10 @@ class Shape:
     confirmed: Callable[[int, int], bool] = attrs.field(init=False, default=_unconfirmed)
     """Of (partition, prefix): whether every owner is known to hold what this one does there."""
 
+    replicated_ms: Callable[[int], int] = attrs.field(init=False, default=lambda partition: 0)
+    """Of a partition: every owner has received the deletes that this replica had before that millisecond."""
+
+    watermarks: Watermarks = attrs.field(init=False)
     epochs: Epochs = attrs.field(init=False, factory=Epochs)
     """Up to when what has been invalidated; see ``invalidation``."""
     gone: Callable[[int, bytes, int], None] | None = attrs.field(init=False, default=None)
@@ -89,6 +94,9 @@ class Shape:
     expired: int = attrs.field(init=False, default=0)
     reaped: int = attrs.field(init=False, default=0)
     reaped_early: int = attrs.field(init=False, default=0)
+    tombstones_evicted: int = attrs.field(init=False, default=0)
+    unconfirmed_evicted: int = attrs.field(init=False, default=0)
+    _next_trimmed: int = attrs.field(init=False, default=0)
     _next_sample: int = attrs.field(init=False, default=0)
     """The count of hits at which a read is remembered."""
 
@@ -116,6 +124,9 @@ class Shape:
     _pending_limit: int = attrs.field(init=False)
     _ghosts: Ghosts = attrs.field(init=False)
     _gone_keys: GoneKeys = attrs.field(init=False)
+    _reasons_lost: BitMap = attrs.field(init=False, factory=BitMap)
+    """Shards from which keys have gone that ``_gone_keys`` does not know."""
+
     _groups: Groups = attrs.field(init=False)
     _policy: EvictionPolicy = attrs.field(init=False)
     """Everybody's: that of all keys but those of groups with settings of their own."""
@@ -155,6 +166,7 @@ class Shape:
         self._ghosts = Ghosts.of_share(
             self._trees, self._gone_keys, ghosts_bytes, self.partition_count, self._reaper.grace_s
         )
+        self.watermarks = self._ghosts.watermarks
         self._groups = Groups(self._live, self.random, limit_bytes, settings.eviction)
         self._policy = self._groups.default
         self._unchecked_bytes = settings.largest_value_bytes if self._policy.evicts else -1
@@ -240,6 +252,10 @@ class Shape:
     def _policy_of(self, shard: int, key: bytes) -> EvictionPolicy:
         """Return the policy that counts a key."""
         return self._groups.policy_of(shard, key) if self._grouped else self._policy
+
+    def may_evict(self, partition: int, key: bytes) -> bool:
+        """Return whether the key's namespace has an evicting policy."""
+        return self._policy_of(partition, key).evicts
 
     def _change_groups(self, change: Callable[[Groups], _R]) -> _R:
         """Make a change to the groups that may replace policies and move entries between them."""

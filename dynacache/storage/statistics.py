@@ -54,4 +54,10 @@ class StorageStatistics:
     """Concurrent values left out for a newer one, in namespaces where the last write wins."""
 
     forgetful_partitions: int
-    """Shards that no longer remember all that was evicted from them."""
+    """Partitions that have a watermark."""
+
+    tombstones_evicted: int
+    """Tombstones discarded because they exceeded their share of memory."""
+
+    unconfirmed_evicted: int
+    """Values evicted because other replicas may have forgotten a newer version."""

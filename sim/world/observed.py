@@ -192,6 +192,10 @@ def _leaving_class(observer: Observer) -> type[Engine]:
             with observer.during(StoreCause.REAP):
                 Engine._reap_one(self, shard, key, is_early)
 
+        def _evict_tombstone(self, shard: int, key: bytes) -> None:
+            Engine._evict_tombstone(self, shard, key)
+            observer.changed("", key, None, StoreCause.EVICT)
+
         def _discard_before(self, partition: int, key: bytes, time: int) -> bool:
             with observer.during(StoreCause.DISCARD):
                 gone = Engine._discard_before(self, partition, key, time)

@@ -1,10 +1,11 @@
 """Offers of hints: what counts is what owners took, in every set of owners, each position by itself."""
 
 from dynacache.coordination.hint_offer import Offer, OfferedHint
+from dynacache.datatypes.operations import OPERATIONS
 from dynacache.repair.hints import Hint
 from dynacache.types import Level
 from dynacache.versioning import packed
-from dynacache.wire.messages import DONE, SET, WRITE
+from dynacache.wire.messages import CALL, DONE, SET, WRITE
 from tests.fake_cluster import FakeCluster
 
 
@@ -74,3 +75,19 @@ def test_an_owner_without_room_is_left_out_by_position() -> None:
         cluster.nodes[name].engine.set_limit(1)
     cluster.run(0.1)
     assert told.reached == {b"key 0": False, b"key 1": False}
+
+
+def test_a_hinted_change_ends_when_each_owner_has_taken_it_or_lacks_the_collection() -> None:
+    cluster = FakeCluster(3, repair=False)
+    add = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
+    for member in (b"a", b"b"):
+        cluster.seen.clear()
+        cluster.ask("n1", [CALL, b"key", add, [[member]], Level.ALL, 100, 0])
+    change = next(content[6][1] for *_, content in cluster.seen if content[0] == WRITE)
+    assert packed.is_partial(change)
+    node, partition = cluster.nodes["n1"], cluster.partition(b"key")
+    for name in ("n1", "n2"):
+        cluster.nodes[name].engine.remove(partition, b"key")
+    assert node.hints.add("n2", partition, b"key", change, node.shared.now_ms, counted=False)
+    cluster.run(20.0)
+    assert not node.hints.targets()

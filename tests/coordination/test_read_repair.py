@@ -61,7 +61,9 @@ def test_a_delete_that_cannot_be_brought_to_a_quorum_is_a_miss_that_may_not_last
     cluster.nodes["n1"].hints.remove("n3", b"key")
     cluster.heal()
     cluster.run(0.05)
-    cluster.nodes["n3"].engine._tombstone_limit_bytes = 0
+    cluster.nodes["n3"].engine.remove(cluster.partition(b"key"), b"key")
+    cluster.nodes["n3"].engine.set_groups([], "noeviction")
+    cluster.nodes["n3"].engine.set_limit(1)
     cluster.kill("n2")
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], 0.6)[::2] == [MISS, MissReason.UNREPAIRED]
     told = cluster.ask("n1", [REPORT, "misses"], 0.0)[2]["by_reason"]

@@ -8,9 +8,8 @@ from hypothesis import strategies as st
 
 from dynacache.repair.differences import (
     BOTH,
-    DROP_OURS,
-    DROP_THEIRS,
     ENTRY_BYTES,
+    EVICT,
     LEAVE,
     SEND,
     TELL,
@@ -39,8 +38,7 @@ MIRRORED = {
     BOTH: BOTH,
     TELL: WITNESS,
     WITNESS: TELL,
-    DROP_OURS: DROP_THEIRS,
-    DROP_THEIRS: DROP_OURS,
+    EVICT: LEAVE,
 }
 
 
@@ -52,7 +50,8 @@ def _entry(kind: int, time_ms: int = 5, version_hash: int = 0) -> Entry:
 def test_both_sides_decide_alike(ours: Entry | None, theirs: Entry | None, we: bool, they: bool) -> None:
     if ours is None and theirs is None:
         return
-    assert MIRRORED[decide(ours, theirs, we, they)] == decide(theirs, ours, they, we)
+    here, there = decide(ours, theirs, we, they), decide(theirs, ours, they, we)
+    assert MIRRORED[here] == there or (here, there) == (LEAVE, EVICT)
 
 
 @pytest.mark.parametrize(
@@ -61,8 +60,9 @@ def test_both_sides_decide_alike(ours: Entry | None, theirs: Entry | None, we: b
         (None, _entry(RESIDENT), True, WANT),
         (None, _entry(RESIDENT), False, WITNESS),
         (None, _entry(TOMBSTONE), False, WANT),
-        (None, _entry(GHOST), True, DROP_THEIRS),
-        (None, _entry(REAPED), True, DROP_THEIRS),
+        (None, _entry(GHOST), True, LEAVE),
+        (None, _entry(REAPED), True, LEAVE),
+        (_entry(RESIDENT, 5), _entry(GHOST, 6), True, EVICT),
         (_entry(RESIDENT, 4), _entry(RESIDENT, 5), False, WANT),
         (_entry(RESIDENT, 5, 1), _entry(TOMBSTONE, 5, 2), False, BOTH),
         (_entry(GHOST, 4), _entry(RESIDENT, 5), True, WANT),
@@ -106,10 +106,8 @@ def test_carried_out_it_ends_the_difference_or_is_left(
         elif action == WITNESS:
             assert theirs is not None
             ours = Entry(1, theirs.version_hash, theirs.time_ms, 0, GHOST)
-        elif action == DROP_OURS:
+        elif action == EVICT:
             ours = None
-        elif action == DROP_THEIRS:
-            theirs = None
     assert action == LEAVE or (ours and ours.version_hash) == (theirs and theirs.version_hash)
 
 

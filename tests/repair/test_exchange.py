@@ -10,7 +10,6 @@ from pyroaring import BitMap
 
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
-from dynacache.errors import OutOfMemory
 from dynacache.placement.table import MemberState
 from dynacache.repair.exchange import REFUSAL_DOUBLINGS, STALE_REFUSAL_DOUBLINGS, Exchange
 from dynacache.repair.exchange_session import Session
@@ -76,16 +75,11 @@ def test_busy_clients_slow_repair_down_and_never_stop_it() -> None:
 
 
 def test_refused_records_are_offered_ever_more_rarely() -> None:
-    storage = StorageSettings(limit_bytes=300_000, tombstone_share=0.05)
-    world = World(storage=storage)
-    made = 0
+    world = World(storage=StorageSettings(eviction="noeviction"))
     for index in range(400):
-        try:
-            world.write(b"key%d" % index, None, "ab"[index % 2], reaches=())
-            made += 1
-        except OutOfMemory:
-            pass
-    assert made > 100
+        world.write(b"key%d" % index, None, "ab"[index % 2], reaches=())
+    for owner in world.owners.values():
+        owner.engine.set_limit(1)
     world.run(400)
     world.forget_traffic()
     world.run(300)

@@ -172,7 +172,7 @@ def test_orders_are_obeyed() -> None:
     _records(owner, [], [], [[3, pack_entries([entry]), b""]])
     assert owner.engine.root(3) == before ^ 8
     _records(owner, [], [], [[3, b"", pack_numbers("Q", [entry.fingerprint])]])
-    assert owner.engine.root(3) == before
+    assert owner.engine.root(3) == before ^ 8, "a protocol 1 order to forget a ghost is ignored"
 
 
 def test_an_answer_waits_for_the_rate_and_then_goes() -> None:

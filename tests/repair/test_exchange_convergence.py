@@ -270,7 +270,6 @@ def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy() -> None:
         world.write(b"key%d" % index, b"value", "a", ())
     world.run(300)
     assert world.counters("b").witnessed >= 20
-    assert world.counters("b").ghosts_dropped >= 1, "a ghost against nothing"
     world.forget_traffic()
     world.run(300)
     assert set(world.kinds) == {COMPARE, COMPARED}
@@ -296,14 +295,16 @@ def test_settled_differences_cost_nothing_under_writes_either() -> None:
 
 
 def test_what_was_settled_for_lack_of_room_is_repaired_when_there_is_room() -> None:
-    world = World(storage=TIGHT, repair=RepairConfig(walk_interval_s=60.0))
-    for index in range(1500):
-        world.write(b"key%d" % index, bytes(60), "ab"[index % 2], ("a", "b") if index % 3 else ())
-    world.run(300)
-    for owner in world.owners.values():
-        owner.engine.set_limit(2 << 20)
-    world.run(300)
+    world = World(storage=StorageSettings(eviction="noeviction"), repair=RepairConfig(walk_interval_s=60.0))
+    full = world.owners["b"].engine
+    full._ghosts.shard_limit = 0
+    full.set_limit(1)
+    for index in range(100):
+        world.write(b"key%d" % index, bytes(60), "a", ())
+    world.run(100)
     assert world.total("settled_leaves") > 0
+    full.set_limit(64 << 20)
+    world.run(200)
     assert world.equal()
 
 

@@ -4,7 +4,6 @@ import pytest
 
 from dynacache.repair.differences import Entry, unpack_entries
 from dynacache.repair.exchange_decisions import Decisions, Side
-from dynacache.repair.exchange_nodes import unpack_numbers
 from dynacache.repair.exchange_session import Session
 from dynacache.repair.exchange_store import GHOST, RESIDENT, TOMBSTONE
 from dynacache.versioning.collection_writes import Edit
@@ -79,7 +78,7 @@ def test_what_they_have_no_room_for_is_told_once() -> None:
     assert not case.decisions.records
 
 
-def test_ghosts_that_nobody_needs_go_on_both_sides() -> None:
+def test_a_ghost_against_nothing_is_left_alone() -> None:
     case = _Case()
     ours, theirs = case.keys[:2]
     for key in (ours, theirs):
@@ -88,10 +87,8 @@ def test_ghosts_that_nobody_needs_go_on_both_sides() -> None:
     case.owner.engine.witness_many(PARTITION, [(case.fingerprint(ours), 8, time, 0, False)])
     before = case.owner.engine.root(PARTITION)
     case.decisions.decide(PARTITION, 3, case.side(ours, GHOST), case.side(theirs, GHOST))
-    assert case.owner.engine.root(PARTITION) == before ^ 8
-    [[_, _, drops]] = case.decisions.orders()
-    assert list(unpack_numbers("Q", drops, 5)) == [case.fingerprint(theirs)]
-    assert case.session.result.gained == 1
+    assert case.owner.engine.root(PARTITION) == before
+    assert case.decisions.orders() == []
 
 
 @pytest.mark.parametrize(("age_ms", "expire_in_s"), [(500, 0), (5_000, 1)])

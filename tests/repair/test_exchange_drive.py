@@ -29,7 +29,8 @@ def test_a_partition_that_cannot_be_repaired_does_not_count_as_synced() -> None:
     world.run(30)
     world.write(b"key", None, "a", reaches=())
     partition = world.owners["a"].partition(b"key")
-    world.owners["b"].engine._tombstone_limit_bytes = 1
+    world.owners["b"].engine.set_groups([], "noeviction")
+    world.owners["b"].engine.set_limit(1)
     since_ms = world.owners["a"].now_ms
     world.run(60)
     for owner in world.owners.values():

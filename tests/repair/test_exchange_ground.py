@@ -133,7 +133,8 @@ def test_a_refused_record_changes_nothing() -> None:
     world = World()
     record = world.owners["a"].make(b"key", None)
     owner = world.owners["b"]
-    owner.engine._tombstone_limit_bytes = 1
+    owner.engine.set_groups([], "noeviction")
+    owner.engine.set_limit(1)
     with pytest.raises(OutOfMemory):
         owner.exchange.ground.take(b"key", record)
     assert owner.held(b"key") is None

@@ -191,17 +191,18 @@ def test_a_tree_less_deep_at_the_peer_is_compared_at_its_level() -> None:
     assert list(found) == [forest.node(2, 1, 1)]
 
 
-def test_it_stops_at_its_limit_and_says_that_there_is_more() -> None:
+def test_a_search_stops_at_its_limit_and_returns_the_rest() -> None:
     session = _session()
     forest = session.ground.forest
     nodes = [forest.node(p, 3, leaf) for p in range(16) for leaf in range(8)]
-    steps = session.differing([*nodes, *(forest.node(p, 0, 0) for p in range(16))], limit=10)
+    steps = session.search([*nodes, *(forest.node(p, 0, 0) for p in range(16))], limit=10)
     asked = _nodes(next(steps))
     found = _result(steps, _answer(list(range(len(asked))), [7] * len(asked)))
-    while not isinstance(found, dict):
+    while not isinstance(found, tuple):
         asked = _nodes(found)
         found = _result(steps, _answer(list(range(len(asked))), [7] * len(asked)))
-    assert len(found) >= 10
+    assert len(found[0]) >= 10
+    assert found[1]
 
 
 @pytest.mark.parametrize(

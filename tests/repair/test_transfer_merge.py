@@ -6,6 +6,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.placement.table import MemberState
 from dynacache.repair.transfer_merge import Merger
 from dynacache.repair.transfer_messages import GHOST_BYTES, Outcome, Part
+from dynacache.repair.transfer_source import Begun
 from tests.repair.transfer_world import FakeStore, Member, World, record_of, table_of
 
 GHOSTS = bytes(GHOST_BYTES)
@@ -22,28 +23,28 @@ def part_of(*keys: bytes, ghosts: bytes = b"") -> Part:
 
 def test_records_and_ghosts_reach_the_store() -> None:
     merger, store, _ = merger_of()
-    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS))
+    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS), Begun(0, True, 0))
     assert list(store.records[3]) == [b"one", b"two"]
     assert store.ghosts[3] == GHOSTS
 
 
 def test_what_was_superseded_is_not_taken() -> None:
     merger, store, _ = merger_of(lambda _, key, record: None if key == b"old" else record)
-    assert merger.merge(part_of(b"old", b"new"))
+    assert merger.merge(part_of(b"old", b"new"), Begun(0, True, 0))
     assert list(store.records[3]) == [b"new"]
 
 
 def test_where_nothing_fits_the_part_is_not_merged() -> None:
     merger, store, _ = merger_of()
     store.is_full = True
-    assert not merger.merge(part_of(b"one"))
+    assert not merger.merge(part_of(b"one"), Begun(0, True, 0))
     assert merger.did_not_fit == 1
 
 
 def test_what_there_is_no_room_for_is_counted() -> None:
     merger, store, _ = merger_of()
     store.refused.add(b"one")
-    assert merger.merge(part_of(b"one", b"two"))
+    assert merger.merge(part_of(b"one", b"two"), Begun(0, True, 0))
     assert list(store.records[3]) == [b"two"]
     assert merger.refused == 1
 
@@ -58,7 +59,7 @@ def test_a_record_that_is_refused_for_itself_is_left_out_and_told() -> None:
         return take(partition, key, record, now_ms)
 
     store.merge_cold = picky  # type: ignore[method-assign]
-    assert merger.merge(part_of(b"large", b"small"))
+    assert merger.merge(part_of(b"large", b"small"), Begun(0, True, 0))
     assert list(store.records[3]) == [b"small"]
     assert merger.left_out == 1
     assert port.noted("transfer.left_out") == [{"partition": 3, "reason": "the value is too large"}]

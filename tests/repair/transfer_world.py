@@ -57,7 +57,7 @@ class FakeStore:
         self.shift = partition_shift(partition_count)
         self.records: list[dict[bytes, bytes]] = [{} for _ in range(partition_count)]
         self.ghosts: list[bytes] = [b""] * partition_count
-        self.forgot = BitMap()
+        self.watermarks = {}
         self.snapshots = 0
         self.is_full = False
         self.refused: set[bytes] = set()
@@ -97,13 +97,20 @@ class FakeStore:
     def remembers(self, partition: int) -> bool:
         return bool(self.ghosts[partition])
 
-    def has_forgotten(self, partition: int) -> bool:
-        return partition in self.forgot
+    def watermark(self, partition):
+        return self.watermarks.get(partition, 0)
 
-    def note_forgotten(self, partition: int) -> None:
-        self.forgot.add(partition)
+    def doubts(self, partition, key, record):
+        return key not in self.records[partition] and packed.time_of(record) < self.watermark(partition)
 
-    def take_ghosts(self, partition: int, ghosts: bytes) -> None:
+    def inherit_watermark(self, partition, time):
+        self.watermarks[partition] = max(time, self.watermark(partition))
+
+    def evict_unlisted(self, partition, watermark, keys, ghosts):
+        held = self.records[partition].items()
+        self.records[partition] = {key: each for key, each in held if key in keys or packed.time_of(each) >= watermark}
+
+    def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> None:
         """Keep them."""
         self.ghosts[partition] += ghosts
 

@@ -34,6 +34,8 @@ def test_it_is_known_up_to_when_something_may_have_been_held() -> None:
     engine = overflowing()
     gone = [number for number in range(1_300) if engine.peek(0, key_of(number)) is None]
     assert all(engine.may_have_held_until(0, key_of(number)) >= START_MS + number << 16 for number in gone)
+    for later_ms in (10_000, 20_000):  # traces join the watermark
+        engine.collect(START_MS + later_ms)
     assert START_MS << 16 < engine.may_have_held_until(0, b"never") < START_MS + 1_300 << 16
     engine.clear(0)
     assert engine.may_have_held_until(0, b"never") == 0
@@ -70,7 +72,7 @@ def test_the_ghost_of_a_tombstone_tells_what_that_stood_for() -> None:
 
 def test_a_copy_of_one_that_had_forgotten_knows_no_better() -> None:
     engine = engine_of()
-    engine.note_forgotten(1)
+    engine.inherit_watermark(1, START_MS << 16)
     assert engine.why_gone(1, b"key") == MissReason.NEVER_OR_LONG_AGO
     assert engine.why_gone(2, b"key") == MissReason.NEVER_WRITTEN
     engine.clear(1)

@@ -92,13 +92,12 @@ class AgainstModel(RuleBasedStateMachine):
             actual = self.engine.peek(self.partition(key), key)
             if key == written or actual == record:
                 continue
-            assert not is_tombstone(record), "tombstones are never evicted"
             left = packed.clean(record, self.engine._now_ms)
             if actual is None and left is not None and not is_tombstone(left):
                 expire_ms = int.from_bytes(left[13:21], "big") if left[1] == packed.VALUE else 0
                 self.evicted_keys[key] = (int.from_bytes(left[5:13], "big"), expire_ms)
             else:
-                assert actual == left
+                assert actual == left or (actual is None and self.is_below_the_watermark(key, left))
             self.store(key, actual)
 
     @rule(key=keys)
@@ -204,7 +203,11 @@ class AgainstModel(RuleBasedStateMachine):
 
     def may_be_reaped(self, key: bytes, record: bytes) -> bool:
         is_overdue = is_tombstone(record) and deleted_ms(record) + GRACE_MS <= self.now_ms
-        return is_overdue and self.partition(key) not in self.engine.warming
+        is_reaped = is_overdue and self.partition(key) not in self.engine.warming
+        return is_reaped or self.is_below_the_watermark(key, record)
+
+    def is_below_the_watermark(self, key: bytes, record: bytes) -> bool:
+        return self.engine.watermark_of(self.partition(key), key) > packed.time_of(record)
 
     @invariant()
     def the_account_is_what_a_recount_finds(self) -> None:
@@ -242,7 +245,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def evicted_keys_are_told_from_absent_ones(self) -> None:
-        forgot = self.engine._ghosts.forgot
+        forgot = self.engine.watermarks.highest
         for key, (time, expire_ms) in self.evicted_keys.items():
             answer = self.engine.missing(self.partition(key), key)
             is_forgotten = answer == 0 and self.partition(key) in forgot

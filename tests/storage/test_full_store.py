@@ -67,7 +67,7 @@ def test_deletes_of_what_is_not_held_have_their_share_also_in_a_full_store() -> 
     with suppress(OutOfMemory):
         for number in range(5_000):
             engine.put(number % 4, b"elsewhere:%d" % number, tombstone())
-    with pytest.raises(OutOfMemory, match="needed for tombstones"):
+    with pytest.raises(OutOfMemory, match="tombstone of an absent key"):
         engine.put(0, b"elsewhere", tombstone())
     statistics = engine.statistics()
     assert statistics.usage.tombstones_bytes > 0.9 * statistics.tombstone_limit_bytes

@@ -51,7 +51,7 @@ def test_rows_go_by_place_and_by_age(places: set[int], oldest_count: int) -> Non
     oldest = sorted(left, key=lambda each: each[1])[:oldest_count]
     if oldest:
         names, marks = [each[0] for each in oldest], [each[2] for each in oldest]
-        assert shard.take_oldest(oldest_count) == (names, marks, oldest[-1][1])
+        assert shard.take_oldest(oldest_count) == (names, marks, [each[1] for each in oldest])
     assert shard.ghosts() == [each for each in left if each not in oldest]
     assert shard.count == len(shard.ghosts())
     assert shard.deleted == sum(each[2] & DELETED for each in shard.ghosts())

@@ -140,7 +140,7 @@ def test_at_its_limit_a_shard_forgets_the_oldest_and_is_marked() -> None:
     remember(ghosts, 1, ghost(8, 9))
     assert ghosts.count == 7
     assert [ghosts.find(1, number_of(name), NOW_S) is None for name in range(4)] == [True, True, False, False]
-    assert list(ghosts.forgot) == [1]
+    assert list(ghosts.watermarks.highest) == [1]
     assert agree(ghosts)
     assert list(ghosts.trees.take_changed()) == [1 << 14 | name for name in (0, 1, 8)]
 
@@ -151,11 +151,11 @@ def test_ended_ghosts_are_forgotten_first_and_leave_no_mark() -> None:
         remember(ghosts, 1, ghost(name, 100 - name, NOW_S + 1 if name < 3 else 0), NOW_S + 5)
     assert ghosts.find(1, number_of(8), NOW_S) is not None, "older than the ended ones, but it still matters"
     assert ghosts.count == 7
-    assert not ghosts.forgot
+    assert not ghosts.watermarks.highest
     assert agree(ghosts)
 
 
-def test_tombstones_are_forgotten_last_and_leave_no_mark() -> None:
+def test_tombstones_are_forgotten_last_and_raise_the_watermark() -> None:
     ghosts = ghosts_of(4)
     for name in range(5):
         remember(ghosts, 1, ghost(name, name + 1, NOW_S + 50, DELETED if name == 0 else 0))
@@ -164,7 +164,7 @@ def test_tombstones_are_forgotten_last_and_leave_no_mark() -> None:
     for name in range(5):
         remember(ghosts, 1, ghost(name, name + 1, NOW_S + 50, DELETED))
     assert ghosts.count == 4
-    assert not ghosts.forgot
+    assert ghosts.watermarks.highest == {1: 1}
     assert agree(ghosts)
 
 
@@ -202,7 +202,7 @@ def test_a_share_too_small_for_any_ghost_marks_at_once() -> None:
     assert ghosts.size_bytes == 0, "nothing is set aside for what there will not be"
     remember(ghosts, 2, ghost(1))
     assert ghosts.count == 0
-    assert 2 in ghosts.forgot
+    assert 2 in ghosts.watermarks.highest
     assert trees.roots[2] == 0
     assert not ghosts.has_room(2, number_of(8))
 
@@ -212,7 +212,7 @@ def test_clearing_a_shard_forgets_that_it_ever_forgot() -> None:
     for name in range(6):
         remember(ghosts, 1, ghost(name, name))
     ghosts.clear(1)
-    assert (ghosts.count, ghosts.size_bytes, list(ghosts.forgot)) == (0, EMPTY_BYTES, [])
+    assert (ghosts.count, ghosts.size_bytes, list(ghosts.watermarks.highest)) == (0, EMPTY_BYTES, [])
 
 
 def test_a_large_shard_has_parts_and_is_one_for_all_that() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.errors import InvalidOption, OutOfMemory
+from dynacache.errors import InvalidOption
 from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -24,33 +24,30 @@ def test_a_limit_that_the_empty_store_nearly_fills_is_refused() -> None:
         engine_of(1024, limit_bytes=100_000)
 
 
-def test_tombstones_have_their_share_and_a_delete_beyond_it_is_refused() -> None:
+def test_deletes_beyond_the_share_evict_the_oldest_tombstones() -> None:
     engine = engine_of(limit_bytes=100_000, tombstone_share=0.1)
-    with pytest.raises(OutOfMemory, match="needed for tombstones"):
-        fill(engine, tombstone())
-    assert 40 < engine.statistics().tombstones < 80
-    held = value()
-    engine.put(0, b"held", held)
-    before = snapshot(engine)
-    with pytest.raises(OutOfMemory):
-        engine.put(0, b"held", tombstone(old=held))
-    assert snapshot(engine) == before
-    again = tombstone(old=engine.peek(0, key_of(0)), now_ms=START_MS + 1)
-    engine.put(0, key_of(0), again)
-    assert engine.peek(0, key_of(0)) == again, "a delete that takes no more room than the one it replaces"
+    engine.collect(START_MS + 60_000)
+    engine.put(0, b"held", value())
+    for number in range(1_000):
+        engine.put(number % 4, key_of(number), tombstone(now_ms=START_MS + number))
+        assert engine.usage().tombstones_bytes <= 10_000
+    assert engine.peek(0, b"held") is not None
+    gone = [number for number in range(1_000) if engine.peek(number % 4, key_of(number)) is None]
+    assert gone[:800] == list(range(800))
+    assert all(engine.doubts(number % 4, key_of(number), value(now_ms=START_MS + number)) for number in gone)
+    assert engine.usage() == engine.recount()
+    assert all(engine.check_trees(partition) for partition in range(4))
 
 
-def test_what_expired_leaves_its_tombstone_beyond_the_share_and_deletes_wait() -> None:
+def test_tombstones_of_expired_values_keep_to_the_share() -> None:
     engine = engine_of(limit_bytes=100_000, tombstone_share=0.1)
     for number in range(100):
         engine.put(number % 4, key_of(number), value(300, old=value(), ttl_ms=1_000))
     engine.collect(START_MS + 2_000, 1_000)
     statistics = engine.statistics()
-    assert statistics.tombstones == 100
-    assert statistics.tombstone_limit_bytes < statistics.usage.tombstones_bytes
+    assert statistics.tombstones + statistics.tombstones_evicted == 100
+    assert statistics.tombstone_limit_bytes >= statistics.usage.tombstones_bytes
     assert statistics.usage.total_bytes == engine.recount().total_bytes <= 100_000
-    with pytest.raises(OutOfMemory, match="needed for tombstones"):
-        engine.put(0, b"deleted", tombstone())
 
 
 def test_the_dictionary_and_the_wheel_share_one_key_object() -> None:

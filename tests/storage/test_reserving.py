@@ -55,11 +55,10 @@ def test_others_are_evicted_for_them() -> None:
 def test_tombstones_and_shares_have_limits_of_their_own() -> None:
     engine = engine_of(limit_bytes=1_000_000)
     dead = [(b"dead %d" % number, tombstone()) for number in range(5_000)]
-    with pytest.raises(OutOfMemory, match="tombstones"), engine.at_once(0, dead):
-        pass
-    with engine.at_once(0, dead[:5]):
-        for key, record in dead[:5]:
+    with engine.at_once(0, dead):
+        for key, record in dead:
             engine.put(0, key, record)
+    assert engine.usage().tombstones_bytes <= engine.statistics().tombstone_limit_bytes
     engine.set_groups([GroupSettings(b"\x00\x03web", memory_share=0.1)])
     engine.collect(START_MS)
     web = [(b"\x00\x03web%d" % number, value(20_000)) for number in range(12)]

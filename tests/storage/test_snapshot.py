@@ -136,15 +136,10 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
     assert target.check_trees(1)
 
 
-def test_a_ghost_that_is_dropped_leaves_misses_in_doubt_but_that_of_a_delete_does_not() -> None:
+@pytest.mark.parametrize("deleted", [False, True])
+def test_a_ghost_that_is_dropped_raises_the_watermark(deleted: bool) -> None:
     store = engine_of()
-    store.witness(1, 77 << 50, 16, 5, 0, True)
+    store.witness(1, 77 << 50, 16, 5, 0, deleted)
     store.drop_ghosts(1, [77 << 50])
-    assert store.missing(1, b"key") is None
-    store.witness(1, 77 << 50, 16, 5, 0, False)
-    store.drop_ghosts(1, [77 << 50])
-    assert store.missing(1, b"key") == 0, "a third copy may hold what was evicted here"
-    assert store.has_forgotten(1)
-    assert not store.has_forgotten(2)
-    store.note_forgotten(2)
-    assert store.missing(2, b"key") == 0
+    assert store.missing(1, b"key") == 0
+    assert (store.watermark(1), store.watermark(2)) == (5, 0)

@@ -1,0 +1,105 @@
+"""Watermarks: how much a replica may have forgotten.
+
+A replica that discards a tombstone or a ghost raises the watermark of its partition to that entry's timestamp. If it
+holds nothing for a key, it cannot tell whether a record below the watermark is current or was superseded.
+
+A watermark close to the present would also cover writes to other keys that are still in flight. A recent entry
+therefore leaves a *trace*, its exact timestamp by key, and joins the watermark only ``trace_ms`` later.
+"""
+
+from collections.abc import Iterable
+
+import attrs
+
+__all__ = ["TRACE_LIMIT", "Watermarks"]
+
+TRACE_LIMIT = 8_192
+"""Traces in each of the two generations, about 1 MiB. Beyond it the older generation joins the watermarks early."""
+
+
+@attrs.define(eq=False)
+class _Generation:
+    """The traces of one period."""
+
+    since_ms: int = 0
+    times: dict[int, int] = attrs.field(factory=dict)
+    """Timestamps by ``partition << 64 | fingerprint``."""
+
+    highest: dict[int, int] = attrs.field(factory=dict)
+    """The newest of them by partition."""
+
+
+@attrs.define(eq=False)
+class Watermarks:
+    """The watermarks of one node, as hybrid timestamps."""
+
+    trace_ms: int = 6_000
+    """How long a write can be in flight."""
+
+    highest: dict[int, int] = attrs.field(factory=dict)
+    """By partition, the watermark including all traces."""
+
+    newest: int = 0
+    """The highest watermark of this node or of a peer."""
+
+    _untraced: dict[int, int] = attrs.field(factory=dict)
+    _current: _Generation = attrs.field(factory=_Generation)
+    _previous: _Generation = attrs.field(factory=_Generation)
+
+    def of(self, partition: int) -> int:
+        """Return the watermark for keys that have no trace."""
+        return self._untraced.get(partition, 0)
+
+    def trace(self, partition: int, fingerprint: int) -> int:
+        """Return the timestamp of a key's recently discarded entry, or 0."""
+        name = partition << 64 | fingerprint
+        return self._current.times.get(name) or self._previous.times.get(name, 0)
+
+    def forget(self, partition: int, entries: Iterable[tuple[int, int]], now_ms: int) -> None:
+        """Cover discarded entries, given as (fingerprint, timestamp)."""
+        recent, untraced = now_ms - self.trace_ms << 16, 0
+        for fingerprint, time in entries:
+            if time > recent:
+                self._add_trace(partition, fingerprint, time, now_ms)
+            elif time > untraced:
+                untraced = time
+        self.raise_to(partition, untraced)
+
+    def raise_to(self, partition: int, time: int) -> None:
+        """Raise the watermark for all keys of a partition."""
+        _raise(self._untraced, partition, time)
+        _raise(self.highest, partition, time)
+        self.newest = max(self.newest, time)
+
+    def clear(self, partition: int) -> None:
+        """Reset a partition that this node no longer holds."""
+        for times in (self._untraced, self.highest, self._current.highest, self._previous.highest):
+            times.pop(partition, None)
+
+    def tend(self, now_ms: int) -> None:
+        """Fold old traces into the watermarks, and lower watermarks that a wrong clock put in the future."""
+        if self.newest >> 16 > now_ms + self.trace_ms:
+            self.newest = now_ms << 16
+            self.highest = {partition: min(time, self.newest) for partition, time in self.highest.items()}
+            self._untraced = dict(self.highest)
+            self._previous, self._current = _Generation(), _Generation(now_ms)
+        elif not 0 <= now_ms - self._current.since_ms < self.trace_ms:
+            self._rotate(now_ms)
+
+    def _add_trace(self, partition: int, fingerprint: int, time: int, now_ms: int) -> None:
+        if len(self._current.times) >= TRACE_LIMIT:
+            self._rotate(now_ms)
+        self._current.times[partition << 64 | fingerprint] = max(time, self.trace(partition, fingerprint))
+        _raise(self._current.highest, partition, time)
+        _raise(self.highest, partition, time)
+        self.newest = max(self.newest, time)
+
+    def _rotate(self, now_ms: int) -> None:
+        for partition, time in self._previous.highest.items():
+            _raise(self._untraced, partition, time)
+        self._previous, self._current = self._current, _Generation(now_ms)
+
+
+def _raise(times: dict[int, int], partition: int, time: int) -> None:
+    if time > times.get(partition, 0):
+        times[partition] = time
