@@ -22,13 +22,15 @@ import attrs
 
 from dynacache.coordination.batch_group import replicate
 from dynacache.coordination.conditional import Conditional, level_of_read, may_be_blind, needs_read, prepare
-from dynacache.coordination.forward import Forwarder
+from dynacache.coordination.forward import Forwarder, needs_first_owner
 from dynacache.coordination.in_parts import later, waits_until
+from dynacache.coordination.key_order import FORWARDED, WRITING, keys_of
 from dynacache.coordination.minting import Minted, Prepared
 from dynacache.coordination.read_operation import ReadOperation
 from dynacache.coordination.read_reply import Concluded
 from dynacache.coordination.requests import NO_STRONG_LEVEL, Request
 from dynacache.coordination.sessions import follow, mark_of
+from dynacache.coordination.write_group import BULK_BYTES
 from dynacache.datatypes.members import NotYet
 from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable, NotEnoughReplicas, NotReady
 from dynacache.events import ConnectionId, Message
@@ -95,8 +97,9 @@ class Batcher:
     forwarder: Forwarder
     read_request: Callable[[Message, int], tuple[Message, Request]]
 
-    def serve(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Begin a batch, or pass it on. Raises errors of the tree; nothing was changed then."""
+    def serve(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+        """Begin a batch or forward it; always forward one that ``follows`` a forwarded request. Raises
+        ``DynacacheError`` with nothing changed."""
         shared = self.conditional.shared
         rid, items, level, timeout_ms, seen = _fields(message)
         read = [self.read_request((item[0], _RID, *item[1:]), hops) for item in items]
@@ -115,10 +118,13 @@ class Batcher:
         prepared = [prepare(shared, request) for request in requests]
         _check_keys(prepared)
         route = shared.routes.route(prepared[0].partition)
-        if not route.coordinates:
+        defers = any(map(needs_first_owner, requests)) and self.forwarder.earlier_owners(prepared[0].partition, hops)
+        if follows or defers or not route.coordinates:
             placed = [(item[0], *item[2:]) for item, _ in read]
             self.forwarder.forward(connection, (message[0], rid, placed, level, timeout_ms, seen), timeout_ms, hops)
+            shared.key_order.begin(connection, rid, keys_of(message), FORWARDED)
             return
+        shared.key_order.begin(connection, rid, keys_of(message), WRITING)
         if seen is not None:
             follow(shared, seen)
         self.conditional.writer.check(route, level)
@@ -222,6 +228,8 @@ class Batcher:
                 payload += (prepared.request.key, each.replica)
                 minter.tell(prepared, each)
         reply = batch.answer(None, [[each.reply[0], *each.reply[2:]] for each in minted])
+        if sum(map(len, payload)) <= BULK_BYTES:
+            shared.key_order.finish(batch.connection, batch.rid)
         if payload:
             replicate(shared, route, partition, payload, batch.level, batch.timeout_ms, (batch.connection, reply))
         else:

@@ -34,6 +34,7 @@ from dynacache.coordination.routes import Route
 from dynacache.coordination.sessions import has_seen
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write import Writer
+from dynacache.coordination.write_group import BULK_BYTES
 from dynacache.datatypes.members import NotYet, Operate
 from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady
 from dynacache.events import ConnectionId
@@ -149,7 +150,10 @@ class Conditional:
         self.writer.check(route, request.level)
         if request.operation_id is not None and request.operation == DELETE and self._seen(connection, request):
             return
-        if needs_read(self.writer, prepared, route):
+        if request.fill is None and shared.key_order.has_read(connection, request.rid, level_of_read(request)):
+            held = self.writer.held(route, partition, request.key)
+            prepared.is_read = held is not None and not packed.is_partial(held)
+        if not prepared.is_read and needs_read(self.writer, prepared, route):
             self._read(connection, prepared, route)
         else:
             self._apply(connection, prepared, route, self.writer.held(route, partition, request.key))
@@ -171,6 +175,8 @@ class Conditional:
                 raise NotReady("an owner of this key is back; this node no longer stands in for it")
             self.writer.check(route, request.level)
             self.minter.adopt(route, operation, outcome)
+            if not prepared.blind:
+                shared.key_order.note_read(connection, request.rid, operation.level)
             self._apply(connection, prepared, route, outcome.record)
         except DynacacheError as error:
             shared.fail(connection, request.rid, error)
@@ -217,4 +223,6 @@ class Conditional:
             self.shared.effects.send(*answer)
             return
         minter.tell(prepared, minted)
+        if minted.rest is None and len(request.key) + len(minted.replica) <= BULK_BYTES:
+            self.shared.key_order.finish(connection, request.rid)
         self.writer.replicate(route, partition, request.key, minted.replica, request.level, request.timeout_ms, answer)

@@ -1,7 +1,8 @@
 """The gate through which every client request enters, from a client's connection or forwarded by a peer.
 
 What: plain gets and sets are checked inline and go straight to the reader and the writer; everything else is parsed
-into a ``Request`` first. A request for a partition this node may not coordinate is forwarded.
+into a ``Request`` first. A request for a partition this node may not coordinate is forwarded, and so is one that
+needs the key's first owner (``forward``). A request waits for earlier ones on its key (``key_order``).
 
 Invariant: every message gets exactly one answer, now or later; a malformed one gets an error that names what was
 wrong, and nothing is changed. A message whose request id cannot be read gets none: the connection is closed. What a
@@ -18,7 +19,8 @@ import attrs
 from dynacache.coordination.batch import Batcher
 from dynacache.coordination.calls import Caller
 from dynacache.coordination.conditional import Conditional
-from dynacache.coordination.forward import Forwarder
+from dynacache.coordination.forward import LOOPBACK, Forwarder, needs_first_owner
+from dynacache.coordination.key_order import FORWARDED, READING, WRITING, Queued, only_reads
 from dynacache.coordination.parts import Part
 from dynacache.coordination.read import Reader
 from dynacache.coordination.requests import (
@@ -34,8 +36,8 @@ from dynacache.coordination.scan import Scanner
 from dynacache.coordination.sessions import FLAG_MARK, follow, level_for
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write import Writer
-from dynacache.datatypes.operations import is_read
-from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady
+from dynacache.coordination.write_group import BULK_BYTES
+from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.namespaces.names import with_factor
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
@@ -93,6 +95,7 @@ class Gate:
     served: dict[int, Callable[[ConnectionId, Message, int], None]] = attrs.field(factory=dict)
     """What serves the kinds of requests that are about more than one key: (connection, message, hops)."""
     caller: Caller = attrs.field(init=False)
+    batcher: Batcher = attrs.field(init=False)
     command: Callable[[ConnectionId, Message], None] = _no_commands
     """Carries an operator's order out; raises an error of the tree."""
 
@@ -100,7 +103,7 @@ class Gate:
         """Serve scans and batches, and operations on collections."""
         self.caller = Caller(self.shared, self.reader)
         self.served[SCAN] = Scanner(self.shared, self.forwarder).serve
-        self.served[BATCH] = Batcher(self.conditional, self.forwarder, self._read_one).serve
+        self.batcher = Batcher(self.conditional, self.forwarder, self._read_one)
 
     def stop(self) -> None:
         """Serve nothing any more, until told otherwise."""
@@ -117,11 +120,20 @@ class Gate:
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         reads = writes = 0
+        order = self.shared.key_order
+        lanes = order.lanes
         left = iter(messages)
         for message in left:
             try:
                 kind = message[0]
-                if kind == GET:
+                if (
+                    connection in lanes
+                    and (kind != GET or message[2] in lanes[connection])
+                    and order.enqueue(connection, message, hops, self.shared.now_s)
+                ):
+                    reads += kind == GET
+                    writes += kind == SET
+                elif kind == GET:
                     reads += 1
                     self._get(connection, message, hops)
                 elif kind == SET:
@@ -141,6 +153,35 @@ class Gate:
         counters.reads += reads
         counters.writes += writes
         self.reader.asker.earn(reads)
+
+    def advance(self) -> bool:
+        """Serve the requests that this turn has unblocked; return whether there were any."""
+        shared, forwarder = self.shared, self.forwarder
+        progressed = bool(shared.key_order.lanes) and shared.key_order.advance(shared.effects.sends, self._dequeued)
+        if forwarder.local:
+            messages, forwarder.local = forwarder.local, []
+            self.serve(LOOPBACK, messages, shared.settings.forward_hops)
+            return True
+        if LOOPBACK in shared.effects.sends and not progressed:
+            forwarder.take_replies(LOOPBACK, shared.effects.sends.pop(LOOPBACK))
+            return True
+        return progressed
+
+    def _dequeued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
+        message, hops = queued.message, queued.hops
+        try:
+            if (self.shared.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
+                raise Overloaded("the request timed out behind earlier requests on its key and was not run")
+            if follows or message[0] not in (GET, SET):
+                self._other(connection, message, hops, follows)
+            elif message[0] == GET:
+                self._get(connection, message, hops)
+            else:
+                self._set(connection, message, hops)
+        except DynacacheError as error:
+            self.shared.fail(connection, message[1], error)
+        except (IndexError, TypeError, ValueError):
+            self._malformed(connection, message)
 
     def _get(self, connection: ConnectionId, message: Message, hops: int) -> None:
         shared = self.shared
@@ -169,14 +210,13 @@ class Gate:
                 level = namespace.read_level
             if not key[0]:
                 if namespace.replication_factor:
-                    message = self._placed(message, namespace, hops)
-                    key = message[2]
+                    key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, shared.partition_shift)
         route = shared.routes.table[partition] or shared.routes.route(partition)
-        if route.coordinates:
-            self.reader.get(connection, rid, key, partition, route, level, timeout_ms)
-        else:
-            self.forwarder.forward(connection, message, timeout_ms, hops)
+        if not route.coordinates:
+            self._forward(connection, message, key, timeout_ms, hops)
+        elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
+            shared.key_order.begin(connection, rid, (message[2],), READING)
 
     def _set(self, connection: ConnectionId, message: Message, hops: int) -> None:
         shared = self.shared
@@ -219,8 +259,7 @@ class Gate:
                 level = namespace.write_level
             if not key[0]:
                 if namespace.replication_factor:
-                    message = self._placed(message, namespace, hops)
-                    key = message[2]
+                    key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, shared.partition_shift)
         route = shared.routes.table[partition] or shared.routes.route(partition)
         if route.coordinates:
@@ -233,10 +272,18 @@ class Gate:
             self.writer.set(
                 connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id
             )
+            if len(key) + len(payload) > BULK_BYTES // 2:  # later requests could overtake it on the other connection
+                shared.key_order.begin(connection, rid, (message[2],), WRITING)
         else:
-            self.forwarder.forward(connection, message, timeout_ms, hops)
+            self._forward(connection, message, key, timeout_ms, hops)
 
-    def _other(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
+        """Forward a request under the key that nodes use."""
+        self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
+        self.shared.key_order.begin(connection, message[1], (message[2],), FORWARDED)
+
+    def _other(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
+        """Serve any request. ``follows``: the one before it on its key was forwarded, so it takes the same way."""
         kind, rid = message[0], message[1]
         if type(rid) is not int:
             raise TypeError("request id")
@@ -247,7 +294,7 @@ class Gate:
             self.command(connection, message)
             return
         serve = self.served.get(kind)
-        if serve is None and kind not in (GET, SET, DELETE, TOUCH, INCREMENT, CALL):
+        if serve is None and kind not in (GET, SET, DELETE, TOUCH, INCREMENT, CALL, BATCH):
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
         if self.stopping:
             raise NotReady("this node is stopping or drained; ask another one")
@@ -259,16 +306,21 @@ class Gate:
         if serve is not None:
             serve(connection, message, hops)
             return
-        reading = kind == GET or (kind == CALL and len(message) > 3 and is_read(message[3]))
+        if kind == BATCH:
+            self.batcher.serve(connection, message, hops, follows)
+            return
+        reading = only_reads(message)
         namespace = self._namespace_of(message)
-        if namespace.replication_factor:
-            message = self._placed(message, namespace, hops)
-        request = self._parsed(message, reading, namespace)
+        placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
+        request = self._parsed(placed, reading, namespace)
         partition = partition_of_key(request.key, self.shared.partition_shift)
         route = self.shared.routes.route(partition)
-        if not route.coordinates:
-            self.forwarder.forward(connection, message, request.timeout_ms, hops)
-        elif kind == CALL and reading:
+        is_exclusive = not reading and needs_first_owner(request)
+        if follows or not route.coordinates or (is_exclusive and self.forwarder.earlier_owners(partition, hops)):
+            self._forward(connection, message, request.key, request.timeout_ms, hops)
+            return
+        self.shared.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
+        if kind == CALL and reading:
             self.caller.read(connection, request, partition, route)
         elif reading:
             self._read(connection, request, partition, route)
@@ -280,8 +332,7 @@ class Gate:
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
         """Return a write that is part of a batch with its key as nodes know it, and checked."""
-        is_reading = message[0] == CALL and len(message) > 3 and is_read(message[3])
-        if is_reading or message[0] not in self.conditional.minter.operations:
+        if only_reads(message) or message[0] not in self.conditional.minter.operations:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
         if namespace.replication_factor:

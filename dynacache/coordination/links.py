@@ -104,6 +104,12 @@ class Links:
         link.avoid_s = 0.0
         link.latency_ms += (elapsed_ms - link.latency_ms) / _LATENCY_WINDOW
 
+    def heard_from(self, node_id: NodeId) -> None:
+        """Trust a peer that was avoided as soon as it answers again, even if no client keeps this node busy."""
+        link = self.link(node_id)
+        if link.avoid_s and link.usable():
+            self._forgive(link)
+
     def failed(self, link: Link, now_s: float) -> None:
         """Note a timeout; at the threshold the peer is avoided for a while."""
         link.failures += 1

@@ -39,8 +39,8 @@ class Reader:
 
     def get(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
-    ) -> None:
-        """Read plainly: value or miss, no metadata. Raises ``Overloaded``."""
+    ) -> bool:
+        """Read a value without metadata; return whether the answer waits for other nodes. Raises ``Overloaded``."""
         shared = self.shared
         if shared.turn_reply_bytes > shared.settings.turn_reply_limit_bytes:
             self.refuse()
@@ -57,11 +57,11 @@ class Reader:
                 if level == Level.ONE or (len(route.readers) == 1 and len(route.owner_sets) == 1):
                     shared.counters.hits += 1
                     shared.effects.send(connection, (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:]))
-                    return
+                    return False
                 if self._one_more_is_enough(route, level):
                     item: FastItem = (connection, rid, key, record, offset, partition, level, timeout_ms)
                     self.asker.ask(self._peer(route), timeout_ms, key, version_prefix(record), item)
-                    return
+                    return True
             elif (
                 record is None
                 and level != Level.ALL
@@ -70,11 +70,12 @@ class Reader:
             ):
                 item = (connection, rid, key, None, 0, partition, level, timeout_ms)
                 self.asker.ask(self._peer(route), timeout_ms, key, None, item)
-                return
+                return True
             elif record is None and route.is_alone:
                 self._miss(connection, rid, key, partition, level)
-                return
+                return False
         self.start(connection, rid, key, partition, route, level, timeout_ms)
+        return True
 
     def start(
         self,

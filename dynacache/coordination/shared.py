@@ -19,6 +19,7 @@ import attrs
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordination.catalogue import Catalogue
 from dynacache.coordination.counters import Counters
+from dynacache.coordination.key_order import KeyOrder
 from dynacache.coordination.links import Links
 from dynacache.coordination.misses import MissMemory
 from dynacache.coordination.namespaces import Namespaces
@@ -34,7 +35,7 @@ from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.versioning.layout import decode
-from dynacache.wire.messages import ERROR
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, ERROR
 
 __all__ = ["Pending", "Shared"]
 
@@ -109,6 +110,7 @@ class Shared:
     catalogue: Catalogue = attrs.field(factory=Catalogue)
     catalogue_port: CataloguePort = attrs.field(factory=CatalogueAlone)
     namespaces: Namespaces = attrs.field(init=False)
+    key_order: KeyOrder = attrs.field(init=False)
     pending: dict[int, Pending] = attrs.field(factory=dict)
     deadlines: Timeline = attrs.field(factory=Timeline)
     attention: Timeline = attrs.field(factory=Timeline)
@@ -117,6 +119,7 @@ class Shared:
     def __attrs_post_init__(self) -> None:
         """Let the settings of namespaces follow the catalogue, and take the cluster for a new one."""
         self.founded_ms = self.now_ms
+        self.key_order = KeyOrder(ANSWERS_LIMIT_BYTES)
         self.namespaces = Namespaces(self.catalogue, self.routes.placement.replication_factor)
 
     def new_request(self, request: Pending, timeout_ms: int, attention_ms: int) -> int:

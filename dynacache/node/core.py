@@ -175,6 +175,7 @@ class Node:
         shared.effects = effects = Effects()
         shared.turn_reply_bytes = 0
         shared.orders.next_turn()
+        shared.key_order.turn += 1
         shared.now_s = now.monotonic_s
         clock = shared.clock
         if not 0 <= now.wall_ms - shared.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
@@ -197,11 +198,14 @@ class Node:
             else:
                 self._serve_client(connection, messages)
         self._act_on_time(now, bool(received))
-        self.slider.flush()
-        self.writer.flush()
+        while True:
+            self.slider.flush()
+            self.writer.flush()
+            self.conditional.parts.end_turn()
+            if not self.gate.advance():
+                break
         self.asker.flush()
         self.forwarder.flush()
-        self.conditional.parts.end_turn()
         self.observed.end_turn()
         self.members.push_topology()
         self._wrap_forward_replies(effects)
@@ -244,6 +248,7 @@ class Node:
         assert isinstance(item, Disconnected)
         self.members.clients.discard(item.connection)
         self.observed.key_events.disconnected(item.connection)
+        self.shared.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         self._peers.pop(item.connection, None)
         if self.links.disconnected(item.connection) is None:
             return

@@ -155,10 +155,7 @@ class PeerMessages:
 
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.shared.clock.observe(message[1], self.shared.wall_ms)
-        for reply in message[2]:
-            request = self.shared.pending.pop(reply[1], None)
-            if request is not None:
-                request.replied(connection, reply)
+        self.gate.forwarder.take_replies(connection, message[2])
 
     def _stale_table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.merge_table(message[3], connection)
@@ -185,6 +182,7 @@ class PeerMessages:
         self.quarantine.asked(connection, message)
 
     def _clocked(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        self.shared.links.heard_from(peer.node_id)
         self.quarantine.answered(peer.node_id, message, now)
 
     def _catalogue(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

@@ -1,0 +1,222 @@
+"""Runs the requests of one connection on one key in arrival order.
+
+Most requests take effect in the turn they arrive and leave no trace here. One that must wait for other nodes holds a
+*lane* for its key until it has been applied or answered, and later requests on that key queue in the lane. An atomic
+batch holds the lanes of all its keys.
+
+Three shortcuts keep a long pipeline on one key from costing a round trip per request: consecutive reads run together;
+requests behind a forwarded one travel in the same message, and the receiver orders them; and a quorum read also serves
+the writes that were already queued when it began.
+"""
+
+from collections import deque
+from collections.abc import Callable
+
+import attrs
+
+from dynacache.datatypes.operations import is_read
+from dynacache.errors import Overloaded
+from dynacache.events import ConnectionId, Message
+from dynacache.wire.messages import BATCH, CALL, DELETE, GET, INCREMENT, SET, TOUCH
+
+__all__ = ["FORWARDED", "READING", "WRITING", "KeyOrder", "Lane", "Queued", "keys_of", "only_reads", "size_of"]
+
+READING, WRITING, FORWARDED = range(3)
+"""What the requests that hold a lane are doing."""
+
+_KEYED = (GET, SET, DELETE, TOUCH, INCREMENT, CALL)
+_SIZED = (bytes, list, tuple)
+_QUEUED_OVERHEAD_BYTES = 400
+
+
+def keys_of(message: Message) -> tuple[bytes, ...]:
+    """Return the distinct keys that an unchecked request names."""
+    named = message[2] if len(message) > 2 else None
+    if message[0] == BATCH and isinstance(named, list | tuple):
+        items = (item for item in named if isinstance(item, list | tuple) and len(item) > 1)
+        return tuple(dict.fromkeys(item[1] for item in items if type(item[1]) is bytes))
+    return (named,) if type(named) is bytes and message[0] in _KEYED else ()
+
+
+def only_reads(message: Message) -> bool:
+    """Return whether a request reads one key and changes nothing."""
+    return bool(message[0] == GET or (message[0] == CALL and len(message) > 3 and is_read(message[3])))
+
+
+def size_of(fields: Message) -> int:
+    """Return the total length of the byte strings in a message."""
+    size, lists = 0, [fields]
+    while lists:
+        for each in lists.pop():
+            if type(each) is bytes:
+                size += len(each)
+            elif type(each) in _SIZED:
+                lists.append(each)
+    return size
+
+
+@attrs.define(eq=False)
+class Queued:
+    """A request that waits for earlier ones."""
+
+    message: Message
+    hops: int
+    keys: tuple[bytes, ...]
+    is_read: bool
+    size_bytes: int
+    turn: int
+    arrived_s: float
+
+
+@attrs.define(eq=False)
+class Lane:
+    """The unfinished requests of one connection on one key."""
+
+    mode: int
+    turn: int
+    """When the latest request began."""
+    running: int = 1
+    is_shared: bool = False
+    """Several requests have run together."""
+    queue: deque[Queued] | None = None
+    read_turn: int = 0
+    read_level: int = 0
+    """When the last successful quorum read began, and its consistency level."""
+
+
+@attrs.define(eq=False)
+class KeyOrder:
+    """The lanes of one node. Queued requests take at most ``limit_bytes``."""
+
+    limit_bytes: int
+    lanes: dict[ConnectionId, dict[bytes, Lane]] = attrs.field(factory=dict)
+    queued_bytes: int = 0
+    turn: int = 0
+    _running: dict[ConnectionId, dict[int, tuple[bytes, ...]]] = attrs.field(factory=dict)
+    _ready: deque[tuple[ConnectionId, bytes]] = attrs.field(factory=deque)
+    _starting: Queued | None = None
+
+    def begin(self, connection: ConnectionId, rid: int, keys: tuple[bytes, ...], mode: int) -> None:
+        """Hold the lanes of ``keys`` until the request is answered or ``finish`` is called."""
+        running = self._running.get(connection)
+        if running is None:
+            running = self._running[connection] = {}
+            self.lanes[connection] = {}
+        elif rid in running:  # a client that reuses an id must not block a key for ever
+            self.finish(connection, rid)
+        running[rid] = keys
+        lanes = self.lanes[connection]
+        for key in keys:
+            lane = lanes.get(key)
+            if lane is None:
+                lanes[key] = Lane(mode, self.turn)
+            else:
+                lane.mode, lane.turn, lane.is_shared = mode, self.turn, lane.running > 0
+                lane.running += 1
+
+    def finish(self, connection: ConnectionId, rid: int) -> None:
+        """Release the lanes of a request that has taken effect."""
+        running = self._running.get(connection)
+        if running:
+            lanes = self.lanes[connection]
+            for key in running.pop(rid, ()):
+                lane = lanes[key]
+                lane.running -= 1
+                if lane.queue:
+                    self._ready.append((connection, key))
+                elif not lane.running:
+                    del lanes[key]
+
+    def enqueue(self, connection: ConnectionId, message: Message, hops: int, now_s: float) -> bool:
+        """Queue a request if one of its keys is busy, and return whether it was. Raises ``Overloaded``."""
+        lanes, keys = self.lanes[connection], keys_of(message)
+        if lanes.keys().isdisjoint(keys) or type(message[1]) is not int:
+            return False
+        size = size_of(message) + _QUEUED_OVERHEAD_BYTES * len(keys)
+        if self.queued_bytes and self.queued_bytes + size > self.limit_bytes:
+            raise Overloaded(f"{self.queued_bytes} bytes of requests are waiting for earlier requests on the same keys")
+        queued = Queued(message, hops, keys, only_reads(message), size, self.turn, now_s)
+        self.queued_bytes += size
+        for key in keys:
+            lane = lanes.get(key) or lanes.setdefault(key, Lane(WRITING, self.turn, running=0))
+            if not lane.queue:
+                lane.queue = deque()
+                self._ready.append((connection, key))
+            lane.queue.append(queued)
+        return True
+
+    def advance(
+        self, replies: dict[ConnectionId, list[Message]], start: Callable[[ConnectionId, Queued, bool], None]
+    ) -> bool:
+        """Release what ``replies`` answer and start the requests that may now run; return whether there were any.
+
+        The last argument of ``start`` says that the request must follow a forwarded one.
+        """
+        for connection in [each for each in self._running if each in replies]:
+            running = self._running[connection]
+            for reply in replies[connection]:
+                if reply[1] in running:
+                    self.finish(connection, reply[1])
+            if not self.lanes[connection]:
+                self.disconnected(connection)
+        started = False
+        while self._ready:
+            connection, key = self._ready.popleft()
+            lanes = self.lanes.get(connection, {})
+            queue = lanes[key].queue if key in lanes else None
+            if queue and all(self._may_start(queue[0], lanes[each]) for each in queue[0].keys):
+                answered = len(replies.get(connection, ()))
+                self._start(connection, queue[0], start)
+                for reply in replies.get(connection, [])[answered:]:
+                    self.finish(connection, reply[1])
+                started = True
+        return started
+
+    def note_read(self, connection: ConnectionId, rid: int, level: int) -> None:
+        """Record that the quorum read of a running write has succeeded."""
+        for lane in self._lanes_of(connection, rid):
+            lane.read_turn, lane.read_level = lane.turn, level
+
+    def has_read(self, connection: ConnectionId, rid: int, level: int) -> bool:
+        """Return whether the key of a starting request was read at ``level`` after that request arrived."""
+        queued = self._starting
+        return queued is not None and any(
+            lane.read_turn >= queued.turn and lane.read_level >= level for lane in self._lanes_of(connection, rid)
+        )
+
+    def runs_alone(self, connection: ConnectionId, rid: int) -> bool:
+        """Return whether a request can be repeated without overtaking another one or being overtaken."""
+        return not any(lane.is_shared for lane in self._lanes_of(connection, rid))
+
+    def disconnected(self, connection: ConnectionId) -> None:
+        """Drop a connection's queued requests: its client may already have sent them elsewhere."""
+        self._running.pop(connection, None)
+        queued = {each for lane in self.lanes.pop(connection, {}).values() for each in lane.queue or ()}
+        self.queued_bytes -= sum(each.size_bytes for each in queued)
+
+    def _lanes_of(self, connection: ConnectionId, rid: int) -> list[Lane]:
+        return [self.lanes[connection][key] for key in self._running.get(connection, {}).get(rid, ())]
+
+    def _may_start(self, queued: Queued, lane: Lane) -> bool:
+        if not lane.queue or lane.queue[0] is not queued:
+            return False
+        if lane.mode == FORWARDED and lane.turn == self.turn:
+            return True
+        return not lane.running or (lane.mode == READING and queued.is_read)
+
+    def _start(
+        self, connection: ConnectionId, queued: Queued, start: Callable[[ConnectionId, Queued, bool], None]
+    ) -> None:
+        lanes = self.lanes[connection]
+        self._starting = queued
+        start(connection, queued, any(lanes[key].mode == FORWARDED for key in queued.keys))
+        self._starting = None
+        self.queued_bytes -= queued.size_bytes
+        for key in queued.keys:
+            lane = lanes[key]
+            assert lane.queue
+            lane.queue.popleft()
+            if lane.queue:
+                self._ready.append((connection, key))
+            elif not lane.running:
+                del lanes[key]

@@ -1,0 +1,106 @@
+"""One connection's requests on a key run in order, and one owner decides conditional writes."""
+
+import random
+
+import msgpack
+import pytest
+
+from dynacache.errors import Overloaded
+from dynacache.events import Disconnected
+from dynacache.types import Level, WriteCondition
+from dynacache.wire import messages as m
+from tests.fake_cluster import CLIENT, FakeCluster
+
+
+def put(key, number, condition=0):
+    return [m.SET, key, 0, msgpack.packb(number), 0, 0, 0, 0, condition]
+
+
+def append(key, timeout_ms=0):
+    return [m.SET, key, m.PAYLOAD_RAW, b"x", 0, timeout_ms, 0, m.FLAG_APPEND]
+
+
+def draw(rng, model):
+    """Return a request and the start of its reply, and apply it to the model."""
+    key, number = rng.choice([b"a", b"b"]), rng.randrange(100)
+    match rng.randrange(6):
+        case 0:
+            model[key] = number
+            return put(key, number), [m.DONE, True]
+        case 1:
+            return [m.DELETE, key], [m.DONE, model.pop(key, None) is not None]
+        case 2:
+            model[key] = model.get(key, 0) + number
+            return [m.INCREMENT, key, number], [m.NUMBER, model[key]]
+        case 3:
+            was_absent = key not in model
+            model.setdefault(key, number)
+            return put(key, number, WriteCondition.IF_ABSENT), [m.DONE, was_absent]
+        case 4:
+            model[key] = model.get(key, 0) + 1
+            return [m.BATCH, [[m.INCREMENT, key, 1]]], [m.BATCHED, None, [[m.NUMBER, model[key]]]]
+    level = rng.choice([Level.ONE, Level.QUORUM, Level.ALL])
+    return [m.GET, key, level], [m.VALUE, 0, msgpack.packb(model[key])] if key in model else [m.MISS]
+
+
+@pytest.mark.parametrize(("size", "drained"), [(1, False), (3, False), (4, False), (4, True)])
+def test_pipelines_match_a_sequential_model_at_any_node(size, drained):
+    cluster, rng, model = FakeCluster(size), random.Random(size), {}
+    names = list(cluster.nodes)
+    if drained:
+        names.remove(first := cluster.owners(b"a")[0])
+        cluster.nodes[first].closing.drain(True)
+    for _ in range(40):
+        requests, expected = zip(*[draw(rng, model) for _ in range(12)], strict=True)
+        replies = cluster.ask_many(rng.choice(names), list(requests), 0.1)
+        got = [[reply[0], *reply[2:]][: len(start)] for reply, start in zip(replies, expected, strict=True)]
+        assert got == list(expected)
+    for node in cluster.nodes.values():
+        assert (node.shared.key_order.lanes, node.shared.key_order.queued_bytes) == ({}, 0)
+
+
+@pytest.mark.parametrize("first_owner", ["up", "drained", "killed", "restarted"])
+def test_add_has_one_winner_whichever_nodes_are_asked(first_owner):
+    cluster = FakeCluster(4)
+    first = cluster.owners(b"lock")[0]
+    if first_owner == "drained":
+        cluster.nodes[first].closing.drain(True)
+    elif first_owner != "up":
+        cluster.kill(first)
+    if first_owner == "restarted":
+        cluster.restart(first)
+    cluster.run(0.1)
+    cluster.replies.clear()
+    for name in cluster.nodes:
+        cluster.ask(name, put(b"lock", 1, WriteCondition.IF_ABSENT), 0)
+    cluster.run(0.1)
+    outcomes = [reply[2] for (reply,) in cluster.replies.values() if reply[0] == m.DONE]
+    assert outcomes.count(True) == 1
+    assert outcomes.count(False) >= 2
+
+
+@pytest.mark.parametrize("owner", [0, 1])
+def test_a_long_pipeline_on_one_key_takes_a_few_round_trips(owner):
+    cluster = FakeCluster()
+    replies = cluster.ask_many(cluster.owners(b"k")[owner], [append(b"k") for _ in range(200)], 10 * cluster.delay_s)
+    assert [reply[2] for reply in replies] == list(range(1, 201))
+
+
+def test_a_request_that_timed_out_in_the_queue_is_not_run():
+    cluster = FakeCluster()
+    cluster.delay_s = 0.2
+    first, second = cluster.ask_many(cluster.owners(b"k")[0], [append(b"k"), append(b"k", timeout_ms=300)], 1)
+    assert (first[2], second[0], second[2]) == (1, m.ERROR, Overloaded.code)
+
+
+def test_queues_are_bounded_and_dropped_with_their_connection():
+    cluster = FakeCluster()
+    name = cluster.owners(b"k")[0]
+    order = cluster.nodes[name].shared.key_order
+    order.limit_bytes = 500
+    replies = cluster.ask_many(name, [append(b"k") for _ in range(3)], 0)
+    assert [reply and reply[2] for reply in replies] == [None, None, Overloaded.code]
+    cluster.tell(name, Disconnected(CLIENT))
+    cluster.run(0.1)
+    assert order.queued_bytes == 0
+    assert cluster.ask(name, [m.GET, b"k"])[3] == b"x"
