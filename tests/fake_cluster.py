@@ -64,6 +64,8 @@ class FakeCluster:
     repair: bool = True
     """False takes the cores out that fill and compare copies, for tests of what happens without them."""
     copies: int = 3
+    pinned: bool = False
+    """The node that is asked coordinates, as it does while earlier owners are slow, and does not know that it lags."""
     _wire: list[tuple[float, int, str, str, int, Any]] = attrs.field(factory=list)
     _sent: int = 0
     _links: dict[tuple[str, int], tuple[str, int]] = attrs.field(factory=dict)
@@ -112,6 +114,11 @@ class FakeCluster:
 
     def ask_many(self, name: str, messages: list[list[Any]], wait_s: float = 0.2) -> list[Any]:
         """Send client messages in one batch; returns their replies in order, None for none yet."""
+        if self.pinned:
+            self._turn(name, [], [])
+            self.nodes[name].shared.is_lagging = False
+            for link in self.nodes[name].links.by_node.values():
+                link.avoid_s = link.avoid_s or 0.001
         rids = []
         for message in messages:
             message.insert(1, self.next_rid)

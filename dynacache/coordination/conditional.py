@@ -1,9 +1,9 @@
 """Operations that look before they write: conditions, previous values, deletes, touches, increments, appends.
 
 What: ``Conditional`` reads a quorum first where the operation needs to know more than this node holds, then decides and
-writes in one step of this node (``minting``). Increments of a key that a complete copy holds here skip the read,
-deletes too but at the strict levels: there a delete must cover whatever was acknowledged before it, and this copy may
-have missed it. A touch asks a quorum of the owners themselves: a copy that is cut off must not give a longer life to a
+writes in one step of this node (``minting``). Changes of a key that a complete replica holds here skip the read,
+unless this node lags. At the strict levels every write reads first, to supersede all that was acknowledged
+before it. A touch asks a quorum of the owners themselves: a copy that is cut off must not give a longer life to a
 version that was superseded elsewhere, because that version would be found again when its successor has expired without
 a trace. Whoever would take the last member of a collection asks whether there are more: a change may have been lost on
 its way here and a later one have come, and the tombstone would end what the lost one had added.
@@ -59,14 +59,25 @@ def prepare(shared: Shared, request: Request) -> Prepared:
     return prepared
 
 
+def _is_conditional(request: Request) -> bool:
+    return bool(request.condition or request.flags & (FLAG_PREVIOUS | FLAG_APPEND)) or request.fill is not None
+
+
+def _overwrites(request: Request) -> bool:
+    """Return whether a request is a plain set or delete, which a client may retry."""
+    return request.operation in (SET, DELETE) and not _is_conditional(request)
+
+
 def needs_read(writer: Writer, prepared: Prepared, route: Route) -> bool:
     """Tell whether a write must know more than this node holds."""
     request = prepared.request
-    if request.condition != WriteCondition.NONE or request.flags & FLAG_PREVIOUS or request.fill is not None:
+    if _is_conditional(request):
+        return True
+    if request.level in STRICT_LEVELS and len(route.readers) > 1:
         return True
     if request.operation in (SET, TOUCH):
-        return request.operation == TOUCH or bool(request.flags & FLAG_APPEND)
-    if request.operation == DELETE and request.level in STRICT_LEVELS and len(route.readers) > 1:
+        return request.operation == TOUCH
+    if writer.shared.is_lagging and request.level != Level.ONE:
         return True
     held = writer.held(route, prepared.partition, request.key)
     if held is None:
@@ -106,6 +117,8 @@ def level_of_read(request: Request) -> Level:
     """Return the level of the read before a write."""
     if request.operation == TOUCH and request.level != Level.ALL:
         return Level.STRICT_QUORUM
+    if request.level == Level.ALL and request.operation in (SET, INCREMENT, CALL) and not _is_conditional(request):
+        return Level.STRICT_QUORUM  # a replica that is still receiving its data takes writes, but answers no read
     return Level.QUORUM if request.level == Level.ONE else Level(request.level)
 
 
@@ -148,7 +161,7 @@ class Conditional:
         if not (route.coordinates and shared.clock_safe):
             raise NotReady("this node serves the key no more")
         self.writer.check(route, request.level)
-        if request.operation_id is not None and request.operation == DELETE and self._seen(connection, request):
+        if self._seen(connection, request):
             return
         if request.fill is None and shared.key_order.has_read(connection, request.rid, level_of_read(request)):
             held = self.writer.held(route, partition, request.key)
@@ -171,6 +184,8 @@ class Conditional:
             known = outcome.record or self.writer.held(route, operation.partition, request.key)
             if prepared.blind and not may_be_blind(prepared, known):
                 raise outcome.error or NotEnoughReplicas("too few complete replicas answered to decide the condition")
+            if operation.remaining_ms() < (-request.timeout_ms if prepared.blind else 0):
+                raise NotEnoughReplicas("replicas answered too late; the write could have undone a later one")
             if not route.coordinates:
                 raise NotReady("an owner of this key is back; this node no longer stands in for it")
             self.writer.check(route, request.level)
@@ -190,7 +205,9 @@ class Conditional:
 
     def _seen(self, connection: ConnectionId, request: Request) -> bool:
         operations = self.writer.operations
-        if request.operation_id is None or request.condition != WriteCondition.NONE:
+        if request.operation_id is None or not _overwrites(request):
+            return False
+        if request.operation == SET and (request.flags or request.seen):  # its reply describes the new version
             return False
         known = operations.recall(request.operation_id, request.key)
         return known and self.writer.repeat(connection, request.rid, request.key, request.level, request.timeout_ms)
@@ -216,7 +233,7 @@ class Conditional:
             return
         if minted.local is not None:
             self.writer.keep(route, partition, request.key, minted.local)
-        if request.operation == DELETE and request.operation_id is not None and not request.condition:
+        if request.operation_id is not None and _overwrites(request):
             self.writer.operations.remember(request.operation_id, request.key)
         answer = self.parts.answer(connection, request, minted.reply, minted.rest)
         if minted.replica is None:
@@ -225,4 +242,7 @@ class Conditional:
         minter.tell(prepared, minted)
         if minted.rest is None and len(request.key) + len(minted.replica) <= BULK_BYTES:
             self.shared.key_order.finish(connection, request.rid)
-        self.writer.replicate(route, partition, request.key, minted.replica, request.level, request.timeout_ms, answer)
+        must_win = _overwrites(request) and request.context is None
+        self.writer.replicate(
+            route, partition, request.key, minted.replica, request.level, request.timeout_ms, answer, must_win
+        )

@@ -68,6 +68,7 @@ __all__ = ["Gate"]
 
 _HIGHEST_LEVEL = int(Level.ALL)
 """Above it is `strong`, which is refused."""
+_QUORUM = int(Level.QUORUM)
 _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
@@ -213,6 +214,8 @@ class Gate:
                     key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, shared.partition_shift)
         route = shared.routes.table[partition] or shared.routes.route(partition)
+        if shared.is_lagging and level == Level.ONE:
+            level = Level.QUORUM
         if not route.coordinates:
             self._forward(connection, message, key, timeout_ms, hops)
         elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
@@ -262,7 +265,9 @@ class Gate:
                     key = self._placed(message, namespace, hops)[2]
                 partition = partition_of_key(key, shared.partition_shift)
         route = shared.routes.table[partition] or shared.routes.route(partition)
-        if route.coordinates:
+        if level > _QUORUM:  # reads first
+            self._other(connection, message, hops)
+        elif route.coordinates:
             if count > 12 and message[12]:
                 payload_flags, payload = payload_flags | TAGGED, pack_tags(message[12]) + payload
             if payload_flags & SLIDING:
@@ -320,6 +325,8 @@ class Gate:
             self._forward(connection, message, request.key, request.timeout_ms, hops)
             return
         self.shared.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
+        if reading and self.shared.is_lagging and request.level == Level.ONE:
+            request = attrs.evolve(request, level=Level.QUORUM)
         if kind == CALL and reading:
             self.caller.read(connection, request, partition, route)
         elif reading:

@@ -36,6 +36,10 @@ class Link:
     connected_at_s: float = 0.0
     incomplete_until_s: float = 0.0
     latency_ms: float = 1.0
+    missed_ms: int = 0
+    """When a write last failed to reach the peer; 0 once anti-entropy has repaired that."""
+    asked_on: ConnectionId = 0
+    """The connection on which the peer last asked about missed writes."""
 
     def usable(self) -> bool:
         """Tell whether requests may be sent to this peer now."""

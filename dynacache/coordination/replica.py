@@ -16,6 +16,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.coordination.rivals import find_rival
 from dynacache.coordination.shared import Shared
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
@@ -57,16 +58,18 @@ class Replica:
         if type(payload) is not list or len(payload) & 1:
             self._refuse_group(connection, request_id, InvalidRequest)
             return
+        rivals: list[tuple[int, bytes]] | None = [] if len(message) > 8 and message[8] else None
         if len(message) > 7 and message[7]:
             exceptions = self._take_whole(hint_for, payload)
         elif hint_for is not None:
             exceptions = self._keep_hints(hint_for, payload)
         else:
-            exceptions = self._merge(payload)
+            exceptions = self._merge(payload, rivals)
             if shared.store.stale:
                 exceptions = self._except_stale(payload, exceptions)
         shared.counters.replica_writes += len(payload) >> 1
-        shared.effects.send(connection, (WRITE_ACK, request_id, shared.clock.last, exceptions))
+        reply = (WRITE_ACK, request_id, shared.clock.last, exceptions)
+        shared.effects.send(connection, (*reply, rivals) if rivals else reply)
 
     def read(self, connection: ConnectionId, message: Message) -> None:
         """Answer a group of keys. The caller has checked the table digest."""
@@ -89,8 +92,8 @@ class Replica:
             reply = (*reply, shared.catalogue.sequence)
         shared.effects.send(connection, reply)
 
-    def _merge(self, payload: list[Any]) -> list[list[int]] | None:
-        """Merge records into the store; returns the positions refused, None when all were taken."""
+    def _merge(self, payload: list[Any], rivals: list[tuple[int, bytes]] | None = None) -> list[list[int]] | None:
+        """Merge records and collect their ``rivals``; returns the positions refused, None when all were taken."""
         shared = self.shared
         shift, now_ms = shared.partition_shift, shared.now_ms
         merge_newer, merge, is_well_formed = shared.store.merge_newer, shared.merge, packed.is_well_formed
@@ -105,6 +108,8 @@ class Replica:
                     continue
                 if not is_well_formed(record):
                     raise InvalidRequest("malformed record")
+                if rivals is not None and (rival := find_rival(shared, partition, key, record)):
+                    rivals.append((index >> 1, rival))
                 merge(partition, key, record)
             except DynacacheError as error:
                 refused = _except(refused, index, error)

@@ -35,7 +35,7 @@ from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.versioning.layout import decode
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, ERROR
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, ERROR, LAG_REPLY
 
 __all__ = ["Pending", "Shared"]
 
@@ -86,6 +86,8 @@ class Shared:
     one with another digest is refused unread. A restart or a node without a place does not change it."""
     cluster_version: int = 1
     """The highest protocol version that every member supports."""
+    is_lagging: bool = False
+    """This node may have missed recent writes, so its own replica does not answer alone (``node.lag``)."""
     effects: Effects = attrs.field(factory=Effects)
     now_s: float = 0.0
     now_ms: int = 0
@@ -202,6 +204,13 @@ class Shared:
         if partition in self.store.stale:
             return [record, max(0, self.now_ms - self.stale_after_ms) << 16]
         return [record]
+
+    def missed_by(self, owner: NodeId) -> None:
+        """Record that a write did not reach an owner, and notify it of the first one."""
+        link = self.links.link(owner)
+        if link.asked_on and not link.missed_ms:
+            self.effects.send(link.asked_on, (LAG_REPLY, 0, True))
+        link.missed_ms = self.now_ms
 
     def fail(self, connection: ConnectionId, rid: int, error: DynacacheError) -> None:
         """Answer a client with an error."""

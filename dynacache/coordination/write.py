@@ -17,15 +17,19 @@ from typing import Any
 import attrs
 
 from dynacache.coordination.operation_ids import OperationIds
+from dynacache.coordination.read_reply import metadata_of
 from dynacache.coordination.requests import Request
+from dynacache.coordination.rivals import write_above
 from dynacache.coordination.routes import Route
+from dynacache.coordination.sessions import mark_of
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write_group import BULK_BYTES, WriteGroup
 from dynacache.datatypes import counter
 from dynacache.datatypes.collections import Performed, Terms, perform
 from dynacache.datatypes.members import Call, Members, Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidRequest, NotEnoughReplicas, OutOfMemory, Overloaded
+from dynacache.datatypes.reading import read
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, OutOfMemory, Overloaded, Unconfirmed
 from dynacache.events import ConnectionId, Message
 from dynacache.placement.partitions import partition_of_key
 from dynacache.types import KeyChange, Level
@@ -50,7 +54,7 @@ class Writer:
 
     shared: Shared
     operations: OperationIds
-    _groups: dict[tuple[Route, int, int, bool, int], WriteGroup] = attrs.field(factory=dict)
+    _groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = attrs.field(factory=dict)
     _moment: int = 0
     """The time of everything that is minted now, 0 for one each."""
 
@@ -102,7 +106,7 @@ class Writer:
             operations.remember(operation_id, key)
         if shared.happened is not None:
             shared.happened(KeyChange.SET, key)
-        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, (DONE, rid, True)))
+        self.replicate(route, partition, key, replica, level, timeout_ms, (connection, (DONE, rid, True)), True)
 
     def mint_after(
         self,
@@ -242,7 +246,32 @@ class Writer:
         left_ms = group.left_ms()
         for partition, key, record, reply in group.unanswered():
             route = shared.routes.route(partition)
-            self.replicate(route, partition, key, record, group.level, left_ms, reply, group.restarts + 1)
+            self.replicate(
+                route, partition, key, record, group.level, left_ms, reply, bool(group.rewrite), group.restarts + 1
+            )
+
+    def rewrite(self, group: WriteGroup, position: int, rival: bytes) -> bool:
+        """Write one key of a group again above a rival; False if a later write has replaced it."""
+        shared, partition = self.shared, group.partitions[position]
+        key, written = group.payload[2 * position : 2 * position + 2]
+        connection, reply = group.replies[position]
+        route = shared.routes.route(partition)
+        held = shared.store.peek(partition, key) if route.is_owner and shared.clock_safe else None
+        try:
+            records = None if held is None else write_above(shared, key, held, written, rival, self._tick())
+            if records is None:
+                return False
+            local, record = records
+            self.keep(route, partition, key, local)
+        except DynacacheError as error:
+            shared.fail(connection, reply[1], Unconfirmed(f"a concurrent version may hide the write: {error}"))
+            return True
+        if len(reply) > 3:
+            fresh = {**metadata_of(record, read(record, shared.now_ms), key), "v": mark_of(shared, record)}
+            reply = (*reply[:3], {name: fresh.get(name, value) for name, value in reply[3].items()})
+        fields = (group.level, group.left_ms(), (connection, reply), True, group.restarts + 1)
+        self.replicate(route, partition, key, record, *fields)
+        return True
 
     def keep(self, route: Route, partition: int, key: bytes, local: bytes) -> None:
         """Store a minted record where this node holds the partition; raises ``OutOfMemory`` with nothing changed."""
@@ -274,18 +303,24 @@ class Writer:
         level: int,
         timeout_ms: int,
         reply: tuple[ConnectionId, Message],
+        must_win: bool = False,
         restarts: int = 0,
     ) -> None:
-        """Add a record to the turn's group of its route and level; ``reply`` leaves when the level is reached."""
+        """Add a record to the turn's group of its route and level; ``reply`` leaves when the level is reached.
+
+        ``must_win``: at ``quorum``, replicas report versions that would beat it (``rivals``).
+        """
         if self.shared.hints.total_bytes and route.is_owner:
             self.shared.hints.refresh(key, record, self.shared.now_ms)
         size = len(key) + len(record)
         bulk = size > BULK_BYTES
-        group_key = (route, level, timeout_ms, bulk, restarts)
+        group_key = (route, level, timeout_ms, bulk, restarts, must_win)
         group = self._groups.get(group_key)
         if group is None:
             group = self._groups[group_key] = WriteGroup(self.shared, route, level, timeout_ms, bulk)
             group.restarts, group.again = restarts, self.again
+            if must_win and level == Level.QUORUM:
+                group.rewrite = self.rewrite
         group.replies.append(reply)
         group.partitions.append(partition)
         payload = group.payload

@@ -60,6 +60,8 @@ class WriteGroup:
     restarts: int = 0
     again: Callable[["WriteGroup"], None] | None = None
     """Starts what is not answered yet once more, under the present owners."""
+    rewrite: Callable[["WriteGroup", int, bytes], bool] | None = None
+    """Writes the key at a position again above a rival, and takes its reply over; False if that is needless."""
     tally: Tally = attrs.field(init=False)
     waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
     _used: set[NodeId] = attrs.field(factory=set)
@@ -86,6 +88,8 @@ class WriteGroup:
             self.tally.add(shared.node_id, route.self_stands_for)
         self._send_to_owners()
         if route.absent:
+            for owner in route.absent:
+                shared.missed_by(owner)
             self._send_to_fallbacks()
         if self.tally.won():
             self._answer()
@@ -102,6 +106,8 @@ class WriteGroup:
         link = shared.links.by_connection.get(connection)
         if link is not None:
             shared.links.succeeded(link, (shared.now_s - self._sent_at_s) * 1000)
+        if len(message) > 4:
+            self._overtake(message[4])
         exceptions = message[3] if len(message) > 3 else None
         if exceptions:
             self._except(target, exceptions)
@@ -114,8 +120,10 @@ class WriteGroup:
         if self._is_over:
             return True
         target = self.waiting.pop(connection, None)
-        if target is not None and not self._stand_in(target):
-            self._hint(target)
+        if target is not None:
+            self.shared.missed_by(target.stands_for)
+            if not self._stand_in(target):
+                self._hint(target)
         return self._finished()
 
     def slow(self) -> None:
@@ -195,7 +203,7 @@ class WriteGroup:
     ) -> None:
         shared, payload = self.shared, payload or self.payload
         message = (WRITE, self.request_id, shared.clock.last, shared.digest, self.timeout_ms, hint_for, payload)
-        shared.effects.shared.append((connections, message))
+        shared.effects.shared.append((connections, message if self.rewrite is None else (*message, False, True)))
 
     def _send_to_owners(self) -> None:
         waiting, links = self.waiting, self.shared.links
@@ -252,6 +260,16 @@ class WriteGroup:
                 sends[connection] = [message]
             else:
                 queue.append(message)
+
+    def _overtake(self, rivals: list[tuple[int, bytes]]) -> None:
+        """Write again where a replica reports a rival, as long as the client still waits."""
+        if self.rewrite is None or self.restarts >= _RESEND_LIMIT or self.left_ms() <= 1:
+            return
+        for position, rival in rivals:
+            solo = self._solos.get(position) or self._split(position)
+            if not solo.answered and self.rewrite(self, position, rival):
+                solo.answered = True
+                self._solos[position] = solo
 
     def _except(self, target: Target, exceptions: list[list[int]]) -> None:
         """Take an acknowledgement that leaves some keys out, or took them without its counting."""
@@ -320,6 +338,7 @@ class WriteGroup:
 
     def _hint(self, target: Target) -> None:
         """Keep the group's records for an owner that did not acknowledge, unless a fallback did for it."""
+        self.shared.missed_by(target.stands_for)
         if target.stands_for not in self.tally.covered:
             for position in range(len(self.partitions)):
                 self._keep(position, target.stands_for)

@@ -59,6 +59,7 @@ from dynacache.node.assembly import (
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
 from dynacache.node.commands import Commands
+from dynacache.node.lag import LagWatch
 from dynacache.node.members import Members
 from dynacache.node.namespace_orders import NamespaceOrders
 from dynacache.node.observed import Observed
@@ -162,7 +163,7 @@ class Node:
             self._start_empty()
         self.quarantine = quarantine_of(self, now)
         self.peer_messages = PeerMessages(
-            shared, self.members, self.replica, self.gate, self.upkeep, self.quarantine, self.catalogue_sync
+            shared, self.members, self.replica, self.gate, self.upkeep, self.quarantine, self.catalogue_sync, self.lag
         )
         self._peers: dict[ConnectionId, Peer] = {}
         self._started = False
@@ -176,6 +177,8 @@ class Node:
         shared.turn_reply_bytes = 0
         shared.orders.next_turn()
         shared.key_order.turn += 1
+        if (now.monotonic_s - self._next_tick_s) * 1000 > shared.settings.replica_timeout_ms:
+            self.lag.paused()
         shared.now_s = now.monotonic_s
         clock = shared.clock
         if not 0 <= now.wall_ms - shared.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
@@ -191,6 +194,7 @@ class Node:
         for each in inputs:
             self._on_input[type(each)](each, now)
         shared.routes.refresh()
+        self.lag.refresh()
         peers = self._peers
         for connection, messages in received:
             if connection in peers:
@@ -377,6 +381,7 @@ class Node:
         self.exchange = exchange = Exchange(port, config.repair, engine, self.news, config.storage.gc_grace_max_ms)
         exchange.ground.reconcile = Reconciler(self.shared, self.reader).reconcile
         exchange.ground.has_heard = self.catalogue_sync.has_heard
+        self.lag = LagWatch(self.shared, exchange.is_repaired)
         engine.confirmed = exchange.is_clean
         self.transfer.ended = exchange.synced
         self.ring = RingChange(

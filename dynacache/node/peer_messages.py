@@ -19,6 +19,7 @@ from dynacache.coordination.shared import Shared
 from dynacache.errors import DynacacheError, NotReady
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
+from dynacache.node.lag import LagWatch
 from dynacache.node.members import Members
 from dynacache.node.quarantine import Quarantine
 from dynacache.node.upkeep import Upkeep
@@ -39,6 +40,8 @@ from dynacache.wire.messages import (
     FENCED,
     FORWARD,
     FORWARD_REPLY,
+    LAG,
+    LAG_REPLY,
     MEMBERSHIP,
     PAGE,
     PULL,
@@ -78,6 +81,7 @@ class PeerMessages:
     upkeep: Upkeep
     quarantine: Quarantine
     catalogue: CatalogueSync
+    lag: LagWatch
     handlers: dict[int, _Handler] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -93,6 +97,8 @@ class PeerMessages:
             TABLE: self._table,
             MEMBERSHIP: self._membership,
             BIRTH: self._birth,
+            LAG: self._lag,
+            LAG_REPLY: self._lag_reply,
             CLOCK: self._clock,
             CLOCKED: self._clocked,
             **dict.fromkeys((FENCED, COMPARED, DIFFERENCES, PAGE, CATALOGUE_TAKEN, CATALOGUE_PAGE), self._reply),
@@ -177,6 +183,12 @@ class PeerMessages:
 
     def _upkeep(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.upkeep.serve(connection, peer.node_id, message)
+
+    def _lag(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        self.lag.asked(connection, peer.node_id, message)
+
+    def _lag_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        self.lag.answered(peer.node_id, message)
 
     def _clock(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.quarantine.asked(connection, message)

@@ -179,6 +179,15 @@ class Exchange:
         """Return when a copy last agreed with another complete one, in hybrid milliseconds."""
         return self.ground.sync.times_ms[partition]
 
+    def is_repaired(self, peer: NodeId, written_ms: int) -> bool:
+        """Return whether anti-entropy with a peer has covered the writes up to a time; if not, bring it forward."""
+        view, from_ms = self.ground.peers.get(peer), written_ms + self.settings.young_ms
+        if view is None or view.repaired_ms > from_ms:
+            return True
+        if self.port.now_ms > from_ms >= view.finished_ms:
+            view.due_s = min(view.due_s, self.port.now_s)
+        return False
+
     def is_clean(self, partition: int, prefix: int) -> bool:
         """Tell whether every other owner is known to have witnessed what stands in the leaf around a prefix."""
         ground, engine = self.ground, self.engine

@@ -53,6 +53,7 @@ def exchange(session: Session) -> Steps[None]:
         resolved = session.comparable - unfinished
         ground.sync.synced_all(resolved, session.started_ms)
         view.requested -= resolved
+        view.repaired_ms = session.started_ms
         ground.visited(resolved)
         if result.is_explained and not result.refused:
             view.replicated = session.comparable - ground.excluded(view)

@@ -69,6 +69,9 @@ class PeerView:
     refusals: int = 0
     """Exchanges in a row in which more records were refused than taken."""
 
+    repaired_ms: int = 0
+    """When the last exchange began that visited every difference."""
+
     finished_ms: int = 0
     """When an exchange with it last ended well; 0 never."""
 

@@ -69,8 +69,10 @@ TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of it
 TIME                  0, the node's monotonic clock (ms); answers a STAMP that asks, and one that made requests late
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
-                      whether they are of one batch, to be taken whole or not at all=false
-WRITE_ACK             request_id, clock, exceptions (nil, or [[position or ``WHOLE_GROUP``, error code], ...])
+                      whether they are of one batch, to be taken whole or not at all=false, whether to report
+                      rivals (``coordination.rivals``)=false
+WRITE_ACK             request_id, clock, exceptions (nil, or [[position or ``WHOLE_GROUP``, error code], ...]), rivals
+                      ([[position, context], ...])=[]
 READ                  request_id, clock, digest, remaining_ms, [key, version_prefix or nil, ...]
 READ_REPLY            request_id, clock, [answer, ...], number of the answerer's newest change of its catalogue=0
 FORWARD               clock, digest, hops, [client message, ...] (rids are the forwarder's)
@@ -109,6 +111,8 @@ CATALOGUE_PAGE        request_id, clock, incarnation, number up to which the ask
                       digest of the answerer's catalogue, [name, stamp, value, ...], whether the answerer knows of
                       all namespaces itself (it may have begun without memory a moment ago)
 TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...]; never answered
+LAG                   number; asks whether the sender has missed writes that the receiver coordinated (version 2)
+LAG_REPLY             number, whether it has; also sent unasked, with number 0, at the next missed write
 ====================  ==================================================================================================
 
 ``state`` is a list: the sender's partitions that are warming, as ``repair.copy_state`` packs them, and those that are
@@ -178,6 +182,8 @@ __all__ = [
     "INCREMENT",
     "INVALIDATE",
     "KEY_LIMIT_BYTES",
+    "LAG",
+    "LAG_REPLY",
     "MEMBERSHIP",
     "MESSAGE_LIMIT_COUNT",
     "MISS",
@@ -284,6 +290,9 @@ CATALOGUE_PAGE: Final = 28
 
 TOUCHED: Final = 29
 
+LAG: Final = 30
+LAG_REPLY: Final = 31
+
 GET: Final = 32
 SET: Final = 33
 DELETE: Final = 34
@@ -326,7 +335,7 @@ PEER_MESSAGES: Final = frozenset(
     {
         *(WRITE, WRITE_ACK, READ, READ_REPLY, FORWARD, FORWARD_REPLY, STALE_TABLE, TABLE, MEMBERSHIP),
         *(FENCE, FENCED, COMPARE, COMPARED, ENTRIES, DIFFERENCES, RECORDS, PULL, PAGE),
-        *(CLOCK, CLOCKED, CATALOGUE, CATALOGUE_TAKEN, CATALOGUE_PULL, CATALOGUE_PAGE, TOUCHED),
+        *(CLOCK, CLOCKED, CATALOGUE, CATALOGUE_TAKEN, CATALOGUE_PULL, CATALOGUE_PAGE, TOUCHED, LAG, LAG_REPLY),
     }
 )
 

@@ -36,7 +36,7 @@ def _small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def begun(operation: str, size: int = 3, through: int = 0, ttl_ms: int = 0) -> tuple[FakeCluster, str, int]:
     """Return a cluster in which an operation is half done, who was asked, by its place after the owners, and the id."""
-    cluster = FakeCluster(size, repair=False)
+    cluster = FakeCluster(size, repair=False, pinned=True)
     owners = cluster.owners(KEY)
     node = [*owners, *sorted(set(cluster.nodes) - set(owners))][through]
     if operation.startswith("list"):

@@ -116,7 +116,7 @@ def test_both_sides_of_a_cut_keep_what_they_added() -> None:
 
 @pytest.mark.parametrize("is_batch", [False, True])
 def test_who_takes_the_last_member_it_knows_leaves_what_it_has_missed(is_batch: bool) -> None:
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     call(cluster, "n1", "set.add", [b"a"], level=Level.ALL)
     cluster.cut_link("n1", "n2")
     assert call(cluster, "n2", "set.add", [b"missed"]) == 1

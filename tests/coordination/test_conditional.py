@@ -24,7 +24,7 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
-from tests.fake_cluster import FakeCluster
+from tests.fake_cluster import CLIENT, FakeCluster
 
 RAW = 1
 
@@ -79,7 +79,7 @@ def test_a_version_of_another_key_is_refused() -> None:
 
 
 def test_get_and_set_returns_what_it_replaced() -> None:
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     first = cluster.ask("n1", _set(b"key", b"1", flags=FLAG_PREVIOUS))
     second = cluster.ask("n2", _set(b"key", b"2", flags=FLAG_PREVIOUS | FLAG_RECEIPT | FLAG_METADATA))
     assert first[3]["p"] is None
@@ -97,7 +97,7 @@ def test_get_and_delete_returns_what_it_removed() -> None:
 
 
 def test_a_condition_that_cannot_be_read_is_refused_and_changes_nothing() -> None:
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     cluster.ask("n1", _set(b"key", b"1"))
     cluster.paused = {"n2", "n3"}
     reply = cluster.ask("n1", _set(b"key", b"2", condition=WriteCondition.IF_PRESENT), 0.8)
@@ -234,11 +234,11 @@ def test_a_touch_of_what_was_overwritten_and_evicted_during_its_read_renews_noth
     first = cluster.owners(b"key")[0]
     cluster.ask(first, [SET, b"key", RAW, b"old", Level.ALL, 500, 3_000])
     cluster.ask(first, [TOUCH, b"key", 60_000], 0.0)
-    cluster.ask(first, [SET, b"key", RAW, b"new", Level.ONE, 500, 3_000], 0.0)
+    cluster._turn(first, [(CLIENT + 1, [[SET, 1, b"key", RAW, b"new", Level.ONE, 500, 3_000]])], [])
     assert cluster.nodes[first].engine.evict_one()
     cluster.run(0.2)
-    touched = cluster.replies[cluster.next_rid - 2]
-    assert touched == [[DONE, cluster.next_rid - 2, False]]
+    touched = cluster.replies[cluster.next_rid - 1]
+    assert touched == [[DONE, cluster.next_rid - 1, False]]
 
 
 def test_a_touch_that_asks_for_what_is_so_already_writes_nothing_new() -> None:

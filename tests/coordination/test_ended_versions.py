@@ -119,7 +119,7 @@ def test_of_a_collection_a_version_ends_the_members_that_it_covers() -> None:
 
 
 def test_of_a_counter_what_a_node_has_added_since_keeps_all_that_it_has_added() -> None:
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     for name in ("n1", "n2"):
         cluster.ask(name, [INCREMENT, b"c", 5, Level.ALL])
     version = version_of(cluster, "n1", key=b"c")

@@ -115,6 +115,7 @@ def test_who_does_not_wait_any_longer_is_told_so_and_forgotten() -> None:
 
 def test_what_ends_it_early_is_uncertain() -> None:
     cluster = filled()
+    cluster.pinned = True
     rid = begin(cluster, REMOVAL)
     cluster.run(0.004)
     for other in ("n2", "n3"):

@@ -191,6 +191,7 @@ def test_whoever_takes_the_last_member_of_a_collection_deletes_it() -> None:
 
 def test_sets_and_deletes_are_told_once_by_their_coordinator() -> None:
     cluster, numbers = watched()
+    cluster.pinned = True
     cluster.ask("n1", [SET, b"a", 0, b"v"])
     cluster.ask("n2", [SET, b"a", 0, b"w", 0, 0, 0, 0, 2])
     cluster.ask("n3", [INCREMENT, b"counter", 5])

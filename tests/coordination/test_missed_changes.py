@@ -19,7 +19,7 @@ TTL_MS = 30_000
 @pytest.fixture(params=["n1", "n3"], ids=["a gap shows it", "nothing shows it"])
 def cluster(request: pytest.FixtureRequest) -> FakeCluster:
     """A set with the tag ``t``, of which n2 has the first and the last member, and has missed the one between."""
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     assert change(cluster, "n1", "set.add", [b"first"], Level.ALL, 500, TTL_MS, [b"t"]) == 1
     cluster.cut.add(frozenset(("n1", "n2")))
     assert change(cluster, "n1", "set.add", [b"missed"]) == 1

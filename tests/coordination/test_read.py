@@ -101,7 +101,7 @@ def test_what_nodes_answer_each_other_fits_a_frame(is_owner: bool) -> None:
 def test_the_limit_of_requests_in_flight_refuses_definitely() -> None:
     cluster = _loaded(Config(coordination=CoordinationConfig(pending_limit=1)))
     cluster.paused = {"n2", "n3"}
-    assert cluster.ask("n1", [GET, b"key 1", Level.ALL], 0.0) is None
+    assert cluster.ask("n1", [GET, b"key 2", Level.ALL], 0.0) is None
     for message in ([GET, b"key 1", Level.ALL], [SET, b"key 1", RAW, b"new", Level.QUORUM]):
         reply = cluster.ask("n1", message, 0.0)
         assert (reply[0], reply[2]) == (ERROR, Overloaded.code)

@@ -90,7 +90,7 @@ def test_a_stop_tells_clients_and_goes_on_from_a_drain() -> None:
 
 def test_an_operation_in_parts_is_done_before_the_process_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynacache.datatypes.lists.TURN", 8)
-    cluster = FakeCluster(3, repair=False)
+    cluster = FakeCluster(3, repair=False, pinned=True)
     push, trim = [[CALL, b"key", NUMBERS[f"list.{name}"]] for name in ("push_right", "trim")]
     cluster.ask("n1", [*push, [[b"value"] * 400], Level.ALL])
     assert cluster.ask("n1", [*trim, [399, None], Level.ALL], 0.0) is None

@@ -1,0 +1,75 @@
+"""Finds out whether this node has missed writes, so that it consults a quorum until it has caught up.
+
+A coordinator knows which owners its writes did not reach. It reports such an owner as lagging until an anti-entropy
+round that began after the last missed write has finished. A node that was paused, or could not reach a peer, assumes
+that it lags until that peer says otherwise. Unreachable peers do not count: they can neither confirm nor be consulted.
+"""
+
+from collections.abc import Callable
+
+import attrs
+
+from dynacache.coordination.links import Link
+from dynacache.coordination.shared import Shared
+from dynacache.events import ConnectionId, Message
+from dynacache.types import NodeId
+from dynacache.wire.messages import LAG, LAG_REPLY
+
+__all__ = ["LagWatch"]
+
+_POLL_S = 1.0
+
+
+@attrs.define(eq=False)
+class LagWatch:
+    """Maintains ``Shared.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy has covered the writes up to then."""
+
+    shared: Shared
+    is_repaired: Callable[[NodeId, int], bool]
+    _cleared: set[NodeId] = attrs.field(factory=set)
+    """Peers that have confirmed that this node has all their writes."""
+    _question: int = 1
+    """Rises with every new doubt, so that an earlier answer cannot clear it."""
+    _epoch: int = -1
+    _poll_s: float = 0.0
+
+    def paused(self) -> None:
+        """Doubt everything: this process has not run for longer than peers wait for it."""
+        self._cleared.clear()
+        self._epoch = -1
+
+    def refresh(self) -> None:
+        """Follow changes of the links, and ask the peers in doubt when that is due."""
+        shared = self.shared
+        if self._epoch != shared.links.epoch and shared.cluster_version >= 2:
+            self._epoch = shared.links.epoch
+            self._cleared = set(filter(shared.links.usable, self._cleared))
+            self._question += 1
+        elif not shared.is_lagging or shared.now_s < self._poll_s:
+            return
+        self._poll_s = shared.now_s + _POLL_S
+        for link in self._update():
+            shared.effects.send(link.connection, (LAG, self._question))
+
+    def asked(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
+        """Tell a peer whether it lacks writes that this node coordinated."""
+        link = self.shared.links.link(peer)
+        if link.missed_ms and self.is_repaired(peer, link.missed_ms):
+            link.missed_ms = 0
+        link.asked_on = connection
+        self.shared.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms)))
+
+    def answered(self, peer: NodeId, message: Message) -> None:
+        """Take a peer's answer, or its notice of a missed write."""
+        if message[2]:
+            self._cleared.discard(peer)
+        elif message[1] == self._question:
+            self._cleared.add(peer)
+        self._update()
+
+    def _update(self) -> list[Link]:
+        """Set the flag, and return the links to the peers in doubt."""
+        links = self.shared.links.by_node.values() if self.shared.cluster_version >= 2 else ()
+        doubted = [link for link in links if link.usable() and link.node_id not in self._cleared]
+        self.shared.is_lagging = bool(doubted)
+        return doubted

@@ -1,0 +1,70 @@
+"""A coordinator that has missed a write neither serves the old value nor loses a newer write to the missed one."""
+
+import pytest
+
+from dynacache.types import Level
+from dynacache.wire.messages import DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, SET
+from tests.fake_cluster import FakeCluster
+
+LEVELS = [Level.QUORUM, Level.STRICT_QUORUM]
+
+
+def missed(request, skew_ms=0):
+    """Return a cluster and the owner that missed a request, whose coordinator has since crashed."""
+    cluster = FakeCluster(repair=False)
+    first, second, _ = cluster.owners(b"k")
+    cluster.cut_link(first, second)
+    cluster.wall_offset_ms[first] = skew_ms
+    assert cluster.ask(first, request, 0.005)
+    cluster.kill(first)
+    return cluster, second
+
+
+def value(cluster, name, level=Level.STRICT_QUORUM, key=b"k"):
+    reply = cluster.ask(name, [GET, key, level], 0.06)
+    return None if reply[0] == MISS else reply[3]
+
+
+@pytest.mark.parametrize("level", LEVELS)
+@pytest.mark.parametrize("skew_ms", [0, 20, 400])
+@pytest.mark.parametrize("earlier", [[SET, b"k", 0, b"\x01"], [DELETE, b"k"], [INCREMENT, b"k", 5]])
+def test_the_later_set_wins(earlier, skew_ms, level):
+    cluster, name = missed(list(earlier), skew_ms)
+    assert cluster.ask(name, [SET, b"k", 0, b"\x02", level])[::2] == [DONE, True]
+    assert value(cluster, name) == b"\x02"
+
+
+@pytest.mark.parametrize("level", LEVELS)
+def test_the_old_value_does_not_return_when_the_new_one_expires(level):
+    cluster, name = missed([SET, b"k", 0, b"\x01"])
+    cluster.ask(name, [SET, b"k", 0, b"\x02", level, 0, 500], 3)
+    assert cluster.holders(b"k") == list(cluster.nodes), "a tombstone, as another replica may hold the old value"
+    assert value(cluster, name) is None
+
+
+def test_writing_again_keeps_the_order_of_a_pipeline_and_reports_the_final_version():
+    cluster, name = missed([SET, b"k", 0, b"\x01"], 400)
+    _, last = cluster.ask_many(name, [[SET, b"k", 0, b"\x02"], [SET, b"k", 0, b"\x03", 0, 0, 0, FLAG_METADATA]])
+    read = cluster.ask(name, [GET, b"k", Level.STRICT_QUORUM, 0, FLAG_METADATA])
+    assert (read[3], read[4]["c"]) == (b"\x03", last[3]["c"])
+
+
+@pytest.mark.parametrize("fault", ["pause", "partition"])
+def test_a_returning_node_consults_a_quorum_until_it_has_caught_up(fault):
+    cluster = FakeCluster()
+    away, other, third = cluster.owners(b"n")
+    cluster.ask_many(away, [[SET, b"v", 1, b"old"], [SET, b"d", 1, b"old"], [INCREMENT, b"n", 1]])
+    if fault == "pause":
+        cluster.paused.add(away)
+    else:
+        cluster.cut_link(away, other)
+        cluster.cut_link(away, third)
+    cluster.run(15)
+    cluster.ask_many(other, [[SET, b"v", 1, b"new"], [DELETE, b"d"], [SET, b"w", 1, b"new"], [INCREMENT, b"n", 100]])
+    cluster.paused.clear()
+    cluster.heal()
+    assert [value(cluster, away, Level.ONE, key) for key in (b"v", b"d")] == [b"new", None]
+    assert cluster.ask(away, [INCREMENT, b"n", 1])[2] == 102
+    cluster.run(10)
+    assert not any(node.shared.is_lagging for node in cluster.nodes.values())
+    assert cluster.ask(away, [GET, b"w"], 0)[3] == b"new"
