@@ -66,7 +66,7 @@ class Reader:
                 record is None
                 and level != Level.ALL
                 and self._one_more_is_enough(route, level)
-                and store.missing(partition, key) is None
+                and not store.missing(partition, key)
             ):
                 item = (connection, rid, key, None, 0, partition, level, timeout_ms)
                 self.asker.ask(self._peer(route), timeout_ms, key, None, item)

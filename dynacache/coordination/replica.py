@@ -18,6 +18,7 @@ import attrs
 
 from dynacache.coordination.rivals import find_rival
 from dynacache.coordination.shared import Shared
+from dynacache.coordination.watermarks import absence_for_peer, refusal
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.placement.partitions import key_hash, partition_of_key
@@ -110,7 +111,10 @@ class Replica:
                     raise InvalidRequest("malformed record")
                 if rivals is not None and (rival := find_rival(shared, partition, key, record)):
                     rivals.append((index >> 1, rival))
-                merge(partition, key, record)
+                if not shared.store.doubts(partition, key, record):
+                    merge(partition, key, record)
+                elif (code := refusal(shared, record)) is not None:
+                    refused = [*(refused or ()), [index >> 1, code]]
             except DynacacheError as error:
                 refused = _except(refused, index, error)
         if shared.hints.total_bytes:
@@ -209,7 +213,7 @@ class Replica:
             if prefix is not None and is_large(record):
                 return answer(record, prefix) if is_sketch(prefix) else ASK_WITH_A_SKETCH
             return packed.wire(record)
-        return shared.store.missing(partition, key)
+        return absence_for_peer(shared, partition, key)
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace; raises ``InvalidRequest`` for one that there is not."""

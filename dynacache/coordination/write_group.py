@@ -24,6 +24,7 @@ from dynacache.coordination.routes import Route, Target
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.tally import Tally
 from dynacache.coordination.timeline import timeout_class_ms
+from dynacache.coordination.watermarks import BELOW_WATERMARK
 from dynacache.errors import NeedsWhole, OutOfMemory, ReplicasFull, UncertainError, Unconfirmed, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
@@ -36,6 +37,7 @@ BULK_BYTES = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
 
 _RESEND_LIMIT = 3
+_UNCOUNTED = {TAKEN_UNCOUNTED: "its copy is stale", BELOW_WATERMARK: "it may have evicted a newer version"}
 
 
 @attrs.define(eq=False)
@@ -297,7 +299,7 @@ class WriteGroup:
                 solo._acknowledged(target)
                 continue
             solo._refusals[target.node_id] = code
-            if code != TAKEN_UNCOUNTED:
+            if code not in _UNCOUNTED:
                 solo._hint(target)
         if self.tally.add(target.node_id, target.stands_for) and not self.answered:
             self._answer()
@@ -368,7 +370,7 @@ class WriteGroup:
 def _unconfirmed(refusals: dict[NodeId, int], counted: int, needed: int) -> UncertainError:
     """Return what a client is told when all have answered and too few took its write."""
     reasons = [
-        f"{node}: {'its copy is stale' if code == TAKEN_UNCOUNTED else type(error_from_code(code, '')).__name__}"
+        f"{node}: {_UNCOUNTED.get(code) or type(error_from_code(code, '')).__name__}"
         for node, code in sorted(refusals.items())
     ]
     text = f"{counted} of {needed} replicas took the write, and keep it; not counted: {', '.join(reasons)}"

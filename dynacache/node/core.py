@@ -379,10 +379,11 @@ class Node:
         self.transfer = transfer_of(self)
         self.members.place_learned = self.begin_warming
         self.exchange = exchange = Exchange(port, config.repair, engine, self.news, config.storage.gc_grace_max_ms)
-        exchange.ground.reconcile = Reconciler(self.shared, self.reader).reconcile
+        reconciler = Reconciler(self.shared, self.reader)
+        exchange.ground.reconcile, exchange.ground.verify = reconciler.reconcile, reconciler.verify
         exchange.ground.has_heard = self.catalogue_sync.has_heard
         self.lag = LagWatch(self.shared, exchange.is_repaired)
-        engine.confirmed = exchange.is_clean
+        engine.confirmed, engine.replicated_ms = exchange.is_clean, exchange.replicated_ms
         self.transfer.ended = exchange.synced
         self.ring = RingChange(
             port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave

@@ -279,7 +279,7 @@ def test_a_replica_without_the_collection_is_sent_the_whole_and_takes_all_at_onc
     cluster.seen.clear()
     reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], [TOUCH, C, 1], name=first)
     assert reply[2] == [2]
-    reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], name=first, level=Level.ALL)
+    reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], name=first)
     assert reply[2] is None
     assert [message[6][::2] for _, target, _, message in cluster.seen if message[0] == WRITE and target == second] == [
         [A, B],
@@ -301,7 +301,7 @@ def test_a_replica_that_evicts_the_collection_to_make_room_takes_nothing_before_
     full = cluster.nodes[second].engine
     full.set_limit(full.used_bytes + 4_000)
     assert cluster.record(second, B) is not None
-    cluster.ask(first, [BATCH, [put(A, bytes(10_000)), [*add, [[b"x"]]]], Level.ALL], 0.015)
+    cluster.ask(first, [BATCH, [put(A, bytes(10_000)), [*add, [[b"x"]]]], Level.QUORUM], 0.015)
     assert cluster.record(second, B) is None
     assert cluster.record(second, A) is None
     cluster.run(0.1)

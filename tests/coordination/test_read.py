@@ -29,7 +29,7 @@ RAW = 1
 
 def _loaded(config: Config | None = None) -> FakeCluster:
     cluster = FakeCluster(3, config or Config())
-    cluster.ask_many("n1", [[SET, b"key %d" % index, RAW, b"value %d" % index, Level.ALL] for index in range(40)])
+    cluster.ask_many("n1", [[SET, b"key %d" % index, RAW, b"value %d" % index, Level.QUORUM] for index in range(40)])
     cluster.seen.clear()
     return cluster
 

@@ -43,7 +43,7 @@ def test_the_copy_that_has_what_the_session_saw_answers_alone() -> None:
     assert written[0] == DONE
     reply = get(cluster, "n1", written[3]["v"])
     assert (reply[0], reply[3]) == (VALUE, b"value")
-    assert (alone(cluster), asked(cluster)) == (1, 0)
+    assert (alone(cluster), asked(cluster)) == (1, 1), "only the write has read"
     assert parse_mark(reply[4]["v"])[1] == parse_mark(written[3]["v"])[1]
 
 
@@ -51,7 +51,7 @@ def test_a_session_that_remembers_nothing_of_a_key_asks_a_strict_quorum() -> Non
     cluster = FakeCluster(3)
     put(cluster, "n1", b"value")
     assert get(cluster, "n2", NEW)[3] == b"value"
-    assert (alone(cluster), asked(cluster)) == (0, 1)
+    assert (alone(cluster), asked(cluster)) == (0, 2), "the write and the read"
 
 
 def test_a_copy_that_is_behind_or_ahead_does_not_answer_alone() -> None:
@@ -158,7 +158,7 @@ def test_the_copy_whose_collection_a_session_saw_answers_alone() -> None:
     assert alone(cluster) == 1
     before = asked(cluster)
     call(cluster, "n1", mark, "set.add", [b"b"])
-    assert asked(cluster) == before, "who holds what the session saw changes it at once"
+    assert asked(cluster) == before + 1, "a strict write always reads first"
     assert call(cluster, "n2", mark, "set.size")[0] == 2
     assert alone(cluster) == 1
 

@@ -113,7 +113,7 @@ def test_what_is_given_up_ends_uncertain_also_what_this_turn_has_gathered() -> N
     cluster = FakeCluster(3)
     cluster.run(1.0)
     cluster.paused.update(("n2", "n3"))
-    assert cluster.ask("n1", [SET, b"begun", RAW, b"value", Level.ALL, 30_000, 0, 0, 0, None, b"id"], 0.0) is None
+    assert cluster.ask("n1", [SET, b"begun", RAW, b"value", Level.QUORUM, 30_000, 0, 0, 0, None, b"id"], 0.0) is None
     writer, shared = cluster.nodes["n1"].writer, cluster.nodes["n1"].shared
     shared.effects = effects = Effects()
     partition = key_hash(b"gathered") >> shared.partition_shift

@@ -103,7 +103,7 @@ def test_a_link_that_ends_is_stood_in_for_at_once() -> None:
 def test_a_level_not_reached_by_the_deadline_is_maybe_applied() -> None:
     cluster = FakeCluster(3)
     cluster.paused = {"n2", "n3"}
-    reply = cluster.ask("n1", _set(b"key", b"value", Level.ALL, 200), 0.3)
+    reply = cluster.ask("n1", _set(b"key", b"value", Level.QUORUM, 200), 0.3)
     assert reply[0] == ERROR
     assert reply[2] == TimedOut.code
     assert TimedOut.definite is False
