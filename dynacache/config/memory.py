@@ -38,8 +38,8 @@ class MemoryConfig:
     up. More tolerates longer absence of other nodes."""
 
     buffers_share: float = attrs.field(default=0.05, validator=_share)
-    """Part of the limit for messages that wait to be sent to clients. Beyond it no client is read that has output
-    waiting, until half of it has left."""
+    """Part of the limit for client requests and replies in flight, up to 32 MiB. Beyond it large requests wait, and
+    clients that hold it without reading are disconnected."""
 
     floor_share: float = attrs.field(default=0.5, validator=_share)
     """Part of its first size below which the store is not made smaller, though resident memory does not follow; then

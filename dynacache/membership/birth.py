@@ -11,17 +11,32 @@ candidate it knows of has answered it. A founder killed and started again with a
 cluster (the agreement, its proof and its fault model: ``founding``). Where a seed has not answered yet a founder waits,
 it does not guess; ``waiting`` says for what.
 
+A sole founder has nobody to agree with, so its restart is handled apart. Its members call it often while it is away,
+and it listens for them briefly before it creates a cluster. If they reach it later, while it is still alone, it gives
+the new cluster up (``former_cluster``, ``rejoin``).
+
+A process whose name is registered at another address asks that address first, and fails if the name is in use there.
+
 Limit: with more candidates than founders, give each of them all addresses as seeds. A founder that comes back without
 seeds could otherwise meet a newcomer before a member of its cluster calls on it, and found another one with it.
 
 Why no disk: a cache may run without one, so the memory of the others is the only memory a restarted node can have.
 """
 
+from collections import deque
 from collections.abc import Iterator
+from contextlib import suppress
 
 import attrs
 
-from dynacache.errors import ClusterMismatch, DynacacheError, NoSeedNorFounders, SeedsUnreachable, StartupError
+from dynacache.errors import (
+    AddressInUse,
+    ClusterMismatch,
+    DynacacheError,
+    NoSeedNorFounders,
+    SeedsUnreachable,
+    StartupError,
+)
 from dynacache.membership.birth_messages import (
     REASON_LIMIT_CHARACTERS,
     Asking,
@@ -35,6 +50,7 @@ from dynacache.membership.birth_messages import (
 )
 from dynacache.membership.birth_outcome import PLACELESS, BirthOutcome, Born, Failed, Joined, outcome_of
 from dynacache.membership.founding import Founding
+from dynacache.parsing import format_address
 from dynacache.placement.birth_record import MAX_FOUNDERS, BirthRecord, Candidate
 from dynacache.placement.checks import WireValueError, integer
 from dynacache.placement.partitions import DEFAULT_PARTITION_COUNT, partition_shift
@@ -45,6 +61,7 @@ __all__ = [
     "ANNOUNCE_INTERVAL_S",
     "ASK_INTERVAL_S",
     "ASK_TIMEOUT_S",
+    "REJOIN_WAIT_S",
     "Address",
     "AskState",
     "Birth",
@@ -60,6 +77,9 @@ ASK_TIMEOUT_S = 2.0
 """An address that neither answered nor failed is asked again after this."""
 ANNOUNCE_INTERVAL_S = 2.0
 """After the birth, one member is asked in this interval, whatever the size of the cluster."""
+REJOIN_WAIT_S = 0.5
+"""Time for the members of a restarted sole founder to call it twice, at ``ASK_INTERVAL_S``."""
+_UNRELATED_LIMIT = 64
 
 Address = tuple[str, int]
 
@@ -91,7 +111,14 @@ class Birth:
     replication_factor: int = 3
     expected_cluster_id: bytes | None = None  # then nothing is founded, and no other cluster joined
     join_timeout_s: float = 10.0
+    rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
     outcome: BirthOutcome | None = attrs.field(default=None, init=False)
+    former_cluster: Known | None = attrs.field(default=None, init=False)
+    """The cluster that this sole founder belongs to after all. The runtime discards its node and calls ``rejoin``."""
+    _listens_until_s: float | None = attrs.field(default=None, init=False)
+    _unrelated: deque[bytes] = attrs.field(factory=lambda: deque(maxlen=_UNRELATED_LIMIT), init=False)
+    _name_check: tuple[Address, Known] | None = attrs.field(default=None, init=False)
+    """The address that may be using this node's name, and the cluster to join if it is not."""
     _me: Candidate = attrs.field(init=False)
     _founding: Founding | None = attrs.field(default=None, init=False)
     _connected: frozenset[NodeId] = attrs.field(default=frozenset(), init=False)
@@ -101,6 +128,7 @@ class Birth:
     _note: str = attrs.field(default="", init=False)
     _deadline_s: float | None = attrs.field(default=None, init=False)
     _announce_at: float | None = attrs.field(default=None, init=False)
+    _call_founder_at: float = attrs.field(default=float("-inf"), init=False)
     _announced: NodeId = attrs.field(default="", init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -117,20 +145,40 @@ class Birth:
         if self.expected_cluster_id is None:
             numbers = Numbers(self.founders, self.partition_count, self.replication_factor)
             self._founding = Founding(self._me, numbers)
-            self._advance()
+            if self.founders == 1 and not self.seeds and self.rejoin_wait_s:
+                self._listens_until_s = float("inf")  # until the first tick
+            else:
+                self._advance()
 
     # What the runtime calls
+
+    @property
+    def cluster_id(self) -> bytes:
+        """The cluster id for handshakes; empty while it is unknown."""
+        if isinstance(self.outcome, Born | Joined):
+            return self.outcome.record.cluster_id
+        return self.expected_cluster_id or b""
+
+    @property
+    def is_listening(self) -> bool:
+        """Whether this sole founder is still waiting for former members to call."""
+        return self._listens_until_s is not None
 
     def tick(self, now_s: float) -> list[AskState]:
         """Return whom to ask now. Call it at ``next_deadline``, after the birth too."""
         if self._deadline_s is None:
             self._deadline_s = now_s + self.join_timeout_s
+        if self._listens_until_s is not None:
+            self._listens_until_s = min(self._listens_until_s, now_s + self.rejoin_wait_s)
+            if now_s >= self._listens_until_s:
+                self._listens_until_s = None
+                self._advance()
         if self.outcome is None and self.founders is None and now_s >= self._deadline_s:
             self._fail(SeedsUnreachable(f"no seed led to a cluster: {self._seed_reasons()}"))
         if isinstance(self.outcome, Failed):
             return []
         if self.outcome is not None:
-            return list(self._announce(now_s, self.outcome.table))
+            return [*self._announce(now_s, self.outcome.table), *self._call_founder(now_s)]
         targets = self._targets()
         self._ask_at = {address: self._ask_at.get(address, now_s) for address in targets}
         due = [address for address in targets if self._ask_at[address] <= now_s]
@@ -145,7 +193,9 @@ class Birth:
         if isinstance(self.outcome, Failed):
             return float("inf")
         if self.outcome is not None:
-            return float("-inf") if self._announce_at is None else self._announce_at
+            return float("-inf") if self._announce_at is None else min(self._announce_at, self._call_founder_at)
+        if self._listens_until_s is not None:
+            return self._listens_until_s
         join_deadline = self._deadline_s if self.founders is None else float("inf")
         return min((join_deadline, *self._ask_at.values()))
 
@@ -155,6 +205,8 @@ class Birth:
             decoded = decode(message)
         except WireValueError as error:
             return encode(Refused(str(error)[:REASON_LIMIT_CHARACTERS]))
+        if self.is_listening:
+            return encode(Refused("it is starting"))
         self._receive(now_s, None, decoded)
         return self._state()
 
@@ -179,6 +231,7 @@ class Birth:
         self._postpone(now_s, address)
         if self.outcome is None and (address in self.seeds or address in self._ask_at):
             self._reasons[address] = reason
+        self._check_name(address, None)
 
     def set_table(self, table: MemberTable) -> None:
         """Give the present member table, which answers carry from now on; only after the birth."""
@@ -193,17 +246,78 @@ class Birth:
         """Return in one sentence what the birth waits for; empty once there is an outcome."""
         if self.outcome is not None:
             return ""
+        if self.is_listening:
+            return "waiting for members of a former cluster"
+        if self._name_check is not None:
+            return f"checking whether {_shown(self._name_check[0])} still uses the name {self.node_id}"
         if self._founding is None:
             return f"waiting for a cluster: {self._seed_reasons()}"
         return f"{self._waiting_founder(self._founding)}{self._note}"
+
+    # The restart of a sole founder
+
+    def may_rejoin(self, cluster_id: bytes) -> bool:
+        """Return whether another cluster could be the one that this node founded before a restart."""
+        is_alone = self.is_listening or (isinstance(self.outcome, Born) and len(self.outcome.table.entries) == 1)
+        return is_alone and cluster_id not in (b"", self.cluster_id, *self._unrelated)
+
+    def handle_foreign_request(self, cluster_id: bytes, message: object) -> None:
+        """Take a bootstrap message from an authenticated member of another cluster."""
+        try:
+            known = decode(message)
+        except WireValueError:
+            return
+        if not isinstance(known, Known) or not self.may_rejoin(cluster_id):
+            return
+        if [name for name, _ in known.record.founders] != [self.node_id] or not self._is_owner_in(known.table):
+            self._unrelated.append(cluster_id)
+        elif self.is_listening:
+            self._listens_until_s = None
+            self._settle(known.record, known.table)
+        else:
+            self.former_cluster = known
+
+    def handle_foreign_table(self, cluster_id: bytes, table: object) -> None:
+        """Take the table that opens another cluster's link. Only owners are sent a bootstrap message to decide on."""
+        with suppress(WireValueError):
+            if not self._is_owner_in(MemberTable.from_wire(table)):
+                self._unrelated.append(cluster_id)
+
+    def rejoin(self) -> None:
+        """Replace the outcome by a place in ``former_cluster``, as a new incarnation."""
+        known, self.former_cluster = self.former_cluster, None
+        assert known is not None
+        assert isinstance(self.outcome, Born)
+        me = attrs.evolve(self._me, incarnation=self.outcome.entry.generation + 1)
+        self.outcome = outcome_of(known.record, known.table, me)
+
+    def _is_owner_in(self, table: MemberTable) -> bool:
+        entry = table.entries.get(self.node_id)
+        return entry is not None and entry.state not in PLACELESS and (entry.host, entry.port) == (self.host, self.port)
+
+    def _call_founder(self, now_s: float) -> Iterator[AskState]:
+        """Call a sole founder that is away often enough to reach it before it creates another cluster."""
+        assert isinstance(self.outcome, Born | Joined)
+        if now_s < self._call_founder_at:
+            return
+        (name, _), *others = self.outcome.record.founders
+        if others or name == self.node_id:
+            self._call_founder_at = float("inf")
+            return
+        self._call_founder_at = now_s + ASK_INTERVAL_S
+        entry = self.outcome.table.entries.get(name)
+        if entry is not None and entry.state not in PLACELESS and name not in self._connected:
+            yield AskState((entry.host, entry.port), self._state())
 
     # How a message is taken in
 
     def _receive(self, now_s: float, address: Address | None, message: BirthMessage) -> None:
         if self.outcome is not None:
             return
-        if isinstance(message, Known):
-            self._adopt(address, message)
+        if self._name_check is not None:
+            self._check_name(address, message)
+        elif isinstance(message, Known):
+            self._adopt(now_s, address, message)
         elif isinstance(message, Standing):
             if self._founding is None:
                 if address in self.seeds:  # a cluster is being born there: give it the time it takes
@@ -224,13 +338,15 @@ class Birth:
         founding.advance(may_promise=self._answered_seeds.issuperset(self.seeds))
         if founding.name_taken_by is not None:
             rival = founding.name_taken_by
-            self._fail(StartupError(f"the name {rival.node_id} is taken by a node at {rival.host}:{rival.port}"))
+            self._fail(
+                StartupError(f"the name {rival.node_id} is taken by a node at {_shown((rival.host, rival.port))}")
+            )
         elif founding.decided is not None:
             numbers = (self.partition_count, self.replication_factor)
             record = BirthRecord.of_candidates(founding.decided, *numbers)
             self._settle(record, record.first_table(founding.decided))
 
-    def _adopt(self, address: Address | None, known: Known) -> None:
+    def _adopt(self, now_s: float, address: Address | None, known: Known) -> None:
         expected = self.expected_cluster_id
         if expected is not None and known.record.cluster_id != expected:
             if address is not None:
@@ -238,6 +354,22 @@ class Birth:
                 self._fail(ClusterMismatch(f"{_shown(address)} is of cluster {found}, expected {expected.hex()}"))
         elif address is not None or self.node_id in known.table.entries:
             # A cluster that calls on us unasked is ours only if we have a place there.
+            entry = known.table.entries.get(self.node_id)
+            if entry is None or (entry.host, entry.port) == (self.host, self.port):
+                self._settle(known.record, known.table)
+            else:
+                self._name_check = (entry.host, entry.port), known
+                self._ask_at, self._deadline_s = {(entry.host, entry.port): now_s}, float("inf")
+
+    def _check_name(self, address: Address | None, reply: BirthMessage | None) -> None:
+        """Fail if the name's registered address answers under that name; otherwise this is a restart elsewhere."""
+        if self._name_check is None or address != self._name_check[0]:
+            return
+        (holder, known), self._name_check = self._name_check, None
+        if isinstance(reply, Known) and (reply.node_id, reply.record) == (self.node_id, known.record):
+            text = f"the name {self.node_id} is in use by a running node at {_shown(holder)}"
+            self._fail(AddressInUse(f"{text}; choose another name, or stop that node first"))
+        else:
             self._settle(known.record, known.table)
 
     def _differ(self, address: Address | None, other: Standing, mine: Numbers) -> None:
@@ -263,6 +395,8 @@ class Birth:
         return encode(Asking(self.node_id) if self._founding is None else self._founding.standing())
 
     def _targets(self) -> list[Address]:
+        if self._name_check is not None:
+            return [self._name_check[0]]
         candidates = () if self._founding is None else self._founding.candidates
         addresses = dict.fromkeys((*self.seeds, *((candidate.host, candidate.port) for candidate in candidates)))
         return [address for address in addresses if address != (self.host, self.port)]
@@ -309,4 +443,4 @@ class Birth:
 
 
 def _shown(address: Address) -> str:
-    return f"{address[0]}:{address[1]}"
+    return format_address(*address)

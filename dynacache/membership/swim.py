@@ -52,6 +52,7 @@ from dynacache.membership.rumours import RumourQueue
 from dynacache.membership.state import Address, Claim, Member, NodeState
 from dynacache.membership.statistics import Counters, MembershipStatistics
 from dynacache.membership.suspicion import SuspicionTable
+from dynacache.parsing import format_address
 
 __all__ = ["Swim"]
 
@@ -174,7 +175,7 @@ class Swim:
         if isinstance(packet, Rejection):
             counters.rejections[packet] += 1
             kind = NoteKind.VERSION_REJECTED if packet is Rejection.VERSION else NoteKind.PACKET_REJECTED
-            self._outbox.note(kind, f"{address[0]}:{address[1]}", packet.value)
+            self._outbox.note(kind, format_address(*address), packet.value)
             return self._end()
         counters.messages_skipped += packet.skipped
         self._evidence.take_all(packet.messages, address)

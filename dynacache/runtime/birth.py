@@ -33,6 +33,7 @@ from dynacache.events import (
     Received,
 )
 from dynacache.membership.birth import ASK_TIMEOUT_S, AskState, Birth, BirthOutcome, Failed
+from dynacache.parsing import format_address
 from dynacache.runtime.entropy import monotonic_now
 from dynacache.runtime.exchange import ask
 from dynacache.types import Instant, Role
@@ -118,17 +119,19 @@ class BirthDriver:
         return outcome
 
     async def announce(self) -> None:
-        """After the birth: go on asking as the machine wishes, for ever."""
+        """After the birth: go on asking as the machine wishes. Return if it finds a former cluster to rejoin."""
         async with trio.open_nursery() as nursery:
-            while True:
+            while self.birth.former_cluster is None:
                 await self._step(nursery)
+            nursery.cancel_scope.cancel()
 
     async def _step(self, nursery: trio.Nursery) -> None:
         """Send the questions that are due, then wait for news or for the next ones."""
         self._news = trio.Event()
+        before = self.birth.outcome
         for question in self.birth.tick(monotonic_now()):
             nursery.start_soon(self._ask, question)
-        if isinstance(self.birth.outcome, Failed):
+        if self.birth.outcome is not before or isinstance(before, Failed):
             return
         wait_s = self.birth.next_deadline() - monotonic_now()
         with trio.move_on_after(max(0.01, min(wait_s, WAITING_NOTE_INTERVAL_S))):
@@ -156,8 +159,8 @@ class BirthDriver:
 
     def _note_refusal(self, address: Address, error: DynacacheError) -> None:
         if address not in self._refused:
-            fields = {"address": f"{address[0]}:{address[1]}", "reason": str(error)}
+            fields = {"address": format_address(*address), "reason": str(error)}
             self.note(Note("birth.refused", fields, "warning"))
         self._refused[address] = error
         if not self._answered and self.birth.outcome is None and self._refused.keys() >= set(self.birth.seeds):
-            self._fatal = type(error)(f"{address[0]}:{address[1]}: {error}")
+            self._fatal = type(error)(f"{format_address(*address)}: {error}")

@@ -44,7 +44,8 @@ PAUSE_NOTICE_S: Final = 0.005
 
 
 def calm() -> None:
-    """Freeze what exists and let only young collections start by themselves. Call once, when the start is done."""
+    """Freeze what exists and let only young collections start by themselves. Call when the start is done."""
+    gc.unfreeze()  # a node that rejoined has left its predecessor behind
     gc.collect()
     gc.freeze()
     gc.set_threshold(YOUNG_THRESHOLD, MIDDLE_THRESHOLD, FULL_NEVER)

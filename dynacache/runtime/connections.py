@@ -4,7 +4,8 @@ What: the socket, the reader of frames, the unsent output, and the moments that 
 owns the connections and moves bytes; nothing here waits, sends or receives.
 
 Invariant: `output_bytes` is the sum of the lengths in `output`; a connection is watched for writability exactly while
-that is above 0. Before the hello is done a frame may hold at most `HELLO_LIMIT_BYTES`, and nothing reaches the node.
+that is above 0 or it `wants_room`. A stranger's frame may hold at most `HELLO_LIMIT_BYTES`, and before the hello is
+done nothing reaches the node.
 
 Why numbers: a connection is named by a number that is never used again, while the kernel reuses descriptors at once. An
 effect for a connection that has ended in the meantime therefore meets nobody instead of somebody else.
@@ -19,6 +20,7 @@ import attrs
 from dynacache.config import NetworkConfig
 from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.events import ConnectionId, Message
+from dynacache.membership.rejoin import NodeAcceptor
 from dynacache.runtime.poller import READABLE
 from dynacache.types import NodeId, Role
 from dynacache.wire.framing import FrameReader
@@ -29,6 +31,7 @@ __all__ = ["LINGER_S", "Connection", "advance_hello", "overdue"]
 
 LINGER_S = 2.0
 """Seconds a closed connection may take to send what is left and to hear that the other end is done."""
+_STREAM_ABOVE_BYTES = 16 * 1024
 
 
 def _ignore(_: DynacacheError | None) -> None:
@@ -64,6 +67,16 @@ class Connection:
     high_water_bytes: int = attrs.field(default=FRAME_LIMIT_BYTES, init=False)
     blocked: bool = attrs.field(default=False, init=False)
     """Output passed the high-water mark and has not drained to half of it yet."""
+    paused: bool = attrs.field(default=False, init=False)
+    """Admission control does not want it read."""
+    wants_room: bool = attrs.field(default=False, init=False)
+    """Requests wait for the socket to become writable."""
+    progress_s: float = attrs.field(default=0.0, init=False)
+    """When its buffers last moved."""
+    guess_bytes: int = attrs.field(default=0, init=False)
+    """Recent size of replies that could not be estimated; 0 before the first."""
+    is_client: bool = attrs.field(default=False, init=False)
+    """A client has finished its hello here."""
     heard_s: float = attrs.field(init=False)
     """When bytes last came."""
     frame_began_s: float | None = attrs.field(default=None, init=False)
@@ -79,11 +92,6 @@ class Connection:
         self.receive_into, self.feed = self.socket.recv_into, self.reader.feed
         self.outbound = isinstance(self.hello, Initiator)
 
-    @property
-    def is_client(self) -> bool:
-        """Whether a client has finished its hello here."""
-        return self.hello is None and self.role is Role.CLIENT
-
     def admit(self, network: NetworkConfig) -> None:
         """The hello is done: take over what it proved and lift the limits of a stranger."""
         hello = self.hello
@@ -94,7 +102,8 @@ class Connection:
         self.role = hello.role
         self.node_id = hello.peer_node_id if self.outbound or self.role is not Role.CLIENT else None
         self.reader.limit_bytes = FRAME_LIMIT_BYTES
-        is_client = self.role is Role.CLIENT
+        self.reader.stream_above_bytes = _STREAM_ABOVE_BYTES
+        self.is_client = is_client = self.role is Role.CLIENT
         if not is_client:
             self.reader.element_limit_count = ELEMENT_LIMIT_COUNT
         self.high_water_bytes = network.client_high_water_bytes if is_client else network.peer_high_water_bytes
@@ -117,6 +126,8 @@ def advance_hello(connection: Connection, data: bytes) -> list[Message]:
         if hello.done:
             _check_name(connection, hello)
             break
+        if isinstance(hello, NodeAcceptor) and hello.awaits_table:
+            reader.limit_bytes = FRAME_LIMIT_BYTES
         messages = reader.feed_one(b"")
     return replies
 
@@ -135,7 +146,7 @@ def overdue(connection: Connection, now_s: float, network: NetworkConfig) -> str
         late = now_s - connection.opened_s > network.hello_timeout_s
         return f"no hello within {network.hello_timeout_s:g} s" if late else None
     reader = connection.reader
-    if not reader.pending_bytes:
+    if not reader.pending_bytes or connection.paused:
         connection.frame_began_s = None
     elif connection.frame_began_s is None or connection.frames_seen != reader.frames:
         connection.frame_began_s, connection.frames_seen = now_s, reader.frames

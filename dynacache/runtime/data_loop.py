@@ -43,9 +43,12 @@ from dynacache.events import (
     Stopped,
     TrimMemory,
 )
+from dynacache.runtime.admission import Admission
+from dynacache.runtime.connections import Connection
 from dynacache.runtime.entropy import instant_now, monotonic_now
 from dynacache.runtime.gossip import GossipSocket
 from dynacache.runtime.listener import Listener
+from dynacache.runtime.memory import BUFFERS_LIMIT_BYTES
 from dynacache.runtime.pauses import PauseWatch
 from dynacache.runtime.poller import WRITABLE
 from dynacache.runtime.transport import Transport
@@ -113,7 +116,9 @@ class DataLoop:
     gossip: GossipSocket | None = None
     linger_s: float = 0.0
     """How long the loop itself blocks for more before it lets Trio wait; only for a process that does nothing else."""
+    buffer_bytes: int = BUFFERS_LIMIT_BYTES
 
+    admission: Admission = attrs.field(init=False)
     throttled: bool = attrs.field(default=False, init=False)
     """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
     as ever: one link carries the replicas and acknowledgements of all clients."""
@@ -133,6 +138,7 @@ class DataLoop:
     def __attrs_post_init__(self) -> None:
         """Watch the listening and the gossip socket, and sweep at least twice within the shortest deadline."""
         network = self.network
+        self.admission = Admission(self.transport, self.buffer_bytes)
         self._buffer = memoryview(bytearray(network.receive_bytes))
         shortest_s = min(network.hello_timeout_s, network.frame_timeout_s, network.idle_timeout_s)
         self._sweep_interval_s = max(0.02, min(SWEEP_INTERVAL_S, shortest_s / 2))
@@ -161,6 +167,7 @@ class DataLoop:
         return {
             "network_received_bytes": self._received_bytes,
             "network_sent_bytes": self.transport.sent_bytes,
+            "clients_disconnected_stalled": self.admission.disconnected,
             "pause_recent_ms": round(self._pauses.recent_s(monotonic_now()) * 1000, 3),
             "pauses_long": self._pauses.long,
         }
@@ -241,6 +248,9 @@ class DataLoop:
         if now_s - self._due_s > LAG_NOTICE_S:
             self._note_lag(now_s - self._due_s)
         received = self._receive_all(events, now_s) if events else []
+        admission = self.admission
+        if admission.flows:
+            received += admission.resume(now_s)
         pending = self.transport.inputs
         inputs = pending.copy()
         pending.clear()
@@ -248,13 +258,16 @@ class DataLoop:
         if now_s >= self._sweep_due_s:
             self._sweep(now_s)
         due_s = self.core.next_deadline()
+        if admission.flows:
+            ended_s = monotonic_now()
+            due_s = min(due_s, max(ended_s, admission.next_deadline(ended_s)))
         self._due_s = min(self._sweep_due_s, due_s)
 
     def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
         received: list[tuple[ConnectionId, list[Message]]] = []
-        transport = self.transport
+        transport, admission = self.transport, self.admission
         by_descriptor, buffer = transport.by_descriptor, self._buffer
-        portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else None
+        portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else buffer
         limit_bytes = budget_bytes = self.network.turn_limit_bytes
         for descriptor, mask in events:
             connection = by_descriptor.get(descriptor)
@@ -262,11 +275,14 @@ class DataLoop:
                 self._serve_special(descriptor)
                 continue
             if mask & WRITABLE:
-                transport.flush(connection)
+                self._serve_writable(connection, received)
             if mask == WRITABLE or budget_bytes <= 0:
                 continue
+            target = buffer
+            if connection.is_client:
+                target = buffer[: admission.read_limit(connection)] if admission.is_input_full else portion
             try:
-                count = connection.receive_into(buffer if portion is None or not connection.is_client else portion)
+                count = connection.receive_into(target)
             except BlockingIOError:
                 continue
             except OSError:
@@ -282,15 +298,22 @@ class DataLoop:
             except DynacacheError as error:
                 transport.refuse(connection, error)
                 continue
+            if connection.is_client and connection.open:
+                messages = admission.offer(connection, messages, count)
             if messages:
                 received.append((connection.number, messages))
         self._received_bytes += limit_bytes - budget_bytes
         return received
 
+    def _serve_writable(self, connection: Connection, received: list[Received]) -> None:
+        self.transport.flush(connection)
+        if messages := self.admission.writable(connection):
+            received.append((connection.number, messages))
+
     def _send_all(self, effects: Effects) -> None:
         if effects.shared:
             self._send_shared(effects)
-        send, by_number = self.transport.send, self.transport.by_number
+        send, by_number, flows = self.transport.send, self.transport.by_number, self.admission.flows
         for number, messages in effects.sends.items():
             connection = by_number.get(number)
             if connection is not None:
@@ -300,6 +323,8 @@ class DataLoop:
                     self.transport.close(connection, ProtocolError(str(error)))
                     continue
                 send(connection, frame)
+                if connection.output_bytes or number in flows:
+                    self.admission.sent(connection, messages, len(frame))
         if effects.datagrams and self.gossip is not None:
             self.gossip.send(effects.datagrams)
         for other in effects.others:
@@ -319,10 +344,11 @@ class DataLoop:
             for number in numbers:
                 chunks = chunks_of.get(number)
                 if chunks is None:
-                    own = sends.pop(number, None)
+                    own = sends.get(number)
                     chunks = chunks_of[number] = [pack_message(each) for each in own] if own else []
                 chunks.append(packed)
         for number, chunks in chunks_of.items():
+            own = sends.pop(number, [])
             connection = self.transport.by_number.get(number)
             if connection is not None:
                 try:
@@ -331,6 +357,8 @@ class DataLoop:
                     self.transport.close(connection, ProtocolError(str(error)))
                     continue
                 self.transport.send(connection, frame)
+                if connection.is_client:
+                    self.admission.sent(connection, own, len(frame))
 
     # The rare things.
 

@@ -13,6 +13,7 @@ import trio
 
 from dynacache.errors import ConnectionLost, DynacacheError, ProtocolError, error_from_code
 from dynacache.events import Address, Message
+from dynacache.parsing import format_address
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Initiator
@@ -29,7 +30,7 @@ async def dial(address: Address) -> trio.SocketStream:
     try:
         return await trio.open_tcp_stream(host, port)
     except (OSError, UnicodeError) as error:
-        raise ConnectionLost(f"cannot connect to {host}:{port}: {_reason(error)}") from error
+        raise ConnectionLost(f"cannot connect to {format_address(host, port)}: {_reason(error)}") from error
 
 
 async def ask(address: Address, hello: Initiator, question: Message, answer_kind: int) -> Message:
@@ -41,7 +42,7 @@ async def ask(address: Address, hello: Initiator, question: Message, answer_kind
         try:
             return await _converse(stream, hello, question, answer_kind)
         except trio.BrokenResourceError as error:
-            raise ConnectionLost(f"{address[0]}:{address[1]} closed the connection") from error
+            raise ConnectionLost(f"{format_address(*address)} closed the connection") from error
 
 
 async def _converse(stream: trio.SocketStream, hello: Initiator, question: Message, answer_kind: int) -> Message:

@@ -18,6 +18,7 @@ from typing import Final
 import attrs
 
 from dynacache.errors import AddressInUse
+from dynacache.parsing import format_address
 from dynacache.runtime.gossip import GossipSocket
 
 __all__ = [
@@ -117,7 +118,7 @@ def bind(host: str, port: int) -> tuple[Listener, GossipSocket]:
         except (OSError, UnicodeError) as error:
             if tries and isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
                 continue
-            raise AddressInUse(f"cannot listen on {host}:{port}: {_reason(error)}") from error
+            raise AddressInUse(f"cannot listen on {format_address(host, port)}: {_reason(error)}") from error
 
 
 def _bind_once(host: str, port: int) -> tuple[Listener, GossipSocket]:

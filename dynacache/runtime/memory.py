@@ -31,14 +31,18 @@ from dynacache.runtime.entropy import monotonic_now
 from dynacache.storage.governor import first_limit
 
 __all__ = [
+    "BUFFERS_LIMIT_BYTES",
     "MAPPED_ABOVE_BYTES",
     "TRIM_NOTICE_S",
     "ResidentMemory",
     "Trimmer",
+    "buffer_budget",
     "calm_allocator",
     "config_within",
 ]
 
+BUFFERS_LIMIT_BYTES: Final = 32 * 1024 * 1024
+"""The largest buffer budget; more would only make turns longer."""
 MAPPED_ABOVE_BYTES: Final = 128 * 1024
 """Blocks from this size on are mapped, and go back to the system the moment they are freed."""
 TRIM_NOTICE_S: Final = 0.01
@@ -156,6 +160,12 @@ class Trimmer:
         return True
 
 
+def buffer_budget(config: Config) -> int:
+    """Return the bytes that client requests and replies may occupy."""
+    share_bytes = int(config.memory.limit_bytes * config.memory.buffers_share)
+    return min(share_bytes or BUFFERS_LIMIT_BYTES, BUFFERS_LIMIT_BYTES, config.coordination.turn_reply_limit_bytes)
+
+
 def config_within(config: Config, resident_bytes: int | None) -> Config:
     """Return the configuration with what ``memory.limit_bytes`` leaves to the store and to hints; the same without it.
 
@@ -172,8 +182,11 @@ def config_within(config: Config, resident_bytes: int | None) -> Config:
         )
     hints = config.hints
     most_bytes = int(memory.limit_bytes * memory.hints_share)
+    # The backstop for replies that admission control underestimated, such as those to forwarded reads.
+    reply_bytes = min(config.coordination.turn_reply_limit_bytes, int(memory.limit_bytes * memory.buffers_share) or 1)
     return attrs.evolve(
         config,
+        coordination=attrs.evolve(config.coordination, turn_reply_limit_bytes=reply_bytes),
         storage=attrs.evolve(config.storage, limit_bytes=first_limit(memory, resident_bytes)),
         hints=attrs.evolve(
             hints,

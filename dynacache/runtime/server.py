@@ -24,11 +24,11 @@ import attrs
 import trio
 
 from dynacache.config import Config
-from dynacache.config.cluster import parse_address
 from dynacache.errors import (
     AddressInUse,
     AuthenticationFailed,
     ClusterMismatch,
+    ConnectionLost,
     DynacacheError,
     InvalidOption,
     StartupError,
@@ -45,8 +45,11 @@ from dynacache.events import (
     StopRequested,
     TrimMemory,
 )
-from dynacache.membership.birth import Birth, Born, Failed, Joined
+from dynacache.membership.birth import REJOIN_WAIT_S, Birth, Born, Failed, Joined
+from dynacache.membership.rejoin import NodeAcceptor
 from dynacache.node import Node
+from dynacache.node.reply_sizes import ReplySizes
+from dynacache.parsing import parse_address
 from dynacache.placement.checks import WireValueError
 from dynacache.runtime.balloon import DEFLATE_INTERVAL_S, Balloon
 from dynacache.runtime.birth import BirthCore, BirthDriver
@@ -55,11 +58,11 @@ from dynacache.runtime.data_loop import DataLoop, Other
 from dynacache.runtime.entropy import draw_incarnation, draw_nonce, draw_random, instant_now, monotonic_now
 from dynacache.runtime.listener import bind
 from dynacache.runtime.logs import LogWriter
-from dynacache.runtime.memory import ResidentMemory, Trimmer, calm_allocator, config_within
+from dynacache.runtime.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within
 from dynacache.runtime.peer_links import PeerLinks
 from dynacache.runtime.transport import Transport
 from dynacache.types import NodeId, Role
-from dynacache.wire.handshake import Acceptor, Initiator
+from dynacache.wire.handshake import Initiator
 
 __all__ = ["FINISH_GRACE_S", "HOUSEKEEPING_INTERVAL_S", "LINGER_S", "Server", "run", "serve"]
 
@@ -121,6 +124,7 @@ class Server:
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
     _stopped: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _discarded_writes: int = attrs.field(default=0, init=False)
     _failure: DynacacheError | None = attrs.field(default=None, init=False)
 
     @classmethod
@@ -146,11 +150,13 @@ class Server:
             gossip.close()
             raise InvalidOption(str(error)) from error
         hello = _Hello(birth, network.secret or None)
-        transport = Transport(network, hello.acceptor, log.write)
         driver = BirthDriver(birth, hello.initiator, log.write)
+        transport = Transport(
+            network, lambda: NodeAcceptor(birth, hello.secret, draw_nonce(), driver.changed), log.write
+        )
         core = BirthCore(birth, driver.changed)
         linger_s = LINGER_S if owns_process else 0.0
-        loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s)
+        loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
         server = cls(config, log, loop, birth, address, owns_process)
         server._driver = driver
         server._trimmer = Trimmer(log.write)
@@ -187,22 +193,52 @@ class Server:
     # The start.
 
     async def _begin(self, nursery: trio.Nursery) -> None:
-        outcome = await self._driver.run()
-        if isinstance(outcome, Failed):
-            self._fail(outcome.error)
+        self.loop.admission.hold_all(self.birth.is_listening)
+        self._start_node(await self._driver.run(), nursery)
+        if self.node is None:
             return
-        self.node = node = self._make_node(outcome)
-        node.reports.loop_figures = self.loop.figures
-        hello = _Hello(self.birth, self.config.network.secret or None)
-        self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
-        if self.owns_process:
-            calm()
-        self.loop.replace_core(node)
-        nursery.start_soon(self._driver.announce)
+        self.loop.admission.hold_all(False)
         nursery.start_soon(self._keep_house)
         if self.config.memory.limit_bytes:
             nursery.start_soon(self._watch_memory)
             nursery.start_soon(self._release_pools)
+        while True:
+            await self._driver.announce()
+            self._rejoin(nursery)
+            await trio.lowlevel.checkpoint()
+
+    def _rejoin(self, nursery: trio.Nursery) -> None:
+        """Discard the cluster that this sole founder created after a restart, and return to its former one."""
+        assert self.node is not None
+        assert self._links is not None
+        if self._stop.is_set():
+            self._scope.cancel()
+            return
+        self._discarded_writes = writes = self.node.counters.writes
+        text = "this node rejoins the cluster it belonged to before its restart; "
+        text += f"the {writes} writes and any invalidations since then are lost"
+        self.log.write(Note("node.rejoining", {"discarded_writes": writes, "text": text}, "error"))
+        for peer in self.node.members.peers:
+            self._links.disconnect(peer)
+        for connection in list(self.loop.transport.by_number.values()):
+            if connection.closing_s is None:
+                self.loop.transport.refuse(connection, ConnectionLost(text))
+        self.birth.rejoin()
+        assert self.birth.outcome is not None
+        self._start_node(self.birth.outcome, nursery)
+
+    def _start_node(self, outcome: Born | Joined | Failed, nursery: trio.Nursery) -> None:
+        if isinstance(outcome, Failed):
+            self._fail(outcome.error)
+            return
+        self.node = node = self._make_node(outcome)
+        node.reports.loop_figures = lambda: {**self.loop.figures(), "rejoin_discarded_writes": self._discarded_writes}
+        hello = _Hello(self.birth, self.config.network.secret or None)
+        self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
+        self.loop.replace_core(node)
+        self.loop.admission.estimate = ReplySizes(node.shared).estimate
+        if self.owns_process:
+            calm()
         cluster_id = outcome.record.cluster_id.hex()
         self.log.write(Note("node.serving", {"cluster": cluster_id, "complete": outcome.complete}))
         self.ready.set()
@@ -283,13 +319,12 @@ class Server:
 
     async def _watch_memory(self) -> None:
         settings, transport = self.config.memory, self.loop.transport
-        buffers_bytes = int(settings.limit_bytes * settings.buffers_share)
         with closing(ResidentMemory()) as memory:
             while True:
                 await trio.sleep(settings.interval_s)
                 self.loop.throttled = self._trimmer.is_urgent = (memory.bytes() or 0) > settings.pressing_bytes
                 self._trimmer.catch_up()
-                waiting_bytes = transport.limit_output(buffers_bytes)
+                waiting_bytes = transport.buffered_bytes()
                 self.loop.add_input(MemoryMeasured(memory.bytes() or 0, waiting_bytes))
 
     async def _release_pools(self) -> None:
@@ -322,6 +357,7 @@ def _birth_of(config: Config, address: Address) -> Birth:
         replication_factor=cluster.replication_factor,
         expected_cluster_id=bytes.fromhex(cluster.cluster_id) or None,
         join_timeout_s=cluster.join_timeout_s,
+        rejoin_wait_s=REJOIN_WAIT_S if network.port else 0.0,  # nobody knows a port that the system chose
     )
 
 
@@ -336,17 +372,8 @@ class _Hello:
     birth: Birth
     secret: str | None = attrs.field(repr=False)
 
-    def acceptor(self) -> Acceptor:
-        return Acceptor(self._cluster_id(), self.birth.node_id, self.secret, draw_nonce())
-
     def initiator(self, role: Role = Role.PEER) -> Initiator:
-        return Initiator(role, self._cluster_id(), self.birth.node_id, self.secret, draw_nonce())
-
-    def _cluster_id(self) -> bytes:
-        outcome = self.birth.outcome
-        if isinstance(outcome, Born | Joined):
-            return outcome.record.cluster_id
-        return self.birth.expected_cluster_id or b""
+        return Initiator(role, self.birth.cluster_id, self.birth.node_id, self.secret, draw_nonce())
 
 
 def _allow_many_descriptors() -> None:

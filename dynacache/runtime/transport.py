@@ -31,8 +31,10 @@ from dynacache.types import NodeId, Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Acceptor, Initiator, refusal_of
 
-__all__ = ["PEER_LIMIT_FACTOR", "PEER_RESERVE", "Transport"]
+__all__ = ["PEER_LIMIT_FACTOR", "PEER_RESERVE", "STALL_S", "Transport"]
 
+STALL_S: Final = 1.0
+"""Seconds without progress after which a connection counts as stalled."""
 PEER_LIMIT_FACTOR: Final = 4
 PEER_RESERVE: Final = 4096
 """Connections accepted beyond the limit of clients: peers, and hellos in progress."""
@@ -56,8 +58,12 @@ class Transport:
     accepted: int = attrs.field(default=0, init=False)
     refused: int = attrs.field(default=0, init=False)
     sent_bytes: int = attrs.field(default=0, init=False)
-    tight: bool = attrs.field(default=False, init=False)
-    """Output waiting for clients has passed its share of memory: no client is read that has any."""
+    lost: Callable[[Connection], None] = attrs.field(default=lambda _: None, init=False)
+    """Called when a connection's socket is closed."""
+    link_limit_bytes: float = attrs.field(default=float("inf"), init=False)
+    """Unsent output above which a stalled peer is disconnected, so that its writes become hints."""
+    _busy_links: set[Connection] = attrs.field(factory=set, init=False)
+    """Outbound connections with unsent output."""
     _last_number: int = attrs.field(default=0, init=False)
 
     def adopt(
@@ -130,11 +136,12 @@ class Transport:
             self.sent_bytes += sent
             if sent == size:
                 return
+            connection.progress_s = monotonic_now()
             if sent:
                 rest = memoryview(data)[sent:]
         connection.output.append(rest)
         connection.output_bytes += len(rest)
-        self._watch(connection)
+        self.watch(connection)
 
     def flush(self, connection: Connection) -> None:
         """Go on writing to a socket that has room again."""
@@ -150,19 +157,24 @@ class Transport:
                 return
             self.sent_bytes += sent
             connection.output_bytes -= sent
+            connection.progress_s = monotonic_now()
             if sent < len(piece):
                 output[0] = memoryview(piece)[sent:]
                 break
             output.popleft()
-        self._watch(connection)
+        self.watch(connection)
         if connection.closing_s is not None and not output:
             self._end_output(connection)
 
-    def _watch(self, connection: Connection) -> None:
+    def watch(self, connection: Connection) -> None:
         """Draw the consequences of how much output is waiting."""
         waiting_bytes = connection.output_bytes
         is_link = connection.outbound
-        high_water_bytes = 0 if self.tight and connection.is_client else connection.high_water_bytes
+        high_water_bytes = connection.high_water_bytes
+        if is_link and waiting_bytes:
+            self._busy_links.add(connection)
+        elif is_link:
+            self._busy_links.discard(connection)
         if not connection.blocked and waiting_bytes > high_water_bytes:
             connection.blocked = True
             if connection.node_id is not None and connection.closing_s is None:
@@ -174,22 +186,27 @@ class Transport:
         if is_link and waiting_bytes > PEER_LIMIT_FACTOR * connection.high_water_bytes:
             self.lose(connection)
             return
-        mask = (WRITABLE if waiting_bytes else 0) | (READABLE if is_link or not connection.blocked else 0)
+        if is_link and waiting_bytes > self.link_limit_bytes and monotonic_now() - connection.progress_s > STALL_S:
+            self.note(Note("peer.stalled", {"peer": connection.node_id, "unsent_bytes": waiting_bytes}, "warning"))
+            for link in list(self.by_number.values()):
+                if link.outbound and link.node_id == connection.node_id:
+                    self.lose(link)
+            return
+        mask = WRITABLE if waiting_bytes or connection.wants_room else 0
+        if is_link or not (connection.blocked or connection.paused):
+            mask |= READABLE
         if mask != connection.mask:
             connection.mask = mask
             self.poller.modify(connection.descriptor, mask)
 
-    def limit_output(self, limit_bytes: int) -> int:
-        """Return how many bytes wait to be sent to anybody. Above ``limit_bytes`` clients with output waiting are not
-        read any more, until half of that is left."""
-        total_bytes = sum(each.output_bytes for each in self.by_number.values())
-        tight = total_bytes > limit_bytes // (2 if self.tight else 1)
-        if tight != self.tight:
-            self.tight = tight
-            for connection in list(self.by_number.values()):
-                if connection.output_bytes or connection.blocked:
-                    self._watch(connection)
-        return total_bytes
+    def buffered_bytes(self) -> int:
+        """Return the bytes of unsent output and incomplete input."""
+        return sum(each.output_bytes + each.reader.pending_bytes for each in self.by_number.values())
+
+    def is_replication_behind(self) -> bool:
+        """Return whether more than ``link_limit_bytes`` wait for peers that are not stalled."""
+        since_s = monotonic_now() - STALL_S
+        return sum(link.output_bytes for link in self._busy_links if link.progress_s > since_s) > self.link_limit_bytes
 
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
         """Tell the other end why, then close."""
@@ -235,6 +252,9 @@ class Transport:
         connection.socket.close()
         connection.output.clear()
         connection.output_bytes = 0
+        connection.open = False
+        self._busy_links.discard(connection)
+        self.lost(connection)
         if connection.closing_s is None:
             self._report_end(connection)
 

@@ -15,6 +15,7 @@ holds plain values only.
 
 import struct
 from collections.abc import Sequence
+from itertools import islice
 from typing import Any, Final, NoReturn
 
 import msgpack
@@ -24,6 +25,7 @@ from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 
 __all__ = [
     "LENGTH_BYTES",
+    "BodyDecoder",
     "Message",
     "frame_of_messages",
     "frame_of_packed",
@@ -36,6 +38,7 @@ LENGTH_BYTES: Final = 4
 Message = list[Any] | tuple[Any, ...]
 """A message as it is encoded: its kind, then its fields by position."""
 
+_MALFORMED: Final = (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException)
 _unpack = msgpack.unpackb
 _pack_length = struct.Struct(">I").pack
 _SMALL_HEADERS: Final = tuple(bytes((0x90 | count,)) for count in range(16))
@@ -96,7 +99,7 @@ def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_
             max_array_len=limit,
             max_map_len=limit,
         )
-    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
+    except _MALFORMED as error:
         raise ProtocolError(f"a frame that is not one msgpack array of messages: {_shortened(error)}") from error
     if type(messages) is not list:
         raise ProtocolError(f"a frame holds an array of messages, got {type(messages).__name__}")
@@ -104,6 +107,56 @@ def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_
         if type(message) is not list or not message or type(message[0]) is not int:
             raise ProtocolError("a message is an array that starts with its kind, an integer")
     return messages
+
+
+class BodyDecoder:
+    """Decodes the body of one frame as it arrives, so that only an incomplete message is buffered."""
+
+    def __init__(self, length: int, limit_count: int) -> None:
+        self.missing_bytes = self._length = length
+        self._limit_count = limit = min(length, limit_count)
+        self._missing_count: int | None = None
+        self._decoded_bytes = 0
+        self._unpacker = msgpack.Unpacker(
+            read_size=_FIRST_BUFFER_BYTES,
+            max_buffer_size=max(length, _FIRST_BUFFER_BYTES),
+            strict_map_key=False,
+            timestamp=2,
+            ext_hook=_refuse_extension,
+            max_array_len=limit,
+            max_map_len=limit,
+        )
+
+    @property
+    def pending_bytes(self) -> int:
+        """Bytes received of the next message."""
+        return self._length - self.missing_bytes - self._decoded_bytes
+
+    def feed(self, data: bytes | memoryview) -> list[Message]:
+        """Take at most `missing_bytes` and return the messages they complete. Raises ProtocolError."""
+        unpacker = self._unpacker
+        messages: list[Message] = []
+        self.missing_bytes -= len(data)
+        try:
+            unpacker.feed(data)
+            if self._missing_count is None:
+                self._missing_count = unpacker.read_array_header()
+                self._decoded_bytes = unpacker.tell()
+            if self._missing_count > self._limit_count:
+                raise ValueError(f"{self._missing_count} messages, at most {self._limit_count}")
+            for message in islice(unpacker, self._missing_count):
+                if type(message) is not list or not message or type(message[0]) is not int:
+                    raise ValueError("a message is an array that starts with its kind, an integer")
+                messages.append(message)
+                self._decoded_bytes = unpacker.tell()
+            self._missing_count -= len(messages)
+        except msgpack.OutOfData:
+            pass
+        except _MALFORMED as error:
+            raise ProtocolError(f"a frame that is not one msgpack array of messages: {_shortened(error)}") from error
+        if self._decoded_bytes != self._length if self._missing_count == 0 else not self.missing_bytes:
+            raise ProtocolError("the length of a frame is not that of its messages")
+        return messages
 
 
 def _refuse_extension(kind: int, _: bytes) -> NoReturn:

@@ -20,7 +20,7 @@ import struct
 import attrs
 
 from dynacache.errors import FrameTooLarge
-from dynacache.wire.codec import LENGTH_BYTES, Message, messages_of_body
+from dynacache.wire.codec import LENGTH_BYTES, BodyDecoder, Message, messages_of_body
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 
 __all__ = ["FrameReader"]
@@ -36,6 +36,9 @@ class FrameReader:
     """Largest body accepted; may be changed between two calls of `feed`."""
     element_limit_count: int = MESSAGE_LIMIT_COUNT
     """Most elements of a list; more are accepted from nodes than from clients."""
+    stream_above_bytes: int = FRAME_LIMIT_BYTES
+    """The messages of a larger frame are returned as they arrive, without waiting for its end."""
+    _body: BodyDecoder | None = attrs.field(default=None, init=False)
     frames: int = attrs.field(default=0, init=False)
     """Frames completed since the start."""
     pending_bytes: int = attrs.field(default=0, init=False)
@@ -50,6 +53,8 @@ class FrameReader:
         frames in the same read are then dropped with the connection.
         """
         if self.pending_bytes:
+            if self._body is not None:
+                return self._feed_body(self._body, memoryview(data))
             self._parts.append(bytes(data))
             self.pending_bytes += len(data)
             if self.pending_bytes < self._wanted_bytes:
@@ -86,6 +91,16 @@ class FrameReader:
         self.frames += 1
         return messages_of_body(data[LENGTH_BYTES:wanted], self.element_limit_count)
 
+    def _feed_body(self, body: BodyDecoder, data: memoryview) -> list[Message]:
+        rest = data[body.missing_bytes :]
+        messages = body.feed(data[: body.missing_bytes])
+        if body.missing_bytes:
+            self.pending_bytes = LENGTH_BYTES + body.pending_bytes
+            return messages
+        self._body, self.pending_bytes = None, 0
+        self.frames += 1
+        return messages + self._feed_many(rest, len(rest))
+
     def _keep(self, data: bytes, wanted_bytes: int) -> None:
         self._parts = [data] if data else []
         self.pending_bytes = len(data)
@@ -105,6 +120,9 @@ class FrameReader:
                 raise self._too_large(length)
             wanted = LENGTH_BYTES + length
             if end - start < wanted:
+                if length > self.stream_above_bytes:
+                    self._body = BodyDecoder(length, self.element_limit_count)
+                    return messages + self._feed_body(self._body, view[start + LENGTH_BYTES :])
                 break
             messages += messages_of_body(view[start + LENGTH_BYTES : start + wanted], self.element_limit_count)
             self.frames += 1

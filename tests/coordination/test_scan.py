@@ -325,7 +325,7 @@ def test_a_costly_pattern_is_matched_against_few_keys_in_a_turn(monkeypatch):
         return compile_pattern(pattern)(key)
 
     monkeypatch.setattr("dynacache.coordination.scan.compile_pattern", lambda _: matches)
-    replies = cluster.ask_many("n1", [[SCAN, b"", b"", pattern]] * 10, 1.0)
+    replies = cluster.ask_many("n1", [[SCAN, b"", b"", pattern] for _ in range(10)], 1.0)
     assert [reply[0] for reply in replies] == [SCANNED] * 10
     assert sorted(scan(cluster, "n1", b"", pattern)) == sorted(key for key in keys if b"7" in key)
     assert max(Counter(map(id, turns)).values()) < 50

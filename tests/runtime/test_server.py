@@ -19,13 +19,14 @@ from dynacache.errors import (
     StartupError,
 )
 from dynacache.events import Halt
+from dynacache.membership.birth import Birth
 from dynacache.placement.table import MemberState
 from dynacache.runtime.logs import LogWriter
 from dynacache.runtime.server import Server, serve
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import DONE, GET, SET, TOPOLOGY, VALUE
-from tests.runtime.harness import Caller
+from tests.runtime.harness import Caller, calling
 from tests.runtime.test_exchange import free_port
 
 
@@ -221,3 +222,39 @@ async def test_a_node_joins_and_when_it_leaves_its_process_ends() -> None:
         async with client(first) as caller:
             await caller.send([SET, 1, b"key", 1, b"value"])
             assert (await caller.receive())[0][:3] == [DONE, 1, True]
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_a_restarted_sole_founder_rejoins(is_late, monkeypatch):
+    founder = config({"port": free_port()}, founders=1, partition_count=16)
+    async with node(founder) as (first, ended), node(config(seeds=(seed_of(first),))) as (second, _):
+        with trio.fail_after(30):
+            first.stop()
+            await ended.ended.wait()
+            if is_late:
+                monkeypatch.setattr(Birth, "handle_foreign_request", lambda *_: None)
+            async with node(founder) as (again, outcome):
+                if is_late:
+                    async with client(again) as caller:
+                        await caller.send([SET, 1, b"key", 1, b"value"])
+                        assert (await caller.receive())[0][0] == DONE
+                        monkeypatch.undo()
+                        assert "are lost" in (await caller.receive())[0][3]
+                    await until(lambda: "node.rejoining" in outcome.stream.getvalue())
+                await until(lambda: again.node.links.usable(second.node_id))
+                assert again.birth.cluster_id == second.birth.cluster_id
+                assert again.node.statistics()["rejoin_discarded_writes"] == is_late
+
+
+async def test_a_request_waits_while_a_sole_founder_listens_for_former_members():
+    async with node(config({"port": free_port()}, founders=1), wait=False) as (server, _), calling(server) as caller:
+        await caller.send([SET, 1, b"key", 1, b"value"])
+        with trio.fail_after(10):
+            await until(lambda: server.node and server.node.counters.writes == 1)
+
+
+async def test_a_duplicate_name_is_refused_and_its_owner_is_untouched():
+    async with node(config({"name": "n0"}, founders=1)) as (owner, _):
+        table = owner.node.members.table
+        assert "the name n0 is in use" in str(await start_fails(config({"name": "n0"}, seeds=(seed_of(owner),))))
+        assert owner.node.members.table is table

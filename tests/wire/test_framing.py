@@ -117,3 +117,22 @@ def test_the_limit_rises_between_two_frames_of_one_read() -> None:
     reader.limit_bytes = 100
     with pytest.raises(FrameTooLarge):
         reader.feed_one(large[:4])
+
+
+@given(st.lists(st.lists(st.binary(max_size=40), max_size=20), max_size=4), st.integers(1, 90))
+def test_streaming_returns_the_same_messages_and_buffers_only_one(frames, step):
+    batches = [[[1, [payload, payload]] for payload in frame] for frame in frames]
+    data, reader, found = b"".join(map(frame_of_messages, batches)), FrameReader(stream_above_bytes=0), []
+    for start in range(0, len(data), step):
+        found += reader.feed(data[start : start + step])
+        assert reader.pending_bytes < 100
+    assert found == [message for batch in batches for message in batch]
+    assert (reader.frames, reader.pending_bytes) == (len(frames), 0)
+
+
+@pytest.mark.parametrize("body", [b"\x01", b"\x91\x01", b"\x92\x91\x01", b"\x91\x91\x01\x00", b"\xdc\x00", b"\x91\xc1"])
+def test_streaming_refuses_malformed_frames(body):
+    reader = FrameReader(stream_above_bytes=0)
+    reader.feed(len(body).to_bytes(4, "big"))
+    with pytest.raises(ProtocolError):
+        reader.feed(body)

@@ -1,0 +1,112 @@
+"""Estimates the buffer memory that client requests need, before they are served.
+
+A read is as large as the local record. Where that says little (the key is on other nodes, or a part of a collection is
+asked for) the caller's guess is used. Nothing is changed or validated here: a malformed request costs an error message.
+"""
+
+from typing import Final
+
+import attrs
+
+from dynacache.coordination.shared import Shared
+from dynacache.datatypes.operations import OPERATIONS, is_read
+from dynacache.errors import DynacacheError
+from dynacache.events import Message
+from dynacache.placement.partitions import partition_of_key
+from dynacache.wire.messages import (
+    BATCH,
+    CALL,
+    DELETE,
+    FLAG_LENGTH,
+    FLAG_NO_PAYLOAD,
+    FLAG_PREVIOUS,
+    GET,
+    REPORT,
+    SCAN,
+    SET,
+)
+
+__all__ = ["MESSAGE_BYTES", "Estimate", "ReplySizes"]
+
+MESSAGE_BYTES: Final = 160
+"""Memory of a decoded message without its payload."""
+
+Estimate = tuple[list[int], list[int], int]
+"""The bytes of each request, the positions of those that were guessed, and the bytes that are writes."""
+
+_WHOLE_NAMES: Final = ("set.members", "hash.get_all", "hash.fields", "hash.values", "bitmap.chunks")
+_WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.name in _WHOLE_NAMES)
+_RETURN_MEMBERS: Final = frozenset(
+    number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
+)
+_FLAGS_POSITION: Final = {SET: 8, DELETE: 5}
+
+
+@attrs.define(eq=False)
+class ReplySizes:
+    """Estimates from one node's store."""
+
+    shared: Shared
+
+    def estimate(self, messages: list[Message], room_bytes: int, guess_bytes: int, request_bytes: int) -> Estimate:
+        """Estimate the leading messages that fit ``room_bytes``, at least one. ``request_bytes`` is their mean size."""
+        shared = self.shared
+        peek, shift = shared.store.peek, shared.partition_shift
+        sizes: list[int] = []
+        guessed: list[int] = []
+        written = largest = 0  # a later read may return the largest value that these messages write
+        for message in messages:
+            kind, size = message[0], 0
+            try:
+                if (
+                    kind == GET
+                    and len(message) < 6
+                    and (record := peek(partition_of_key(message[2], shift), message[2]))
+                ):
+                    size = len(record)
+                elif kind == SET and (len(message) < 9 or not message[8]):
+                    size = len(message[4])
+                    written += size
+                    largest = size if size > largest else largest  # noqa: FURB136 - hot path
+                else:
+                    reply = self._reply_bytes(message, guess_bytes)
+                    if reply is None:
+                        guessed.append(len(sizes))
+                    size = guess_bytes if reply is None else reply
+                    if kind in (SET, CALL, BATCH):
+                        size += request_bytes
+                        written += request_bytes
+            except (DynacacheError, LookupError, TypeError, ValueError, AttributeError):
+                pass
+            size = (largest if largest > size and kind == GET else size) + MESSAGE_BYTES
+            room_bytes -= size
+            if room_bytes < 0 and sizes:
+                break
+            sizes.append(size)
+        return sizes, guessed, written
+
+    def _reply_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        """Return the size of the reply, None if it must be guessed."""
+        kind = message[0]
+        if kind == GET:
+            is_short = len(message) > 5 and message[5] & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
+            return 0 if is_short else self._record_bytes(message[2])
+        if kind == CALL and message[3] in _RETURN_MEMBERS:
+            size = self._record_bytes(message[2])
+            return size if size is not None and (size < guess_bytes or message[3] in _WHOLE) else None
+        position = _FLAGS_POSITION.get(kind)
+        if position is not None and len(message) > position and message[position] & FLAG_PREVIOUS:
+            return self._record_bytes(message[2])
+        return None if kind in (SCAN, REPORT) else 0
+
+    def _record_bytes(self, key: bytes) -> int | None:
+        shared = self.shared
+        key = shared.namespaces.placed(key)
+        partition = partition_of_key(key, shared.partition_shift)
+        if not shared.routes.placement.has(partition):
+            return 0
+        record = shared.store.peek(partition, key)
+        if record is not None:
+            return len(record)
+        route = shared.routes.route(partition)
+        return 0 if route.complete and (route.is_alone or shared.store.missing(partition, key) is None) else None
