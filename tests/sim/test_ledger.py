@@ -113,3 +113,12 @@ def test_the_dots_of_a_record_are_those_that_live_in_it() -> None:
     story.mint("a", b"2:")
     assert dots_of(story.held["a", KEY]) == tuple(Ledger.of(story.events).dots(KEY)[1:])
     assert dots_of(None) == ()
+
+
+def test_a_touch_may_adopt_a_losing_sibling_but_not_a_winning_one():
+    for node, other, breaches in ("b", "a", 0), ("a", "b", 1):
+        story = Story()
+        story.mint("a", b"older")
+        story.mint("b", b"newer")
+        story.put(node, packed.merge(story.held[node, KEY], packed.strip_local(story.held[other, KEY])))
+        assert len(Ledger.of(story.events).breaches) == breaches

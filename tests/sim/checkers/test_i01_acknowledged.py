@@ -1,4 +1,5 @@
 import msgpack
+import pytest
 
 from dynacache.datatypes.counter import increment
 from dynacache.types import Level
@@ -150,12 +151,12 @@ def test_a_refused_condition_writes_nothing() -> None:
     assert check(story.evidence()) == []
 
 
-def _count(story: Story, node: str, delta: int) -> None:
+def _count(story: Story, node: str, delta: int, expire_ms: int = 0) -> None:
     begun = story.step()
     story.ticks += 1
     time = (story.now_ms() << 16) + story.ticks
     held = story.held.get((node, KEY))
-    local, _, total = increment(held, story.issuers[node], delta, time, 0, story.now_ms())
+    local, _, total = increment(held, story.issuers[node], delta, time, expire_ms, story.now_ms())
     story.put(node, local)
     story.call(OperationKind.INCREMENT, begun=begun, result=total, delta=delta)
 
@@ -180,3 +181,14 @@ def test_a_counter_that_forgot_an_increment_is_found() -> None:
     assert [violation.invariant for violation in check(story.evidence())] == ["I1"]
     assert msgpack.unpackb(cell[-1:]) is not None
     assert packed.is_well_formed(packed.strip_local(cell))
+
+
+@pytest.mark.parametrize(("stored", "holds"), [(2, True), (1, False), (8, False)])
+def test_expiry_excuses_neither_the_loss_of_a_later_increment_nor_an_overcount(stored, holds):
+    story = Story()
+    _count(story, "a", 5, story.now_ms() + 1_000)
+    story.now_s += 10
+    story.drop("a", StoreCause.EXPIRE)
+    _count(story, "a", stored)
+    story.history[-1].arguments["delta"] = 2
+    assert (check(story.evidence()) == []) == holds

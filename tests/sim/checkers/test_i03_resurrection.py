@@ -170,3 +170,12 @@ def test_a_strict_read_is_named_by_its_level() -> None:
     story.read(b"nothing", level=Level.STRICT_QUORUM)
     assert "strict_quorum" in texts(story)[0]
     assert attrs.asdict(check(story.evidence())[0])["key"] == KEY
+
+
+def test_an_earlier_touch_does_not_excuse_a_resurrected_value():
+    story = Story()
+    story.set("c", b"1:", ttl_ms=60_000)
+    story.put("c", packed.touch(story.held["c", KEY], story.now_ms() + 90_000))
+    story.merge("c", "a")
+    story.delete("a", "b")
+    assert any("lives at the end" in text for text in texts(story))

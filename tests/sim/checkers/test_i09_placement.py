@@ -5,7 +5,7 @@ from dynacache.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import Level
 from sim.checkers.i09_placement import check
 from sim.evidence import Evidence, NodeSnapshot, TableEvent
-from sim.history import StoreCause
+from sim.history import OperationKind, StoreCause
 from sim.options import Options
 from tests.sim.story import Story
 
@@ -103,3 +103,19 @@ def test_expiry_eviction_and_a_delete_explain_a_miss() -> None:
     deleting.delete("c", level=Level.ONE)
     deleting.read(None, level=STRICT)
     assert [check(story.evidence()) for story in (expiring, evicting, deleting)] == [[], [], []]
+
+
+def test_an_invalidation_explains_a_miss_only_on_the_keys_it_concerns():
+    for tag, violations in (b"own", 0), (b"other", 1):
+        story = written()
+        story.history[-1].arguments["tags"] = [b"own"]
+        story.call(OperationKind.INVALIDATE_TAG, b"", tag=tag)
+        story.read(None, level=STRICT)
+        assert len(check(story.evidence())) == violations
+
+
+def test_eviction_does_not_excuse_a_superseded_value():
+    story = written()
+    story.drop("a", StoreCause.EVICT)
+    story.read(b"1:", level=STRICT)
+    assert len(check(story.evidence())) == 1
