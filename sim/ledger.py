@@ -18,7 +18,7 @@ from typing import NamedTuple
 import attrs
 
 from dynacache.versioning.actors import Actor, Dot
-from dynacache.versioning.kernel import EXPIRED, TOMBSTONE, Version, longest
+from dynacache.versioning.kernel import COUNTER, EXPIRED, TOMBSTONE, Version, longest
 from dynacache.versioning.layout import decode
 
 from .history import StoreCause, StoreEvent
@@ -30,6 +30,9 @@ _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
 
 _MAKING_WAY = (StoreCause.EVICT, StoreCause.EXPIRE)
 """Causes for which a record may go between the mint that follows it and the put of what was minted."""
+
+FLOOR: Actor = (0, 0)
+"""The key under which a pruned clock holds its floor."""
 
 Name = tuple[bytes, Dot]
 """A dot of a key. Actors are unique in a cluster, but a base is not unique among the keys of a broken one."""
@@ -97,6 +100,7 @@ class Ledger:
     """The events that gave a dot a new expiry."""
     breaches: list[Breach] = attrs.field(factory=list)
     _dots: dict[bytes, list[Dot]] = attrs.field(factory=dict)
+    _floors: dict[bytes, int] = attrs.field(factory=dict)
     _forms: dict[Name, Version] = attrs.field(factory=dict)
     _made_way_s: dict[tuple[str, str, bytes], float] = attrs.field(factory=dict)
     """When a record last made way in a place: (node, place, key) to the moment."""
@@ -150,28 +154,41 @@ class Ledger:
         come = [dot for dot in after if dot not in before]
         gone = [dot for dot in before if dot not in after]
         for dot in after:
-            self._meet(event, dot, after[dot], dot in come)
+            self._meet(event, dot, after[dot], dot in come and not is_pruned(has_seen, dot))
         if event.cause is StoreCause.PUT:
             come_new = [dot for dot in come if (event.key, dot) not in self.mints and self._own(event, dot)]
             for dot in come_new:
                 self._mint(event, dot, before, had_seen, after, has_seen)
             if not come_new and event.before is not None:
                 self._touch(event, before, after)
+        if has_seen.clock.get(FLOOR, 0) > self._floors.get(event.key, 0):
+            self._floors[event.key] = has_seen.clock[FLOOR]
+            self._prune(event.key, {dot: before[dot] for dot in gone if is_pruned(has_seen, dot)}, after, has_seen)
         for dot in come:
             self._come(event, dot, before, had_seen)
         for dot in gone:
             lawful = event.cause not in (StoreCause.PUT, StoreCause.MERGE) or covered(has_seen, dot)
             self.departures.setdefault((event.key, dot), []).append(Change(event, dot, lawful))
         if event.before is not None and event.after is not None and event.cause not in _FORGETTING:
-            forgotten = [actor for actor, n in had_seen.clock.items() if has_seen.clock.get(actor, 0) < n]
+            forgotten = [actor for actor, n in had_seen.clock.items() if not covered(has_seen, (actor, n))]
             forgotten += [dot[0] for dot in had_seen.cloud if not covered(has_seen, dot)]
             if forgotten and not all(is_spent(version) for version in before.values()):
                 self._breach(event, "I14", f"{event.node_id} forgot what it had seen of {forgotten[0]}")
         if event.after is None and event.cause in _MAKING_WAY:
             self._made_way_s[event.node_id, event.place, event.key] = event.at_s
 
+    def _prune(self, key: bytes, gone: Mapping[Dot, Version], after: Mapping[Dot, Version], seen: Seen) -> None:
+        """Enter what the first node to raise a floor dropped: siblings that lost, and cells added to an older one."""
+        for dot, version in gone.items():
+            for heir, kept in after.items():
+                is_sum = version.kind == kept.kind == COUNTER and heir < dot and is_pruned(seen, heir)
+                wins = kept.kind != COUNTER and kept.kind in (version.kind, TOMBSTONE) and kept.time >= version.time
+                if is_sum or wins:
+                    self.superseders.setdefault((key, dot), []).append(heir)
+
     def _own(self, event: StoreEvent, dot: Dot) -> bool:
-        return dot[0][0] == event.incarnation
+        """An actor ends with the low 31 bits of its incarnation; in protocol 1 it begins with the incarnation."""
+        return (dot[0][1] - event.incarnation) % 2**31 == 0 or dot[0][0] == event.incarnation
 
     def _meet(self, event: StoreEvent, dot: Dot, version: Version, new_here: bool) -> None:
         """A dot has one version for ever; only its life may be raised, and it may expire."""
@@ -266,7 +283,12 @@ class Ledger:
 
 def covered(seen: Seen, dot: Dot) -> bool:
     """Return whether a dot is among those that were seen."""
-    return seen.clock.get(dot[0], 0) >= dot[1] or dot in seen.cloud
+    return seen.clock.get(dot[0], 0) >= dot[1] or dot in seen.cloud or is_pruned(seen, dot)
+
+
+def is_pruned(seen: Seen, dot: Dot) -> bool:
+    """Return whether a dot's actor was born before the floor of a clock."""
+    return 0 < dot[0][0] < seen.clock.get(FLOOR, 0)
 
 
 def dots_of(record: bytes | None) -> tuple[Dot, ...]:
