@@ -18,7 +18,7 @@ from typing import NamedTuple
 import attrs
 
 from dynacache.versioning.actors import Actor, Dot
-from dynacache.versioning.kernel import COUNTER, EXPIRED, TOMBSTONE, Version, longest
+from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
 from dynacache.versioning.layout import decode
 
 from .history import StoreCause, StoreEvent
@@ -61,6 +61,8 @@ class Mint:
     """What it covers beside that, and what the coordinator held had not covered: known from a context."""
     beside: tuple[Dot, ...]
     """What lives on beside it in the coordinator's record."""
+    is_rewrite: bool = False
+    """The coordinator repeated its own write, with the same value and expiry, above a version a replica reported."""
 
 
 @attrs.frozen
@@ -229,7 +231,8 @@ class Ledger:
                 if covered(has_seen, each) and not covered(had_seen, each) and each not in after
             )
         beside = tuple(each for each in after if each != dot)
-        self.mints[key, dot] = Mint(event, dot, after[dot], superseded, beyond, beside)
+        is_rewrite = any(self._own(event, each) and _repeats(after[dot], before[each]) for each in superseded)
+        self.mints[key, dot] = Mint(event, dot, after[dot], superseded, beyond, beside, is_rewrite)
         self._dots.setdefault(key, []).append(dot)
         for each in (*superseded, *beyond):
             self.superseders.setdefault((key, each), []).append(dot)
@@ -279,6 +282,10 @@ class Ledger:
 
     def _breach(self, event: StoreEvent, invariant: str, text: str) -> None:
         self.breaches.append(Breach(invariant, event.key, text, event.sequence))
+
+
+def _repeats(new: Version, old: Version) -> bool:
+    return new.kind == old.kind == REGISTER and (new.payload, new.expire_ms) == (old.payload, old.expire_ms)
 
 
 def covered(seen: Seen, dot: Dot) -> bool:

@@ -231,6 +231,7 @@ def _minted_beside(case: Case) -> list[Violation]:
         for operation in case.evidence.history
         if operation.kind is OperationKind.SET and not operation.arguments.get("version")
         for mint in case.mints_of(operation)
+        if not mint.is_rewrite
     }
     for mint in case.ledger.mints.values():
         registers = 1 + _registers_beside(mint)

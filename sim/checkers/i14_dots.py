@@ -70,7 +70,7 @@ def _overreaching(case: Case) -> list[Violation]:
         if operation.kind is not OperationKind.SET or operation.arguments.get("version"):
             continue
         for mint in case.mints_of(operation):
-            if not mint.beyond or mint.event.place or _by_a_touch(case, operation, mint):
+            if not mint.beyond or mint.is_rewrite or mint.event.place or _by_a_touch(case, operation, mint):
                 continue
             seen = _clock_gone_before(case, operation, mint)
             beyond = [dot for dot in mint.beyond if not covered(seen, dot)]

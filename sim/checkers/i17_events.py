@@ -98,7 +98,7 @@ def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
         if told[(*_moment(event), change)] or (change is KeyChange.DELETE and not _found(case, mint)):
             continue
-        if _touched(case, mint):
+        if mint.is_rewrite or _touched(case, mint):
             continue
         text = f"{event.node_id} minted {mint.dot} ({_name(change)}) and had no event for its subscribers"
         yield Violation("I17", event.key, text, (event.sequence,))
