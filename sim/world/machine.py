@@ -334,6 +334,10 @@ class Machine:
             return
         birth, now_s = process.birth, self.heap.now_s
         if not self.paused:
+            if birth.former_cluster is not None:  # the server replaces its node; a new life loses the same
+                self.crash()
+                self.start()
+                return
             for question in birth.tick(now_s):
                 process.peering.ask(question.address, dict(question.message))
             if process.node is None and birth.outcome is not None:

@@ -12,7 +12,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.membership.birth import Birth, Born, Joined
+from dynacache.membership.birth import REJOIN_WAIT_S, Birth
+from dynacache.membership.rejoin import NodeAcceptor
 from dynacache.node import Node
 from dynacache.types import Role
 from dynacache.wire.handshake import NONCE_BYTES, Acceptor, Initiator
@@ -58,15 +59,11 @@ class Hellos:
 
     def acceptor(self) -> Acceptor:
         """Return the hello of a stream that somebody opened."""
-        return Acceptor(self._cluster_id(), self.settings.name, self.settings.secret, self._nonce())
+        return NodeAcceptor(self.birth, self.settings.secret, self._nonce(), lambda: None)
 
     def initiator(self, role: Role) -> Initiator:
         """Return the hello of a stream that this process opens."""
-        return Initiator(role, self._cluster_id(), self.settings.name, self.settings.secret, self._nonce())
-
-    def _cluster_id(self) -> bytes:
-        outcome = self.birth.outcome
-        return outcome.record.cluster_id if isinstance(outcome, Born | Joined) else b""
+        return Initiator(role, self.birth.cluster_id, self.settings.name, self.settings.secret, self._nonce())
 
     def _nonce(self) -> bytes:
         self._nonces += 1
@@ -113,4 +110,5 @@ def birth_of(settings: Settings, incarnation: int) -> Birth:
         seeds=settings.seeds,
         partition_count=settings.partition_count,
         replication_factor=settings.replication_factor,
+        rejoin_wait_s=REJOIN_WAIT_S,
     )
