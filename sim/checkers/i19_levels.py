@@ -1,7 +1,8 @@
 """I19: a request that names no level is served at that of its namespace.
 
 What: the receipt of each such read and write names a level that its coordinator's settings said at some moment between
-call and return; where they said none, that of the node's configuration.
+call and return; where they said none, that of the node's configuration. A node that may have missed writes raises
+reads from ``one`` to ``quorum``.
 
 Invariant kept by: ``coordination.gate``, ``namespaces.settings``. That a level is what it promises is for the judges of
 reads and writes to say, who take the receipt at its word.
@@ -13,6 +14,7 @@ from dynacache.types import Level
 
 from ..evidence import Evidence, Violation
 from ..history import OperationKind, Outcome
+from .exemptions import exempt
 from .held_settings import held_between, settings_of
 from .invalidations import namespace_of
 
@@ -38,7 +40,9 @@ def check(evidence: Evidence) -> list[Violation]:
         coordinator, end_s = receipt["coordinator"], operation.return_s or evidence.end_s
         said = [settings.get(option) for settings in held_between(about, coordinator, operation.call_s, end_s)]
         expected = {_LEVELS[name] if name else _UNCONFIGURED[reads] for name in said}
-        if receipt["level"] not in expected:
+        is_raised = reads and Level.ONE in expected and receipt["level"] == Level.QUORUM
+        may_lag = evidence.options.loss_rate or any(evidence.start_s + each.at_s <= end_s for each in evidence.faults)
+        if receipt["level"] not in expected and not exempt("I19", "lagging node read a quorum", is_raised and may_lag):
             names = " or ".join(sorted(level.name.lower() for level in expected))
             text = (
                 f"operation {operation.number} ({operation.kind.value}) named no level and was served by {coordinator} "
