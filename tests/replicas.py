@@ -5,7 +5,7 @@ decoded states, and an oracle that knows no clocks at all: each replica's knowle
 causal past and the set of those that live, so that merging is plain set algebra. A ledger of all dots fails the run the
 moment one is minted twice.
 
-`shortcut` plants a bug: "resume" takes up an own base that came back by merge, "restart" keeps the incarnation when the
+`shortcut` plants a bug: "resume" takes up an own base that came back by merge, "restart" reuses its actors when the
 memory is lost.
 """
 
@@ -194,7 +194,7 @@ class World:
         """Lose the memory and start again, as a new incarnation."""
         self.do_evict(replica, operation)
         step = 0 if self.shortcut == "restart" else 1
-        self.issuers[replica] = ActorIssuer(self.issuers[replica].incarnation + step)
+        self.issuers[replica] = ActorIssuer(self.issuers[replica].incarnation + step, last_birth=0 if step else 2**62)
 
     def do_advance(self, _: int, operation: Operation) -> None:
         """Let time pass for all."""

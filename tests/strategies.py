@@ -70,7 +70,7 @@ def record_lists(draw: st.DrawFn, minimum: int = 1) -> list[bytes]:
 
 def actors() -> st.SearchStrategy[Actor]:
     """Few actors, so that clocks meet; some at the ends of their range."""
-    return st.tuples(st.one_of(st.integers(0, 3), st.just(2**64 - 1)), st.one_of(st.integers(0, 3), st.just(2**32 - 1)))
+    return st.tuples(st.one_of(st.integers(1, 4), st.just(2**64 - 1)), st.one_of(st.integers(0, 3), st.just(2**32 - 1)))
 
 
 def _version(kind: int, flags: int, times: tuple[int, int, int], payload: bytes, number: int | float) -> Version:

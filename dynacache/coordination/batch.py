@@ -169,7 +169,7 @@ class Batcher:
                 prepared = batch.requests[place]
                 prepared.is_read = True
                 prepared.blind = outcome.error is not None or outcome.degraded
-                prepared.evicted = max(operation.evicted.values(), default=0)
+                prepared.evicted = operation.forgotten_until()
                 known = outcome.record or conditional.writer.held(route, operation.partition, prepared.request.key)
                 if prepared.blind and not may_be_blind(prepared, known):
                     raise outcome.error or NotEnoughReplicas(
@@ -199,6 +199,10 @@ class Batcher:
         if refused:
             shared.effects.send(batch.connection, batch.answer(refused, []))
             return
+        # No two nodes give a batch the same time: a tie would be decided key by key.
+        nodes = shared.routes.placement.preference(partition)
+        if shared.node_id in nodes:
+            shared.clock.last += (nodes.index(shared.node_id) - shared.clock.last) % len(nodes)
         try:
             with writer.in_one_moment():
                 minted = [minter.mint(prepared, route) for prepared in requests]

@@ -36,11 +36,12 @@ from dynacache.coordination.shared import Shared
 from dynacache.coordination.write import Writer
 from dynacache.coordination.write_group import BULK_BYTES
 from dynacache.datatypes.members import NotYet, Operate
-from dynacache.errors import DynacacheError, NotEnoughReplicas, NotReady
+from dynacache.errors import DynacacheError, InvalidContext, NotEnoughReplicas, NotReady
 from dynacache.events import ConnectionId
 from dynacache.placement.partitions import fingerprint, partition_of_key
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning import packed
+from dynacache.versioning.actors import active_since
 from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.context import parse_context
 from dynacache.wire.messages import CALL, DELETE, DONE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
@@ -56,6 +57,8 @@ def prepare(shared: Shared, request: Request) -> Prepared:
     if request.fill is not None:
         prepared.fill = parse_fill(shared, request.key, request.fill)
         prepared.context = prepared.fill.context
+    if prepared.context and active_since(prepared.context.clock) >> 16 > shared.now_ms + shared.clock.max_skew_ms:
+        raise InvalidContext("the version is dated ahead of this node's clock")
     return prepared
 
 
@@ -178,7 +181,7 @@ class Conditional:
         request, shared = prepared.request, self.shared
         prepared.is_read = True
         prepared.blind = outcome.error is not None or outcome.degraded
-        prepared.evicted = max(operation.evicted.values(), default=0)
+        prepared.evicted = operation.forgotten_until()
         route = shared.routes.route(operation.partition)
         try:
             known = outcome.record or self.writer.held(route, operation.partition, request.key)

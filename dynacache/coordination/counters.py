@@ -62,6 +62,8 @@ class Counters:
     """Merges that left more concurrent values than there had been."""
     siblings_resolved: int = 0
     """Concurrent values that a write has replaced."""
+    clocks_pruned: int = 0
+    """Vector clocks from which this node removed old actors."""
     late_versions_discarded: int = 0
     """Records from elsewhere of which this copy remembers something newer."""
     clock_refusals: int = 0

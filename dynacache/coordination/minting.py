@@ -279,7 +279,7 @@ class Minter:
             self.writer.held(route, prepared.partition, request.key),
             shared.issuer,
             request.delta,
-            self.writer._tick(),
+            self.writer.tick(),
             shared.now_ms + ttl_ms if ttl_ms else 0,
             shared.now_ms,
             prepared.blind,

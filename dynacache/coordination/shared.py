@@ -35,6 +35,7 @@ from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.versioning.layout import decode
+from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, ERROR, LAG_REPLY
 
 __all__ = ["Pending", "Shared"]
@@ -98,6 +99,8 @@ class Shared:
     """Bytes of values this turn has promised to clients; past the limit it promises no more."""
     sliding: dict[bytes, bytes] = attrs.field(factory=dict)
     """What this turn has read of values whose life a read renews: key and record."""
+    long_clocks: dict[bytes, int] = attrs.field(factory=dict)
+    """Keys whose vector clocks need pruning, with their partitions."""
     clock_safe: bool = True
     """This machine's clock agrees with its peers'; otherwise the node serves nothing."""
     fill_lifetime_ms: int = 600_000
@@ -169,6 +172,8 @@ class Shared:
         merged = self.store.merge(partition, key, fresh, self.now_ms)
         if merged is not None and merged[1] == packed.MANY and merged is not held:
             self.counters.siblings_created += self.sibling_count(merged) > self.sibling_count(held)
+        if merged is not None and merged[3] > PRUNE_ABOVE_ACTORS and merged is not held:
+            self.long_clocks[key] = partition
         return merged
 
     def lacks_base(self, partition: int, key: bytes, record: bytes) -> bool:

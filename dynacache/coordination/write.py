@@ -24,7 +24,6 @@ from dynacache.coordination.routes import Route
 from dynacache.coordination.sessions import mark_of
 from dynacache.coordination.shared import Shared
 from dynacache.coordination.write_group import BULK_BYTES, WriteGroup
-from dynacache.datatypes import counter
 from dynacache.datatypes.collections import Performed, Terms, perform
 from dynacache.datatypes.members import Call, Members, Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
@@ -126,7 +125,7 @@ class Writer:
         """
         shared = self.shared
         old = self.held(route, partition, key) or created
-        time = time or self._tick()
+        time = time or self.tick()
         unknown = not route.complete or (old is None and shared.store.missing(partition, key) is not None)
         local, replica = packed.write(
             old, shared.issuer, time, expire_ms, payload_flags, payload, shared.now_ms, context, unknown
@@ -140,19 +139,9 @@ class Writer:
         """Mint a tombstone over what is held; returns the records to keep and to replicate."""
         shared = self.shared
         old = self.held(route, partition, key)
-        local, replica = packed.delete(old, shared.issuer, self._tick(), shared.now_ms, context, blind)
+        local, replica = packed.delete(old, shared.issuer, self.tick(), shared.now_ms, context, blind)
         self.count_resolved(old)
         return local, replica
-
-    def mint_increment(
-        self, route: Route, partition: int, key: bytes, delta: int | float, ttl_ms: int, blind: bool = False
-    ) -> tuple[bytes, bytes, int | float]:
-        """Add to the counter that is held; returns the records to keep and to replicate, and the value.
-        ``blind``: there may be more than is held."""
-        shared = self.shared
-        old = self.held(route, partition, key)
-        expire_ms = shared.now_ms + ttl_ms if ttl_ms else 0
-        return counter.increment(old, shared.issuer, delta, self._tick(), expire_ms, shared.now_ms, blind)
 
     def mint_call(
         self, route: Route, partition: int, request: Request, asked: bool, rest: Operate | None = None
@@ -200,7 +189,7 @@ class Writer:
             operate,
             arguments,
             issuer=shared.issuer,
-            time=self._tick(),
+            time=self.tick(),
             now_ms=shared.now_ms,
             terms=terms,
             random=shared.random,
@@ -368,13 +357,14 @@ class Writer:
     def in_one_moment(self) -> Iterator[None]:
         """Give all versions that the block mints, of different keys, one time: beside the versions of another such
         block, the same one of the two then wins for every key."""
-        self._moment = self._tick()
+        self._moment = self.tick()
         try:
             yield
         finally:
             self._moment = 0
 
-    def _tick(self) -> int:
+    def tick(self) -> int:
+        """Return the hybrid time of the next version."""
         if self._moment:
             return self._moment
         clock = self.shared.clock

@@ -207,7 +207,7 @@ def perform(
     collection, members = _visible(record, key, type_code, now_ms, orders)
     is_own = record is not None and record[0] & OWN_BASE != 0
     if record is not None:
-        collection = resumed(collection, record[0], issuer)
+        collection = resumed(collection, record[0])
     call = Call(time, now_ms, issuer.incarnation, member_actor(collection, is_own, issuer), random)
     outcome = _carried_out(operate, members, arguments, call)
     is_empty = not len(members)

@@ -93,7 +93,7 @@ def increment(
     if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
         raise WrongType("increment needs a number or an absent key; the key holds a collection")
     below = _base_number(state, seen, digits=protocol >= 2)
-    dot = mint(old, state, None, issuer)
+    dot = mint(old, state, None, issuer, time)
     parts = seen.parts
     if expire_ms == 0 and not persist:
         expire_ms = _held_expiry(state, seen)

@@ -25,6 +25,7 @@ from dynacache.versioning.cells import cell_payload
 from dynacache.versioning.encoding import pack
 
 __all__ = [
+    "INCREMENT",
     "contains",
     "get",
     "get_all",
@@ -35,9 +36,10 @@ __all__ = [
     "set_fields",
     "set_if_absent",
     "size",
+    "sum_increments",
 ]
 
-_INCREMENT = 2
+INCREMENT = 2
 """The first byte of an increment cell: no payload flag has this bit."""
 
 _unpack = msgpack.unpackb
@@ -106,21 +108,26 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     """Add to the number under a field, 0 where it is not there; return the number after it."""
     field, by = arguments
     held = members.cells(field)
-    cells = each_actor_once(held, _INCREMENT)
+    cells = each_actor_once(held, INCREMENT)
     if cells and _addends([cell.payload for cell in cells]) is None:
         raise WrongType("increment needs a number or an absent field, found another value")
-    own = own_increments(held, _INCREMENT, call.actor)
+    own = own_increments(held, INCREMENT, call.actor)
     own_sum = bounded(sum([_unpack(cell.payload[1:]) for cell in own[:1]], by))
-    written = bytes([_INCREMENT]) + pack(own_sum)
+    written = bytes([INCREMENT]) + pack(own_sum)
     addends = _addends([written, *(cell.payload for cell in cells if cell not in own)])
     assert addends is not None, "the newest cell is an increment"
     change = Change(field, written, tuple([cell.dot for cell in own]), True)
     return Outcome(bounded_total(addends), [*_digits_as_number(field, cells), change])
 
 
+def sum_increments(payloads: Sequence[bytes]) -> bytes:
+    """Return the payload of one increment that equals several."""
+    return bytes([INCREMENT]) + pack(total(_unpack(payload[1:]) for payload in payloads))
+
+
 def _digits_as_number(field: bytes, cells: Sequence[MemberCell]) -> list[Change]:
     """Rewrite a string of digits as a number, which protocol 1 nodes add to as well."""
-    value = next((cell for cell in cells if cell.payload[0] != _INCREMENT), None)
+    value = next((cell for cell in cells if cell.payload[0] != INCREMENT), None)
     if value is None or number_of(value.payload[0], value.payload[1:], digits=False) is not None:
         return []
     number = number_of(value.payload[0], value.payload[1:])
@@ -133,7 +140,7 @@ def _entries(members: Members) -> list[tuple[bytes, int, bytes]]:
     entries = []
     for field, cells in packed.items():
         payload = cell_payload(cells) if type(cells) is bytes else b""
-        plain = payload and payload[0] != _INCREMENT
+        plain = payload and payload[0] != INCREMENT
         entries.append((field, payload[0], payload[1:]) if plain else (field, *_value(cells_of(cells))))
     return entries
 
@@ -141,19 +148,19 @@ def _entries(members: Members) -> list[tuple[bytes, int, bytes]]:
 def _value(cells: Sequence[MemberCell]) -> tuple[int, bytes]:
     """Return (payload flags, payload) of a field that is there."""
     newest = cells[0].payload
-    if all(cell.payload[0] != _INCREMENT for cell in cells):
+    if all(cell.payload[0] != INCREMENT for cell in cells):
         return newest[0], newest[1:]
-    addends = _addends([cell.payload for cell in each_actor_once(cells, _INCREMENT)])
+    addends = _addends([cell.payload for cell in each_actor_once(cells, INCREMENT)])
     return (newest[0], newest[1:]) if addends is None else (0, pack(total(addends)))
 
 
 def _addends(payloads: Sequence[bytes]) -> list[Number] | None:
     """Return the numbers whose sum a field is, None if its newest cell is a value that is no number."""
-    value = next((payload for payload in payloads if payload[0] != _INCREMENT), None)
-    increments = [_unpack(payload[1:]) for payload in payloads if payload[0] == _INCREMENT]
+    value = next((payload for payload in payloads if payload[0] != INCREMENT), None)
+    increments = [_unpack(payload[1:]) for payload in payloads if payload[0] == INCREMENT]
     if value is None:
         return increments
     below = number_of(value[0], value[1:])
     if below is not None:
         return [below, *increments]
-    return increments if payloads[0][0] == _INCREMENT else None
+    return increments if payloads[0][0] == INCREMENT else None

@@ -34,6 +34,7 @@ __all__ = [
     "BY_MEMBER",
     "BY_SCORE",
     "COUNT_CHANGED",
+    "INCREMENT",
     "ONLY_HIGHER",
     "ONLY_LOWER",
     "ONLY_NEW",
@@ -53,6 +54,7 @@ __all__ = [
     "remove_range",
     "scores",
     "size",
+    "sum_increments",
 ]
 
 ONLY_NEW: Final = 1
@@ -72,7 +74,7 @@ BELOW_MAXIMUM: Final = 2
 """Flag of ranges: leave out what equals the maximum."""
 
 _ONLY_CHANGES = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
-_INCREMENT = 0xC1
+INCREMENT = 0xC1
 """The first byte of an increment cell: msgpack never uses it."""
 _EXACT_INTEGERS: Final = 2.0**53
 _unpack = msgpack.unpackb
@@ -91,11 +93,11 @@ def check_flags(name: str, value: Any) -> int:
 def _score(cells: Sequence[MemberCell]) -> float:
     if len(cells) == 1:
         return _only_score(cells[0].payload)
-    return _sum(_addends([cell.payload for cell in each_actor_once(cells, _INCREMENT)]))
+    return _sum(_addends([cell.payload for cell in each_actor_once(cells, INCREMENT)]))
 
 
 def _only_score(payload: bytes) -> float:
-    return float(_unpack(payload[1:] if payload[0] == _INCREMENT else payload))
+    return float(_unpack(payload[1:] if payload[0] == INCREMENT else payload))
 
 
 BY_SCORE = Order(
@@ -123,14 +125,19 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     """Add to the score of a member, 0 where it is not there; return the score after it."""
     member, by = arguments
     held = members.cells(member)
-    cells = each_actor_once(held, _INCREMENT)
-    own = own_increments(held, _INCREMENT, call.actor)
+    cells = each_actor_once(held, INCREMENT)
+    own = own_increments(held, INCREMENT, call.actor)
     own_addends = [by, *_addends([cell.payload for cell in own[:1]])]
     _check_sum(own_addends)
-    written = bytes([_INCREMENT]) + _pack_score(_sum(own_addends))
+    written = bytes([INCREMENT]) + _pack_score(_sum(own_addends))
     addends = _addends([written, *(cell.payload for cell in cells if cell not in own)])
     _check_sum(addends)
     return Outcome(_sum(addends), [Change(member, written, tuple([cell.dot for cell in own]), True)])
+
+
+def sum_increments(payloads: Sequence[bytes]) -> bytes:
+    """Return the payload of one increment that equals several."""
+    return bytes([INCREMENT]) + _pack_score(_sum(_addends(payloads)))
 
 
 def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -239,7 +246,7 @@ def _addends(payloads: Iterable[bytes]) -> list[float]:
     addends = []
     scored = False
     for payload in payloads:
-        if payload[0] == _INCREMENT:
+        if payload[0] == INCREMENT:
             addends.append(float(_unpack(payload[1:])))
         elif not scored:
             scored = True

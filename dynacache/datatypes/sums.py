@@ -11,13 +11,12 @@ left to be refused by then.
 """
 
 import math
-import sys
-from collections.abc import Iterable, Sequence
-from fractions import Fraction
+from collections.abc import Sequence
 
 from dynacache.datatypes.members import MemberCell
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.actors import Actor
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
 
 __all__ = [
     "INTEGER_MAXIMUM",
@@ -30,15 +29,6 @@ __all__ = [
     "own_increments",
     "total",
 ]
-
-INTEGER_MAXIMUM = 2**63 - 1
-"""The largest integer that is counted."""
-
-INTEGER_MINIMUM = -(2**63)
-"""The smallest integer that is counted."""
-
-Number = int | float
-"""What is counted in."""
 
 
 def each_actor_once(cells: Sequence[MemberCell], mark: int) -> Sequence[MemberCell]:
@@ -63,17 +53,6 @@ def own_increments(cells: Sequence[MemberCell], mark: int, actor: Actor | None) 
     return [cell for cell in cells if cell.dot[0] == actor and cell.payload[0] == mark]
 
 
-def total(numbers: Iterable[Number]) -> Number:
-    """Return the sum, whatever the order: an int clamped to 64 signed bits, or a finite float if any of them is one."""
-    listed = list(numbers)
-    if all(isinstance(number, int) for number in listed):
-        return int(min(max(sum(listed), INTEGER_MINIMUM), INTEGER_MAXIMUM))
-    try:
-        return math.fsum(listed)
-    except OverflowError:
-        return _exact_total(listed)
-
-
 def bounded(number: Number) -> Number:
     """Return the number; raise InvalidRequest beyond 64 signed bits or a finite float."""
     fits = INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM if isinstance(number, int) else math.isfinite(number)
@@ -96,12 +75,3 @@ def check_increment(number: Number) -> None:
             raise InvalidRequest(f"increment by {number}, expected an integer of 64 signed bits")
     elif type(number) is not float or not math.isfinite(number):
         raise InvalidRequest(f"increment by {number!r}, expected an integer or a finite float")
-
-
-def _exact_total(numbers: list[Number]) -> float:
-    """Return a sum on whose way floats overflow, clamped to the largest float."""
-    exact = sum(map(Fraction, numbers), Fraction())
-    try:
-        return float(exact)
-    except OverflowError:
-        return sys.float_info.max if exact > 0 else -sys.float_info.max

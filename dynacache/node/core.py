@@ -15,6 +15,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 
 from dynacache.config import Config
+from dynacache.coordination.clock_pruner import ClockPruner
 from dynacache.coordination.conditional import Conditional
 from dynacache.coordination.counters import Counters
 from dynacache.coordination.forward import Forwarder, in_frames
@@ -204,6 +205,7 @@ class Node:
         self._act_on_time(now, bool(received))
         while True:
             self.slider.flush()
+            self.pruner.flush()
             self.writer.flush()
             self.conditional.parts.end_turn()
             if not self.gate.advance():
@@ -375,6 +377,7 @@ class Node:
     def _add_repair_cores(self) -> None:
         port, config, engine = self.repair_port, self.config, self.engine
         self.slider = Slider(self.shared, self.reader, self.writer)
+        self.pruner = ClockPruner(self.shared, self.reader, self.writer)
         self.cleaning = Cleaning(self.shared, engine, config.memory, self.shared.now_s)
         self.transfer = transfer_of(self)
         self.members.place_learned = self.begin_warming

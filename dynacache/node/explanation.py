@@ -16,8 +16,8 @@ from dynacache.datatypes.operations import TYPE_NAMES
 from dynacache.datatypes.reading import read
 from dynacache.placement.partitions import partition_of_key
 from dynacache.storage.records import deleted_ms, is_tombstone
-from dynacache.types import NodeId
 from dynacache.versioning import kernel
+from dynacache.versioning.actors import FLOOR, Actor, process_of
 from dynacache.versioning.collected import member_count
 from dynacache.versioning.layout import decode
 
@@ -53,7 +53,7 @@ def explain(node: "Node", key: bytes) -> dict[str, Any]:
                 "target": target,
                 "age_ms": max(0, shared.now_ms - hint.stored_ms),
                 "counted": hint.counted,
-                "record": told_of_record(hint.record, shared.now_ms),
+                "record": told_of_record(hint.record, node),
             }
             for target, hint in node.hints.of_key(key)
         ],
@@ -61,8 +61,10 @@ def explain(node: "Node", key: bytes) -> dict[str, Any]:
     }
 
 
-def told_of_record(record: bytes, now_ms: int) -> dict[str, Any]:
+def told_of_record(record: bytes, node: "Node") -> dict[str, Any]:
     """Return a record in words: what a reader sees of it, its clock, and each version that lives."""
+    now_ms = node.shared.now_ms
+    running = {process_of(entry.generation): entry.generation for entry in node.members.table.entries.values()}
     state, view = decode(record), read(record, now_ms)
     return {
         "found": view.found,
@@ -72,10 +74,11 @@ def told_of_record(record: bytes, now_ms: int) -> dict[str, Any]:
         "tombstone_age_ms": max(0, now_ms - deleted_ms(record)) if is_tombstone(record) else None,
         "bytes": len(record),
         "members": member_count(record),
-        "context": {_actor(actor): n for actor, n in sorted(state.context.items())},
+        "context": {_actor(actor, running): n for actor, n in sorted(state.context.items()) if actor != FLOOR},
+        "pruned_before_ms": state.context.get(FLOOR, 0) >> 16,
         "versions": [
             {
-                "dot": f"{_actor(actor)}:{n}",
+                "dot": f"{_actor(actor, running)}:{n}",
                 "kind": _kind(version),
                 "time_ms": version.time >> 16,
                 "expire_ms": version.expire_ms,
@@ -103,7 +106,7 @@ def _copy(node: "Node", partition: int, key: bytes) -> dict[str, Any]:
     """Return what this node's store holds of the key, or why it holds nothing."""
     record = node.engine.peek(partition, key)
     if record is not None:
-        return {"held": True, "record": told_of_record(record, node.shared.now_ms)}
+        return {"held": True, "record": told_of_record(record, node)}
     evicted, before = node.engine.missing(partition, key) or 0, node.engine.superseded_before(partition, key) or 0
     return {
         "held": False,
@@ -114,6 +117,10 @@ def _copy(node: "Node", partition: int, key: bytes) -> dict[str, Any]:
     }
 
 
-def _actor(actor: tuple[int, int]) -> NodeId:
-    incarnation, base = actor
-    return f"{incarnation:x}.{base}"
+def _actor(actor: Actor, running: dict[int, int]) -> str:
+    """Name an actor as process.number; a running process is named by its incarnation."""
+    birth, writer = actor
+    if birth in running.values():  # a protocol 1 actor
+        return f"{birth:x}.{writer}"
+    process = process_of(writer)
+    return f"{running.get(process, process):x}.{birth}"

@@ -200,6 +200,7 @@ class Quarantine:
                 shared.note("hint.lost", "warning", target=target, partition=hint.partition)
         self.forget_after((limit_ms + shared.clock.max_skew_ms) << 16)  # an epoch may lie in the future by the skew
         shared.clock.set_back(now.wall_ms)
+        shared.issuer.last_birth = min(shared.issuer.last_birth, (limit_ms + 1) << 16)
         self._cleansed, self._ran_ahead = None, False
         self.begin_warming("clock")
         self._set(True)

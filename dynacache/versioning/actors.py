@@ -1,61 +1,99 @@
-"""Actors: who mints dots, and why no dot is ever minted twice.
+"""Actors: the writers that a key's vector clock counts.
 
-What: a dot is (actor, n), an actor is (incarnation, base). The incarnation is new at every start of a process; the base
-is new whenever this process coordinates a key that it has not held without a break since it last did.
+A dot is (actor, n). An actor is (birth, writer): the hybrid time at which it was created, and a number that identifies
+the process. Actors sort by age, so one timestamp can stand for all the old actors of a clock (``pruning``). Protocol 1
+nodes use (incarnation, sequence number), which sorts by the start of the process.
 
-Invariant: two writes never share a dot. An actor belongs to one unbroken residence of one key in one process, so its n
-simply counts up from 1 in the record itself, and nothing has to be remembered once the record is gone.
+Two writes never share a dot. An actor belongs to one unbroken residence of one key in one process, so n counts up in
+the record itself and nothing has to be remembered once the record is gone.
 
-Why no shortcuts: an own actor that comes back through a merge may be an older prefix of what was minted (the newer part
-lives at another replica, or was evicted here). Going on from it mints a dot a second time, and the merge then drops one
-of two acknowledged writes without a trace. Measured on random traces, that loses writes in 1.4 % of them, a counter
-that restarts after an eviction in 25 %, this rule in none; tests/versioning/test_replicas.py plants both and sees them.
+A process never resumes an actor that came back through a merge: later dots of it may exist elsewhere, and minting one
+of them again loses a write. On random traces that shortcut loses writes in 1.4 % of the runs, and a counter that
+restarts after an eviction in 25 %. tests/versioning/test_replicas.py plants both.
 """
 
-import struct
-from collections.abc import Iterator
+from collections.abc import Mapping
 
 import attrs
 
-from dynacache.errors import InvalidRequest, Overloaded
+from dynacache.errors import InvalidRequest
 
-__all__ = ["BASE_LIMIT", "INCARNATION_LIMIT", "Actor", "ActorIssuer", "Dot"]
+__all__ = [
+    "ACTIVE_ACTORS",
+    "FLOOR",
+    "INCARNATION_LIMIT",
+    "WRITER_LIMIT",
+    "Actor",
+    "ActorIssuer",
+    "Dot",
+    "active_actor",
+    "active_since",
+    "may_write_members",
+    "process_of",
+]
 
 Actor = tuple[int, int]
-"""(incarnation: 64 bits, base: 32 bits)."""
+"""(birth: 64 bits and never 0, writer: 32 bits)."""
 
 Dot = tuple[Actor, int]
-"""(actor, n): the n-th event of an actor, counted from 1. Dots order by incarnation, base, n."""
+"""(actor, n): the n-th event of an actor, counted from 1."""
 
-BASE_LIMIT = 2**32 - 1
-"""The largest base one incarnation issues."""
+FLOOR: Actor = (0, 0)
+"""The key of a pruned clock's floor: a hybrid time. The clock covers every dot of every actor born before it."""
+
+ACTIVE_ACTORS = 12
+"""Only the youngest actors of a clock may write. A process whose actor is older takes a new one."""
 
 INCARNATION_LIMIT = 2**64 - 1
+WRITER_LIMIT = 2**32 - 1
+
+_VERSIONS_ONLY = 1 << 31
+"""Set in the writer of an actor that writes no collection members."""
+
+
+def process_of(number: int) -> int:
+    """Return the bits that an incarnation has in common with the writers of its actors."""
+    return number % _VERSIONS_ONLY
+
+
+def may_write_members(actor: Actor) -> bool:
+    """Return whether a clock entry may cover members of a collection. The floor may."""
+    return actor[1] < _VERSIONS_ONLY
+
+
+def active_since(clock: Mapping[Actor, int]) -> int:
+    """Return the earliest birth of an actor that may still write under this clock."""
+    floor = clock.get(FLOOR, 0)
+    return floor if len(clock) <= ACTIVE_ACTORS else max(floor, sorted(clock)[-ACTIVE_ACTORS - 1][0] + 1)
+
+
+def active_actor(clock: Mapping[Actor, int], writer: int) -> Actor | None:
+    """Return a writer's youngest actor in a clock, if it may still write."""
+    actor = max([actor for actor in clock if actor[1] == writer], default=None)
+    return actor if actor is not None and actor[0] >= active_since(clock) else None
 
 
 @attrs.define
 class ActorIssuer:
-    """Issues the bases of one process. Raises InvalidRequest for an incarnation that does not fit 64 bits."""
+    """Creates the actors of one process. Raises InvalidRequest for an incarnation that does not fit 64 bits."""
 
     incarnation: int
-    last_base: int = 0
-    """Bases up to it were issued before."""
-
-    bases: Iterator[int] = attrs.field(init=False, repr=False, eq=False)
-    """The others. Where every call counts: ``next(issuer.bases, 0) or issuer.next_base()``."""
-
-    incarnation_bytes: bytes = attrs.field(init=False, repr=False)
-    """The incarnation as it stands in a packed clock."""
+    last_birth: int = 0
+    writer: int = attrs.field(init=False)
+    """Of the actors that write versions."""
+    member_writer: int = attrs.field(init=False)
+    """Of the actors that write collection members."""
 
     def __attrs_post_init__(self) -> None:
         if not 0 <= self.incarnation <= INCARNATION_LIMIT:
             raise InvalidRequest(f"incarnation {self.incarnation} is outside 0 to {INCARNATION_LIMIT}")
-        self.incarnation_bytes = struct.pack(">Q", self.incarnation)
-        self.bases = iter(range(self.last_base + 1, BASE_LIMIT + 1))
+        self.member_writer = process_of(self.incarnation)
+        self.writer = self.member_writer | _VERSIONS_ONLY
 
-    def next_base(self) -> int:
-        """Return a base never issued before. Raises Overloaded when all are used up; only a restart brings new ones."""
-        base = next(self.bases, 0)
-        if not base:
-            raise Overloaded(f"all {BASE_LIMIT} bases of this process are issued; restart the node")
-        return base
+    def new_actor(self, writer: int, time: int, clock: Mapping[Actor, int]) -> Actor:
+        """Return an actor that was never used, is born no earlier than ``time`` and may write under ``clock``."""
+        birth = max(time, self.last_birth + 1, active_since(clock))
+        while (birth, writer) in clock:
+            birth += 1
+        self.last_birth = birth
+        return birth, writer

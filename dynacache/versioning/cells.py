@@ -1,10 +1,10 @@
 """A cell: one write of a member of a collection.
 
-What: ``incarnation 8 B, base 4 B, n 4 B, hybrid time 8 B, [origin], payload``. The three highest bits of the time,
+What: ``birth 8 B, writer 4 B, n 4 B, hybrid time 8 B, [origin], payload``. The three highest bits of the time,
 which no clock reaches, say what the origin has: ``[the time of the oldest that is in it, 8 B][tags][since when it has
 each tag, 8 B each]`` (tags as in ``attachments``). Most cells have none of it.
 
-Invariants: a cell is never changed; what replaces it has a dot of its own. So its tags are those that its write gave
+Invariants: only pruning changes a cell; what replaces it has a new dot. So its tags are those that its write gave
 it, on every replica and whatever came before or after: copies may merge and learn of invalidations in any order, and
 agree.
 
@@ -91,14 +91,14 @@ def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over:
 
 def cell_dot(cell: bytes) -> Dot:
     """Return the dot of a cell."""
-    incarnation, base, n, _ = _HEAD.unpack_from(cell)
-    return (incarnation, base), n
+    birth, writer, n, _ = _HEAD.unpack_from(cell)
+    return (birth, writer), n
 
 
 def cell_head(cell: bytes) -> tuple[int, Dot]:
     """Return hybrid time and dot of a cell."""
-    incarnation, base, n, time = _HEAD.unpack_from(cell)
-    return time % TIME_LIMIT, ((incarnation, base), n)
+    birth, writer, n, time = _HEAD.unpack_from(cell)
+    return time % TIME_LIMIT, ((birth, writer), n)
 
 
 def cell_time(cell: bytes) -> int:

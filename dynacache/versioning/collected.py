@@ -2,7 +2,7 @@
 
 What: the record begins as every other (``layout``), with the flag COLLECTED, and goes on::
 
-    clock | own base 4 B  members 4 B  length of versions 4 B  digest 16 B | versions | members
+    clock | own 4 B  members 4 B  length of versions 4 B  digest 16 B | versions | members
 
 ``versions`` is a msgpack list of the dots beyond the clock (``cloud``, packed as the clock is) and of the versions; the
 newest of kind COLLECTION says of what type the key is, how long it lives and what tags it has. ``members`` is a msgpack
@@ -11,7 +11,7 @@ list: a list of the starts of the pages, then the pages. A ``Collection`` is all
 A *delta* (flag PARTIAL) is what one write changed: it lists some members, a member without cells being removed, and its
 cloud is exactly the dots that it brings or replaces. It means something only to a copy that holds the rest.
 
-Invariants: equal states have equal heads, but for byte 0, the oldest time and the own base, which are this process's;
+Invariants: equal states have equal heads, but for byte 0, the oldest time and ``own``, which are this process's;
 so heads are what is compared. A record of more than one page is held as a ``Collected``: the head as bytes, with the
 pages beside it, so that a write copies one page; ``flat`` makes it one string again before it leaves the process.
 
@@ -39,11 +39,11 @@ from dynacache.versioning.layout import (
     MANY,
     OWN_BASE,
     OWN_MEMBERS,
-    check_entry_count,
     closed,
     decode,
     encode,
     encode_clock,
+    fitted,
 )
 from dynacache.versioning.pages import NO_PAGES, Pages, assembled, one_page
 
@@ -90,8 +90,8 @@ class Collection:
 
     state: State
     pages: Pages = NO_PAGES
-    own_base: int = 0
-    """Base under which this process has written members of the key without a break, 0 for none."""
+    own_members: int = 0
+    """Nonzero if this process has held the key without a break since it last wrote members."""
     is_partial: bool = False
 
 
@@ -127,11 +127,11 @@ def opened(record: bytes) -> Collection:
     if not is_collected(record):
         return Collection(decode(record))
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
-    own_base, count, length, digest = COLLECTED_HEAD.unpack_from(record, end)
+    own_members, count, length, digest = COLLECTED_HEAD.unpack_from(record, end)
     starts, *parts = _unpack(memoryview(record)[end + COLLECTED_HEAD.size + length :])
     oldest = HEADER.unpack_from(record)[7]
     pages = assembled(list(zip(starts, parts, strict=True)), count, int.from_bytes(digest, "big"), oldest)
-    return Collection(decode(record), pages, own_base, bool(record[2] & PARTIAL))
+    return Collection(decode(record), pages, own_members, bool(record[2] & PARTIAL))
 
 
 def member_count(record: bytes) -> int:
@@ -150,12 +150,14 @@ def is_emptied(record: bytes | None) -> bool:
 def sealed(collection: Collection, local: int) -> bytes:
     """Pack a collection; one that has no members, nor a version that says it may, becomes an ordinary record.
 
-    Raises Overloaded if its clock has more actors than a record can hold.
+    Raises as ``layout.fitted``.
     """
     state, pages = collection.state, collection.pages
     if not collection.is_partial and not pages.count and all(v.kind != COLLECTION for v in state.dots.values()):
-        return encode(closed(state), local | OWN_MEMBERS if local & OWN_BASE and collection.own_base else local)
-    check_entry_count(len(state.context))
+        return encode(closed(state), local | OWN_MEMBERS if local & OWN_BASE and collection.own_members else local)
+    state = fitted(state, collection.is_partial)
+    if state is not collection.state:
+        collection = attrs.evolve(collection, state=state)
     flags = COLLECTED | (PARTIAL if collection.is_partial else 0)
     if any(version.flags & SLIDING and version.kind == COLLECTION for version in state.dots.values()):
         flags |= SLIDES
@@ -170,7 +172,7 @@ def sealed(collection: Collection, local: int) -> bytes:
         (
             HEADER.pack(local, MANY, flags, len(state.context), 0, newest, change_ms, pages.oldest),
             encode_clock(state.context),
-            COLLECTED_HEAD.pack(collection.own_base, pages.count, len(versions), pages.digest.to_bytes(16, "big")),
+            COLLECTED_HEAD.pack(collection.own_members, pages.count, len(versions), pages.digest.to_bytes(16, "big")),
             versions,
         )
     )

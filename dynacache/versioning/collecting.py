@@ -22,7 +22,7 @@ from typing import Final
 import attrs
 
 from dynacache.versioning import fates, kernel
-from dynacache.versioning.actors import Dot
+from dynacache.versioning.actors import Dot, may_write_members
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
 from dynacache.versioning.cells import Cells, cell_dated_tags, cell_dot, cell_origin, cell_time, listed
 from dynacache.versioning.collected import Collection
@@ -238,9 +238,10 @@ def hidden_until(state: State) -> tuple[int, Dot]:
 
 
 def _without_members(state: State) -> State:
-    """Return the state without the memory of members: of all actors but those of its versions."""
-    actors = {actor for actor, _ in state.dots}
-    return State({actor: n for actor, n in state.context.items() if actor in actors}, state.cloud, state.dots)
+    """Return the state without the clock entries that may cover members."""
+    live = {actor for actor, _ in state.dots}
+    context = {actor: n for actor, n in state.context.items() if actor in live or not may_write_members(actor)}
+    return State(context, state.cloud, state.dots)
 
 
 def _corrected(collection: Collection, other: Collection) -> Collection:
@@ -323,9 +324,14 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
         replaced = kernel.covers(second_state, cell_dot(first)) and not kernel.covers(first_state, cell_dot(second))
         if replaced:
             return second
-    mine, theirs = listed(first), listed(second)
-    kept = [cell for cell in mine if cell in theirs or not kernel.covers(second_state, cell_dot(cell))]
-    kept += [cell for cell in theirs if cell not in mine and not kernel.covers(first_state, cell_dot(cell))]
+    mine = {cell_dot(cell): cell for cell in listed(first)}
+    theirs = {cell_dot(cell): cell for cell in listed(second)}
+    kept = [cell for dot, cell in theirs.items() if dot not in mine and not kernel.covers(first_state, dot)]
+    for dot, cell in mine.items():
+        if dot in theirs:  # they differ only where pruning has added increments to one
+            kept.append(max(cell, theirs[dot], key=lambda each: (cell_time(each), each)))
+        elif not kernel.covers(second_state, dot):
+            kept.append(cell)
     if not kept:
         return None
     return kept[0] if len(kept) == 1 else sorted(kept)
@@ -358,7 +364,6 @@ def _kept(pages: Pages, is_gone: Callable[[bytes], bool], keeps_empty: bool) -> 
 
 def _includes(larger: State, smaller: State) -> bool:
     """Tell whether one context covers all of another."""
-    context = larger.context
-    return all(context.get(actor, 0) >= n for actor, n in smaller.context.items()) and all(
+    return kernel.clock_includes(larger.context, smaller.context) and all(
         kernel.covers(larger, dot) for dot in smaller.cloud
     )

@@ -13,7 +13,7 @@ from typing import Any
 import msgpack
 
 from dynacache.errors import DynacacheError
-from dynacache.versioning.actors import BASE_LIMIT, INCARNATION_LIMIT
+from dynacache.versioning.actors import INCARNATION_LIMIT, WRITER_LIMIT
 from dynacache.versioning.attachments import ATTACHED, is_well_formed_attachment, value_start
 from dynacache.versioning.cells import is_cell
 from dynacache.versioning.collected import PARTIAL, SLIDES, Collection, flat, opened, sealed
@@ -74,17 +74,17 @@ def _are_versions(listed: Any) -> bool:
     return (
         len(versions) <= _VERSIONS_LIMIT
         and len(cloud) <= _CLOUD_LIMIT * ENTRY_BYTES
-        and all(n for _, _, n in ENTRY.iter_unpack(cloud))
+        and all(birth and n for birth, _, n in ENTRY.iter_unpack(cloud))
         and all(_is_dot(*fields[:3]) and _is_version(Version(*fields[3:])) for fields in versions)
     )
 
 
-def _is_dot(incarnation: object, base: object, n: object) -> bool:
+def _is_dot(birth: object, writer: object, n: object) -> bool:
     """Tell whether a clock can hold the dot: a merge may put it into one."""
     return (
-        type(incarnation) is type(base) is type(n) is int
-        and 0 <= incarnation <= INCARNATION_LIMIT
-        and 0 <= base <= BASE_LIMIT
+        type(birth) is type(writer) is type(n) is int
+        and 0 < birth <= INCARNATION_LIMIT
+        and 0 <= writer <= WRITER_LIMIT
         and 0 < n <= N_LIMIT
     )
 

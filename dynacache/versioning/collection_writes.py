@@ -7,8 +7,7 @@ unless this copy may have missed a change (``may_lack_members``): the tombstone 
 Invariants: the version that a write mints supersedes all versions that it saw, but for deletes that hide by time; it is
 minted anew by every write, so a delete that did not know of the write does not end the collection. Dots of members come
 from an actor of their own, since at an expiry they are forgotten and those of versions are not. Both actors are new
-whenever this process has not held the key without a break (``actors``), that of members before the other, because
-``packed`` takes the last of our actors in a clock for the one of versions.
+whenever this process has not held the key without a break (``actors``).
 
 Why a delta: it costs the same whatever the collection has. Whoever holds nothing to apply it to says so, and is sent
 the whole (``coordination.write_group``).
@@ -20,7 +19,7 @@ from typing import NamedTuple
 import attrs
 
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import Actor, ActorIssuer, Dot
+from dynacache.versioning.actors import Actor, ActorIssuer, Dot, active_actor
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
 from dynacache.versioning.cells import Cells, cell_dot, continued_cell, listed, make_cell
 from dynacache.versioning.collected import Collection, delta, flat, sealed
@@ -28,8 +27,8 @@ from dynacache.versioning.collecting import without_hidden
 from dynacache.versioning.kernel import (
     BLIND,
     COLLECTION,
+    EXPIRED,
     MAY_BE_OUTLIVED,
-    PRUNE_AGE_MS,
     TAGGED,
     TOMBSTONE,
     UNEVEN,
@@ -37,9 +36,12 @@ from dynacache.versioning.kernel import (
     State,
     Version,
 )
-from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, N_LIMIT, OWN_BASE, OWN_MEMBERS
+from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, ENTRY_LIMIT, N_LIMIT, OWN_BASE, OWN_MEMBERS
 
 __all__ = ["Edit", "Shape", "begun_tags", "may_lack_members", "member_actor", "resumed", "write"]
+
+_HIDES_FOR_MS = 24 * 3600 * 1000
+"""The longest that a tombstone is kept."""
 
 
 class Edit(NamedTuple):
@@ -75,18 +77,15 @@ def begun_tags(version: Version) -> bytes:
 def member_actor(before: Collection, is_own: bool, issuer: ActorIssuer) -> Actor | None:
     """Return the actor under which this process goes on writing members of a key, None if it begins a new one;
     ``is_own``: it has held the key without a break (byte 0 of its record)."""
-    return (issuer.incarnation, before.own_base) if is_own and before.own_base else None
+    context = before.state.context
+    actor = active_actor(context, issuer.member_writer) if is_own and before.own_members else None
+    return actor if actor is not None and context[actor] < N_LIMIT // 2 else None
 
 
-def resumed(collection: Collection, local: int, issuer: ActorIssuer) -> Collection:
-    """Return what is held with the base of members that this process goes on under, also where the last of them has
-    gone; ``local`` is byte 0 of its record."""
-    if collection.own_base or local & (OWN_BASE | OWN_MEMBERS) != OWN_BASE | OWN_MEMBERS:
-        return collection
-    context = collection.state.context
-    versions = max((base for incarnation, base in context if incarnation == issuer.incarnation), default=0)
-    is_known = (issuer.incarnation, versions - 1) in context
-    return attrs.evolve(collection, own_base=versions - 1) if is_known else collection
+def resumed(collection: Collection, local: int) -> Collection:
+    """Restore ``own_members`` from byte 0 of a record whose last member has gone."""
+    is_held = local & OWN_BASE and local & OWN_MEMBERS
+    return attrs.evolve(collection, own_members=1) if is_held else collection
 
 
 def may_lack_members(held: Collection, is_own: bool, issuer: ActorIssuer, unasked: bool) -> bool:
@@ -97,8 +96,7 @@ def may_lack_members(held: Collection, is_own: bool, issuer: ActorIssuer, unaske
     """
     if held.state.cloud:
         return True
-    own = member_actor(held, is_own, issuer)
-    is_sole_writer = own is not None and all(actor[0] == own[0] and actor >= own for actor in held.state.context)
+    is_sole_writer = len(held.state.context) == 2 and member_actor(held, is_own, issuer) is not None
     return unasked and not is_sole_writer
 
 
@@ -118,13 +116,11 @@ def write(
 
     ``before`` has nothing that has expired. ``history_unknown``: it may not be all there was.
     ``unasked``: no quorum was asked whether there is more; what begins so yields to that (YIELDING) until a write asks.
-
-    Raises Overloaded if the clock has more actors than a record can hold; then nothing was changed.
     """
     visible = without_hidden(before)
-    actor, dot = _actors(before, is_own, issuer)
+    actor, dot = _actors(before, is_own, issuer, time)
     old = before.state
-    kept = {each: version for each, version in old.dots.items() if _still_hides(version, now_ms)}
+    kept = _still_hiding(old, now_ms)
     minted, last_n = _mint(actor, old.context.get(actor, 0), edits)
     replaced = {each for edit in edits for each in edit.replaces}
     fresh: dict[bytes, list[bytes]] = {}
@@ -149,8 +145,8 @@ def write(
     if last_n:
         context[actor] = last_n
     state = State(context, old.cloud, {**kept, dot: version})
-    local = sealed(Collection(state, pages, actor[1]), OWN_BASE)
-    if not before.pages.count or visible is not before:
+    local = sealed(Collection(state, pages, int(last_n > 0)), OWN_BASE)
+    if not before.pages.count or visible is not before or len(context) > ENTRY_LIMIT:
         return local, flat(sealed(Collection(state, pages), 0))
     listing: dict[bytes, Cells] = {member: [] for member in gone}
     for member, cells in fresh.items():
@@ -161,18 +157,14 @@ def write(
     return local, delta(dot, version, seen, listing)
 
 
-def _actors(before: Collection, is_own: bool, issuer: ActorIssuer) -> tuple[Actor, Dot]:
+def _actors(before: Collection, is_own: bool, issuer: ActorIssuer, time: int) -> tuple[Actor, Dot]:
     """Return the actor of members and the dot of the new version: our own where we still hold the key, else new."""
-    context, incarnation = before.state.context, issuer.incarnation
-    if is_own and before.own_base:
-        members = incarnation, before.own_base
-        versions = max([actor for actor in context if actor[0] == incarnation], default=members)
-        if versions != members and context[versions] < N_LIMIT and context.get(members, 0) < N_LIMIT // 2:
-            return members, (versions, context[versions] + 1)
-    while True:
-        members, versions = [(incarnation, issuer.next_base()) for _ in range(2)]
-        if members not in context and versions not in context:
-            return members, (versions, 1)
+    context = before.state.context
+    members = member_actor(before, is_own, issuer) or issuer.new_actor(issuer.member_writer, time, context)
+    versions = active_actor(context, issuer.writer) if is_own else None
+    if versions is None or context[versions] == N_LIMIT:
+        return members, (issuer.new_actor(issuer.writer, time, context), 1)
+    return members, (versions, context[versions] + 1)
 
 
 def _mint(actor: Actor, last_n: int, edits: Sequence[Edit]) -> tuple[dict[bytes, list[tuple[Dot, Edit]]], int]:
@@ -195,9 +187,15 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
     return continued_cell(dot, time, edit.payload, tags, [cell for cell in held if cell_dot(cell) in edit.replaces])
 
 
-def _still_hides(version: Version, now_ms: int) -> bool:
-    """A delete that did not see everything still hides what is older, for as long as anybody may bring that."""
-    return version.kind == TOMBSTONE and version.flags & BLIND != 0 and now_ms - (version.time >> 16) <= PRUNE_AGE_MS
+def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
+    """Return the newest blind delete and the newest expiry, while a replica may bring something older to hide."""
+    hiding = [
+        (v.time, dot)
+        for dot, v in state.dots.items()
+        if v.kind == TOMBSTONE and v.flags & BLIND and now_ms - (v.time >> 16) <= _HIDES_FOR_MS
+    ]
+    newest = {state.dots[dot].flags & EXPIRED: dot for _, dot in sorted(hiding)}
+    return {dot: state.dots[dot] for dot in newest.values()}
 
 
 def _gone(time: int, now_ms: int) -> Version:

@@ -19,6 +19,7 @@ from dynacache.errors import InvalidContext
 from dynacache.versioning.actors import Actor
 from dynacache.versioning.cells import cell_dot, listed
 from dynacache.versioning.collected import opened
+from dynacache.versioning.kernel import clock_covers, clock_includes
 from dynacache.versioning.layout import (
     ENTRY_BYTES,
     ENTRY_LIMIT,
@@ -87,10 +88,10 @@ def parse_context(token: bytes, fingerprint: int) -> Context:
 def covers(context: Context, record: bytes) -> bool:
     """Return whether the reader had seen every version that lives in the record."""
     if record[1] == MANY:
-        return all(context.clock.get(actor, 0) >= n for actor, n in decode(record).dots)
+        return all(clock_covers(context.clock, dot) for dot in decode(record).dots)
     start = HEADER_BYTES + ENTRY_BYTES * record[4]
-    ((actor, n),) = decode_clock(record[start : start + ENTRY_BYTES]).items()
-    return context.clock.get(actor, 0) >= n
+    (dot,) = decode_clock(record[start : start + ENTRY_BYTES]).items()
+    return clock_covers(context.clock, dot)
 
 
 def reaches(record: bytes, context: Context) -> bool:
@@ -98,8 +99,7 @@ def reaches(record: bytes, context: Context) -> bool:
     entries = record[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * record[3]]
     if entries == context.packed:
         return True
-    clock = decode_clock(entries)
-    return all(clock.get(actor, 0) >= n for actor, n in context.clock.items())
+    return clock_includes(decode_clock(entries), context.clock)
 
 
 def current(context: Context, record: bytes, found: bool = True) -> bool:
@@ -116,7 +116,7 @@ def may_end(context: Context, record: bytes) -> bool:
     if record[1] != MANY:
         return False
     collection = opened(record)
-    if any(context.clock.get(actor, 0) >= n for actor, n in collection.state.dots):
+    if any(clock_covers(context.clock, dot) for dot in collection.state.dots):
         return True
     cells = (cell_dot(cell) for _, cells in collection.pages.items() for cell in listed(cells))
-    return any(context.clock.get(actor, 0) >= n for actor, n in cells)
+    return any(clock_covers(context.clock, dot) for dot in cells)

@@ -11,12 +11,14 @@ actors, and comparing two tuples of numbers costs half of comparing two mappings
 
 import struct
 
-from dynacache.versioning.layout import HEADER_BYTES
+from dynacache.versioning.layout import ENTRY_BYTES, FLOOR_MARK, HEADER_BYTES, has_dots_below_floor
 
 __all__ = ["FAST_ENTRY_LIMIT", "dominating"]
 
 FAST_ENTRY_LIMIT = 24
 """Clocks of more actors than this are left to the kernel."""
+
+_FLOOR = slice(HEADER_BYTES, HEADER_BYTES + ENTRY_BYTES)
 
 # For each length of a clock, its entries as a flat tuple: actor as bytes, n, actor, n ...
 _CLOCK_READERS = tuple(
@@ -31,6 +33,9 @@ def dominating(first: bytes, second: bytes) -> bytes | None:
     """
     first_count, second_count = first[3], second[3]
     if first_count > FAST_ENTRY_LIMIT or second_count > FAST_ENTRY_LIMIT:
+        return None
+    is_pruned = first.startswith(FLOOR_MARK, HEADER_BYTES) or second.startswith(FLOOR_MARK, HEADER_BYTES)
+    if is_pruned and (first[_FLOOR] != second[_FLOOR] or has_dots_below_floor(first) or has_dots_below_floor(second)):
         return None
     first_clock = _CLOCK_READERS[first_count](first)
     second_clock = _CLOCK_READERS[second_count](second)

@@ -27,7 +27,7 @@ from collections.abc import Mapping, Sequence
 import attrs
 
 from dynacache.errors import TooManySiblings
-from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.actors import FLOOR, Actor, Dot
 
 __all__ = [
     "BLIND",
@@ -38,8 +38,6 @@ __all__ = [
     "EXPIRED",
     "FILL",
     "MAY_BE_OUTLIVED",
-    "PRUNE_ABOVE_ACTORS",
-    "PRUNE_AGE_MS",
     "RAW",
     "REGISTER",
     "SIBLING_LIMIT",
@@ -53,6 +51,8 @@ __all__ = [
     "Version",
     "apply_touch",
     "cells_expiry",
+    "clock_covers",
+    "clock_includes",
     "covers",
     "expire",
     "is_spent",
@@ -61,10 +61,10 @@ __all__ = [
     "merge",
     "next_change",
     "outlives",
-    "prune_context",
     "remains",
     "resolve",
     "set_expiry",
+    "trimmed",
     "write",
 ]
 
@@ -86,12 +86,6 @@ UNEVEN = RAW
 
 SIBLING_LIMIT = 8
 """Concurrent versions beyond which a coordinator refuses a write; merge knows no such limit."""
-
-PRUNE_ABOVE_ACTORS = 24
-"""A context of plain values is pruned only when it holds more actors than this."""
-
-PRUNE_AGE_MS = 24 * 3600 * 1000
-"""... and only of dots older than this: the longest that a tombstone is kept."""
 
 _NEVER = 1 << 64
 
@@ -166,9 +160,19 @@ def join_context(first: Mapping[Actor, int], second: Mapping[Actor, int]) -> dic
     return joined
 
 
+def clock_covers(clock: Mapping[Actor, int], dot: Dot) -> bool:
+    """Return whether a version vector covers a dot, by its actor's entry or by the floor."""
+    return clock.get(dot[0], 0) >= dot[1] or 0 < dot[0][0] < clock.get(FLOOR, 0)
+
+
+def clock_includes(larger: Mapping[Actor, int], smaller: Mapping[Actor, int]) -> bool:
+    """Return whether one version vector covers everything that another does."""
+    return all(clock_covers(larger, entry) for entry in smaller.items())
+
+
 def covers(state: State, dot: Dot) -> bool:
     """Return whether the state has seen the dot, be it alive or superseded."""
-    return state.context.get(dot[0], 0) >= dot[1] or dot in state.cloud
+    return clock_covers(state.context, dot) or dot in state.cloud
 
 
 def merge(first: State, second: State) -> State:
@@ -183,7 +187,7 @@ def merge(first: State, second: State) -> State:
     news = second.dots.items()
     dots.update((dot, version) for dot, version in news if dot not in first.dots and not covers(first, dot))
     context = join_context(first.context, second.context)
-    return State(context, _compact(context, first.cloud | second.cloud), dots)
+    return trimmed(State(context, _compact(context, first.cloud | second.cloud), dots))
 
 
 def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int] | None) -> State:
@@ -195,7 +199,7 @@ def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int]
     joined[dot[0]] = dot[1]
     dots: dict[Dot, Version] = {}
     if context is not None:
-        dots = {held: other for held, other in state.dots.items() if context.get(held[0], 0) < held[1]}
+        dots = {held: other for held, other in state.dots.items() if not clock_covers(context, held)}
     dots[dot] = version
     siblings = sum(1 for other in dots.values() if other.kind < COUNTER)
     if siblings > SIBLING_LIMIT:
@@ -203,7 +207,7 @@ def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int]
             f"the write would leave {siblings} concurrent versions, at most {SIBLING_LIMIT} are kept; "
             "read the key and write with the version that the read returned"
         )
-    return State(joined, _compact(joined, state.cloud), dots)
+    return trimmed(State(joined, _compact(joined, state.cloud), dots))
 
 
 def resolve(dots: Mapping[Dot, Version], now_ms: int | None) -> Resolution:
@@ -359,21 +363,14 @@ def set_expiry(state: State, parts: Sequence[Dot], expire_ms: int, time: int) ->
     return State(state.context, state.cloud, {**state.dots, **changed}) if changed else state
 
 
-def prune_context(
-    context: Mapping[Actor, int], dots: Mapping[Dot, Version], newest_ms: int, now_ms: int
-) -> Mapping[Actor, int]:
-    """Forget the oldest actors without a live dot, if there are too many and every dot is older than PRUNE_AGE_MS.
-
-    ``newest_ms`` is the physical time of the newest version that the context was held with: no covered dot is younger.
-    Forgetting can only make false siblings of plain values. Counters and collections are never pruned: a forgotten cell
-    would return.
-    """
-    surplus = len(context) - PRUNE_ABOVE_ACTORS
-    if surplus <= 0 or now_ms - newest_ms <= PRUNE_AGE_MS or any(v.kind >= COUNTER for v in dots.values()):
-        return context
-    alive = {dot[0] for dot in dots}
-    forgotten = [actor for actor in sorted(context) if actor not in alive][:surplus]
-    return {actor: n for actor, n in context.items() if actor not in forgotten}
+def trimmed(state: State) -> State:
+    """Return the canonical form of a state: below its floor, the clock names only the dots of live versions."""
+    floor = state.context.get(FLOOR)
+    if floor is None:
+        return state
+    context = {actor: n for actor, n in state.context.items() if not 0 < actor[0] < floor}
+    context.update(sorted(dot for dot in state.dots if dot[0][0] < floor))
+    return State(context, frozenset([dot for dot in state.cloud if dot[0][0] >= floor]), state.dots)
 
 
 def remains(version: Version) -> Version:
@@ -386,12 +383,12 @@ def remains(version: Version) -> Version:
     return Version(TOMBSTONE, flags, version.time, 0, version.expire_ms, b"", version.ttl_time)
 
 
-def _rank(version: Version) -> tuple[int, int, bool, int, int, int, int, int, bytes]:
-    """A total order over the forms that one dot's version can take."""
+def _rank(version: Version) -> tuple[int, int, int, bool, int, int, int, int, bytes]:
+    """A total order over the forms that one dot's version can take. Only ``pruning`` changes its time."""
     alive = version.kind != TOMBSTONE
     end_ms = version.created_ms if version.flags & EXPIRED else version.expire_ms
-    rest = (version.time, version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
-    return (version.ttl_time, end_ms or _NEVER, alive, *rest)
+    rest = (version.kind, version.flags, version.created_ms, version.expire_ms, version.payload)
+    return (version.time, version.ttl_time, end_ms or _NEVER, alive, *rest)
 
 
 def _join_version(first: Version, second: Version) -> Version:

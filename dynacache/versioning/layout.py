@@ -5,7 +5,9 @@
     local  kind  flags  entry_count  dot_index | time  expire_ms  created_ms | entries            | payload
     1 B    1 B   1 B    1 B          1 B       | 8 B   8 B        8 B        | 16 B each, sorted  | the rest
 
-An entry is (incarnation 8 B, base 4 B, n 4 B). Kind VALUE is exactly one live register whose n is also its actor's n in
+An entry is (birth 8 B, writer 4 B, n 4 B). A pruned clock begins with (0 8 B, floor 8 B).
+
+Kind VALUE is exactly one live register whose n is also its actor's n in
 the context; TOMBSTONE likewise, without payload; the dot is that of entry ``dot_index``. MANY is everything else: its
 payload is a msgpack list of ``[entry_index, n, kind, flags, time, expire_ms, created_ms, payload]``, sorted by dot, and
 its header carries the newest ``time`` and in ``expire_ms`` the next instant at which something expires. With the flag
@@ -26,10 +28,11 @@ from typing import Any
 import msgpack
 
 from dynacache.errors import Overloaded
-from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.actors import FLOOR, Actor, Dot, active_since
 from dynacache.versioning.encoding import pack
-from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version, next_change
+from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version, next_change, trimmed
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
+from dynacache.versioning.pruning import pruned
 
 __all__ = [
     "COLLECTED",
@@ -37,6 +40,7 @@ __all__ = [
     "ENTRY",
     "ENTRY_BYTES",
     "ENTRY_LIMIT",
+    "FLOOR_MARK",
     "HEADER",
     "HEADER_BYTES",
     "MANY",
@@ -45,12 +49,13 @@ __all__ = [
     "OWN_MEMBERS",
     "TOMBSTONE",
     "VALUE",
-    "check_entry_count",
     "closed",
     "decode",
     "decode_clock",
     "encode",
     "encode_clock",
+    "fitted",
+    "has_dots_below_floor",
 ]
 
 HEADER = struct.Struct(">BBBBBQQQ")
@@ -59,16 +64,18 @@ HEADER = struct.Struct(">BBBBBQQQ")
 HEADER_BYTES = HEADER.size
 
 ENTRY = struct.Struct(">QII")
-"""incarnation, base, n."""
+"""birth, writer, n."""
 
 ENTRY_BYTES = ENTRY.size
 
+FLOOR_MARK = bytes(8)
+"""How a pruned clock begins."""
+
 OWN_BASE = 1
-"""Bit of byte 0: this process coordinates the key under a base it has held without a break since it took it."""
+"""Bit of byte 0: this process coordinates the key under an actor it has held without a break since it took it."""
 
 OWN_MEMBERS = 2
-"""Bit of byte 0 beside OWN_BASE, where a collection has ended: the base before that one wrote its members, and goes on
-to write those of the next. Otherwise each collection under a key would leave two more actors in its clock."""
+"""Bit of byte 0 beside OWN_BASE, where a collection was deleted: our actor of its members may write the next one's."""
 
 VALUE, TOMBSTONE, MANY = REGISTER, TOMBSTONE_VERSION, 3
 """Kinds of a record; the first two have the numbers of their only version's kind."""
@@ -77,21 +84,34 @@ COLLECTED = 1
 """Flag of a record of kind MANY: members follow its versions."""
 
 COLLECTED_HEAD = struct.Struct(">III16s")
-"""Of such a record, after the clock: own base, count of members, length of the versions, digest of the members."""
+"""Of such a record, after the clock: own members, count of members, length of the versions, digest of the members."""
 
 ENTRY_LIMIT = 255
 """Actors that one record's clock can hold."""
 
 N_LIMIT = 2**32 - 1
-"""The largest n of a dot; beyond it a coordinator takes a new base."""
+"""The largest n of a dot; beyond it a coordinator takes a new actor."""
 
 _unpack = msgpack.unpackb
 
 
-def check_entry_count(count: int) -> None:
-    """Raise Overloaded if a clock of ``count`` actors does not fit a record."""
-    if count > ENTRY_LIMIT:
-        raise Overloaded(f"the key's clock would hold {count} actors, at most {ENTRY_LIMIT} fit; delete and reap it")
+def fitted(state: State, is_partial: bool = False) -> State:
+    """Return a state in canonical form, pruned if its clock would overflow a record.
+
+    Raises Overloaded if it still does not fit. A delta is never pruned: its floor would cover members that it lacks.
+    """
+    state = trimmed(state)
+    if len(state.context) > ENTRY_LIMIT and not is_partial:
+        state = pruned(state, active_since(state.context))
+    if len(state.context) > ENTRY_LIMIT:
+        raise Overloaded(f"the key's clock would hold {len(state.context)} actors, at most {ENTRY_LIMIT} fit")
+    return state
+
+
+def has_dots_below_floor(record: bytes) -> bool:
+    """Return whether the clock of a VALUE or TOMBSTONE names a pruned actor. The fast paths do not handle that."""
+    second = HEADER_BYTES + ENTRY_BYTES
+    return record.startswith(FLOOR_MARK, HEADER_BYTES) and record[second : second + 8] < record[second - 8 : second]
 
 
 def closed(state: State) -> State:
@@ -108,19 +128,25 @@ def closed(state: State) -> State:
 def encode_clock(context: Mapping[Actor, int] | Iterable[Dot]) -> bytes:
     """Pack a version vector, or any dots, in canonical order."""
     pairs = context.items() if isinstance(context, Mapping) else context
-    return b"".join(sorted([ENTRY.pack(incarnation, base, n) for (incarnation, base), n in pairs]))
+    return b"".join(sorted([ENTRY.pack(*actor, n) if actor[0] else n.to_bytes(ENTRY_BYTES) for actor, n in pairs]))
 
 
 def decode_clock(entries: bytes) -> dict[Actor, int]:
     """Unpack the entries of a clock; their length must be a multiple of ENTRY_BYTES."""
-    return {(incarnation, base): n for incarnation, base, n in ENTRY.iter_unpack(entries)}
+    return dict(_entries(entries))
+
+
+def _entries(packed: bytes) -> list[Dot]:
+    return [
+        ((birth, writer), n) if birth else (FLOOR, writer << 32 | n) for birth, writer, n in ENTRY.iter_unpack(packed)
+    ]
 
 
 def encode(state: State, local: int) -> bytes:
-    """Pack a state without cloud. Raises Overloaded if its context has more than ENTRY_LIMIT actors."""
+    """Pack a state without cloud. Raises as ``fitted``."""
     assert not state.cloud, "a record without members holds whole states, never deltas"
+    state = fitted(state)
     context = dict(state.context)
-    check_entry_count(len(context))
     entries = encode_clock(context)
     if len(state.dots) == 1:
         ((actor, n), version), *_ = state.dots.items()
@@ -137,7 +163,7 @@ def decode(record: bytes) -> State:
     """Unpack a well-formed record; byte 0 is not part of the state."""
     _, kind, flags, count, index, time, expire_ms, created_ms = HEADER.unpack_from(record)
     end = HEADER_BYTES + ENTRY_BYTES * count
-    clock = [((a, b), n) for a, b, n in ENTRY.iter_unpack(record[HEADER_BYTES:end])]
+    clock = _entries(record[HEADER_BYTES:end])
     if kind != MANY:
         version = Version(kind, flags, time, expire_ms, created_ms, record[end:])
         return State(dict(clock), frozenset(), {clock[index]: version})
@@ -154,8 +180,8 @@ def _decode_collected(clock: dict[Actor, int], record: bytes, end: int) -> State
     length = COLLECTED_HEAD.unpack_from(record, end)[2]
     start = end + COLLECTED_HEAD.size
     cloud, versions = _unpack(record[start : start + length])
-    loose = frozenset([((incarnation, base), n) for incarnation, base, n in ENTRY.iter_unpack(cloud)])
-    dots: dict[Dot, Version] = {((incarnation, base), n): Version(*rest) for incarnation, base, n, *rest in versions}
+    loose = frozenset([((birth, writer), n) for birth, writer, n in ENTRY.iter_unpack(cloud)])
+    dots: dict[Dot, Version] = {((birth, writer), n): Version(*rest) for birth, writer, n, *rest in versions}
     return State(clock, loose, dots)
 
 

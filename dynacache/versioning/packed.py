@@ -18,7 +18,7 @@ import attrs
 import mmh3
 
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.actors import FLOOR, Actor, Dot
 from dynacache.versioning.collected import (
     Collected,
     Collection,
@@ -115,7 +115,7 @@ _MANY_PREFIX = b"M"
 def merge(old: bytes, incoming: bytes) -> bytes:
     """Join two records; ``old`` itself if ``incoming`` adds nothing. Keeps byte 0 of ``old``.
 
-    Raises Overloaded if the joined clock has more actors than a record can hold.
+    A joined clock that overflows the record is pruned; raises as ``layout.fitted``.
     """
     kind, count, actor, n = _read_only_entry(old)
     incoming_kind, incoming_count, incoming_actor, incoming_n = _read_only_entry(incoming)
@@ -206,6 +206,8 @@ def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | No
         context.update(state.context)
         for actor, n in left_out:
             context[actor] = min(n - 1, context[actor])
+            if actor[0] < context.get(FLOOR, 0):
+                del context[FLOOR]
     else:
         for actor, n in dots:
             context[actor] = max(n, context.get(actor, 0))
@@ -273,15 +275,15 @@ def time_of(record: bytes) -> int:
 
 def live_dot(record: bytes) -> Dot:
     """Return the dot of a VALUE's or TOMBSTONE's only version."""
-    incarnation, base, n = ENTRY.unpack_from(record, HEADER_BYTES + ENTRY_BYTES * record[4])
-    return (incarnation, base), n
+    birth, writer, n = ENTRY.unpack_from(record, HEADER_BYTES + ENTRY_BYTES * record[4])
+    return (birth, writer), n
 
 
 def _merge_collected(old: bytes, incoming: bytes) -> bytes:
     if is_collected(old) and is_collected(incoming) and is_partial(old) == is_partial(incoming) and same(old, incoming):
         return old  # as at nearly every read of a quorum
     ours = opened(old)
-    merged = attrs.evolve(merge_collections(ours, opened(incoming)), own_base=ours.own_base)
+    merged = attrs.evolve(merge_collections(ours, opened(incoming)), own_members=ours.own_members)
     record = sealed(merged, old[0] if ours.pages.count else _local_after(old, ours, merged))
     return old if same(old, record) and is_partial(old) == is_partial(record) else record
 
@@ -289,9 +291,11 @@ def _merge_collected(old: bytes, incoming: bytes) -> bytes:
 def _local_after(record: bytes, before: Collection, after: Collection) -> int:
     """Return byte 0 for what has become of a record. Who forgets own actors may meet them again, as they were: to go on
     from there would mint a dot twice."""
-    context = after.state.context
-    remembers = all(context.get(actor, 0) >= n for actor, n in before.state.context.items())
-    return record[0] if remembers else record[0] & ~OWN_BASE
+    had, has = before.state.context, after.state.context
+    if kernel.clock_includes(has, had):
+        return record[0]
+    keeps_versions = has.get(FLOOR, 0) >= had.get(FLOOR, 0) and not after.own_members
+    return record[0] & OWN_BASE if keeps_versions else 0
 
 
 def _since_collected(record: bytes, time: int, with_context: bool) -> bytes | None:

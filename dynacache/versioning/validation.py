@@ -16,6 +16,7 @@ from typing import Any
 import msgpack
 
 from dynacache.errors import DynacacheError
+from dynacache.versioning.actors import FLOOR
 from dynacache.versioning.attachments import ATTACHED, is_well_formed_attachment, value_start
 from dynacache.versioning.collection_validation import is_collection
 from dynacache.versioning.kernel import (
@@ -36,6 +37,7 @@ from dynacache.versioning.layout import (
     COLLECTED_HEAD,
     ENTRY,
     ENTRY_BYTES,
+    FLOOR_MARK,
     HEADER,
     HEADER_BYTES,
     MANY,
@@ -68,6 +70,8 @@ def is_well_formed(record: object) -> bool:
         return not local and is_long_enough and _is_canonical_clock(record[HEADER_BYTES:end]) and is_collection(record)
     if local or index >= count or len(record) < end or not _is_canonical_clock(record[HEADER_BYTES:end]):
         return False
+    if kind != MANY and not index and record.startswith(FLOOR_MARK, HEADER_BYTES):
+        return False
     if kind == VALUE:
         return not flags & ~_VALUE_FLAGS and (not flags & ATTACHED or is_well_formed_attachment(flags, record, end))
     if kind == TOMBSTONE:
@@ -77,10 +81,11 @@ def is_well_formed(record: object) -> bool:
 
 def _is_canonical_clock(entries: bytes) -> bool:
     last = (-1, -1)
-    for incarnation, base, n in ENTRY.iter_unpack(entries):
-        if n == 0 or (incarnation, base) <= last:
+    for birth, writer, n in ENTRY.iter_unpack(entries):
+        actor = (birth, writer) if birth else FLOOR
+        if actor <= last or not (n or (writer and not birth)):
             return False
-        last = (incarnation, base)
+        last = actor
     return True
 
 
@@ -92,7 +97,7 @@ def _are_canonical_versions(record: bytes, count: int, end: int) -> bool:
         if not all(_is_version(fields, count) for fields in listed):
             return False
         state = decode(record)
-        if any(state.context[actor] < n for actor, n in state.dots):
+        if any(actor == FLOOR or state.context[actor] < n for actor, n in state.dots):
             return False
         return encode(state, 0) == record
     except (ValueError, TypeError, RecursionError, OverflowError, struct.error):

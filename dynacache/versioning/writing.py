@@ -5,7 +5,7 @@ the old record is never changed. What most writes meet (no old record, one live 
 rest by the kernel.
 
 Invariants: every result equals what the kernel says of the decoded states, in canonical form, whatever path was taken.
-A writer goes on under its own base only while byte 0 says that it held the key without a break since it took that base.
+A writer goes on under its own actor only while byte 0 says that it held the key without a break since it created it.
 
 Why apart from ``packed``: these functions mint dots and are called at coordinators alone; everything there merges and
 compares, and is called everywhere.
@@ -14,7 +14,7 @@ compares, and is called everywhere.
 import struct
 
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import Actor, ActorIssuer, Dot
+from dynacache.versioning.actors import ACTIVE_ACTORS, Actor, ActorIssuer, Dot, active_actor
 from dynacache.versioning.attachments import has_all_tags, may_lack_a_tag
 from dynacache.versioning.collected import Collection, flat, is_collected, opened, sealed
 from dynacache.versioning.collecting import uncovered
@@ -23,14 +23,14 @@ from dynacache.versioning.kernel import (
     BLIND,
     EMPTY,
     MAY_BE_OUTLIVED,
-    PRUNE_ABOVE_ACTORS,
     TAGGED,
     State,
     Version,
 )
 from dynacache.versioning.layout import (
-    ENTRY,
     ENTRY_BYTES,
+    ENTRY_LIMIT,
+    FLOOR_MARK,
     HEADER,
     HEADER_BYTES,
     MANY,
@@ -39,10 +39,12 @@ from dynacache.versioning.layout import (
     OWN_MEMBERS,
     TOMBSTONE,
     VALUE,
-    check_entry_count,
     closed,
     decode,
+    decode_clock,
     encode,
+    encode_clock,
+    has_dots_below_floor,
 )
 
 __all__ = ["delete", "mint", "split", "write"]
@@ -52,6 +54,7 @@ _read_first = struct.Struct(">BBBB9xQQQII").unpack_from
 # kind, flags, entry_count, index, time, expire_ms, created_ms, and the only entry: all but byte 0
 _pack_single = struct.Struct(">BBBBQQQQII").pack
 _N = struct.Struct(">I")
+_WRITER_AT = 8
 _N_AT = 12
 _OWN = b"\x01"
 _WIRE = b"\x00"
@@ -80,20 +83,20 @@ def write(
             return _write_state(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, context, history_unknown)
         if history_unknown and (expire_ms or flags & TAGGED):
             flags |= MAY_BE_OUTLIVED
-        base = next(issuer.bases, 0) or issuer.next_base()
-        rest = _pack_single(1, flags, 1, 0, time, expire_ms, now_ms, issuer.incarnation, base, 1) + payload
+        issuer.last_birth = birth = time if time > issuer.last_birth else issuer.last_birth + 1
+        rest = _pack_single(1, flags, 1, 0, time, expire_ms, now_ms, birth, issuer.writer, 1) + payload
         return _OWN + rest, _WIRE + rest
     if context is not None and context.packed != old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * old[3]]:
         return _write_state(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, context, history_unknown)
-    local, kind, held_flags, count, held_expire, created, incarnation, base, n = _read_first(old)
-    if kind == 1 and count == 1 and local & 1 and incarnation == issuer.incarnation and n < N_LIMIT:
+    local, kind, held_flags, count, held_expire, created, birth, writer, n = _read_first(old)
+    if kind == 1 and count == 1 and local & 1 and writer == issuer.writer and n < N_LIMIT:
         if expire_ms and (history_unknown or held_flags & 2 or held_expire == 0 or held_expire > expire_ms):
             flags |= MAY_BE_OUTLIVED
         if flags & TAGGED and _may_lack_a_tag(flags, payload, history_unknown, held_flags, old, 1):
             flags |= MAY_BE_OUTLIVED
         if 0 < held_expire <= now_ms:
             created = now_ms
-        rest = _pack_single(1, flags, 1, 0, time, expire_ms, created, incarnation, base, n + 1) + payload
+        rest = _pack_single(1, flags, 1, 0, time, expire_ms, created, birth, writer, n + 1) + payload
         return _OWN + rest, _WIRE + rest
     return _supersede(VALUE, old, issuer, time, expire_ms, flags, payload, now_ms, history_unknown)
 
@@ -108,7 +111,7 @@ def delete(
     """
     flags = BLIND if blind else 0
     if old is None and context is None:
-        rest = _pack_single(TOMBSTONE, flags, 1, 0, time, 0, now_ms, issuer.incarnation, issuer.next_base(), 1)
+        rest = _pack_single(TOMBSTONE, flags, 1, 0, time, 0, now_ms, *issuer.new_actor(issuer.writer, time, {}), 1)
         return _OWN + rest, _WIRE + rest
     if old is None or (
         context is not None and context.packed != old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * old[3]]
@@ -117,21 +120,15 @@ def delete(
     return _supersede(TOMBSTONE, old, issuer, time, 0, flags, b"", now_ms, False)
 
 
-def mint(old: bytes | None, state: State, context: dict[Actor, int] | None, issuer: ActorIssuer) -> Dot:
-    """Return a dot never minted before: the next one of our own base where ``old`` says that we still hold it, else the
-    first of a fresh base. ``state`` is ``old`` decoded."""
-    if old is not None and old[0] & OWN_BASE:
-        incarnation = issuer.incarnation
-        own = max((actor for actor in state.context if actor[0] == incarnation), default=None)
-        if own is not None:
-            n = state.context[own]
-            # A context that knows more of our base than we do is no proof that we held on to it.
-            if n < N_LIMIT and (context is None or context.get(own, 0) <= n):
-                return own, n + 1
-    while True:
-        actor = (issuer.incarnation, issuer.next_base())
-        if actor not in state.context and (context is None or actor not in context):
-            return actor, 1
+def mint(old: bytes | None, state: State, context: dict[Actor, int] | None, issuer: ActorIssuer, time: int) -> Dot:
+    """Return a dot never minted before: the next of our actor if ``old`` says that we still hold it, else the first of
+    a new actor. ``state`` is ``old`` decoded."""
+    clock = state.context if context is None else kernel.join_context(state.context, context)
+    own = active_actor(clock, issuer.writer) if old is not None and old[0] & OWN_BASE else None
+    # A context that knows more of our actor than we do is no proof that we held on to it.
+    if own is not None and clock[own] == state.context.get(own, 0) < N_LIMIT:
+        return own, clock[own] + 1
+    return issuer.new_actor(issuer.writer, time, clock), 1
 
 
 def split(state: State, own: int = OWN_BASE) -> tuple[bytes, bytes]:
@@ -162,7 +159,7 @@ def _supersede(
 ) -> tuple[bytes, bytes]:
     """Replace everything in ``old``: only its clock and the life of what it held matter."""
     local, held_kind, held_flags, count, _, _, held_expire, created = HEADER.unpack_from(old)
-    if held_kind == MANY or count >= PRUNE_ABOVE_ACTORS:
+    if held_kind == MANY or count == ENTRY_LIMIT or has_dots_below_floor(old):
         return _write_state(kind, old, issuer, time, expire_ms, flags, payload, now_ms, None, history_unknown)
     outlived = history_unknown or held_kind == TOMBSTONE or held_flags & MAY_BE_OUTLIVED
     if expire_ms and (outlived or held_expire == 0 or held_expire > expire_ms):
@@ -171,38 +168,33 @@ def _supersede(
         flags |= MAY_BE_OUTLIVED
     if kind == TOMBSTONE or held_kind == TOMBSTONE or 0 < held_expire <= now_ms:
         created = now_ms
-    entries, index = _advance(old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * count], local & OWN_BASE, issuer)
+    entries, index = _advance(old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * count], local & OWN_BASE, issuer, time)
     count = len(entries) // ENTRY_BYTES
     rest = HEADER.pack(0, kind, flags, count, index, time, expire_ms, created)[1:] + entries + payload
     return _OWN + rest, _WIRE + rest
 
 
-def _advance(entries: bytes, own: int, issuer: ActorIssuer) -> tuple[bytes, int]:
+def _advance(entries: bytes, own: int, issuer: ActorIssuer, time: int) -> tuple[bytes, int]:
     """Mint the next dot into a packed clock: (clock, index of the dot's entry). As ``mint``, on bytes."""
     if own:
-        # Bases of one process rise, so the last of our entries is the one we hold; earlier ones came back by merge.
+        # The youngest of our actors is the one we hold; older ones came back by merge.
+        writer, inactive = _N.pack(issuer.writer), len(entries) - ENTRY_BYTES * (ACTIVE_ACTORS + 1)
+        too_old = entries[inactive : inactive + _WRITER_AT] if inactive >= 0 else FLOOR_MARK
         for position in range(len(entries) - ENTRY_BYTES, -1, -ENTRY_BYTES):
-            if entries.startswith(issuer.incarnation_bytes, position):
+            if entries.startswith(writer, position + _WRITER_AT):
                 n = _N.unpack_from(entries, position + _N_AT)[0]
-                if n == N_LIMIT:
+                if n == N_LIMIT or entries[position : position + _WRITER_AT] <= too_old:
                     break
                 advanced = entries[: position + _N_AT] + _N.pack(n + 1) + entries[position + ENTRY_BYTES :]
                 return advanced, position // ENTRY_BYTES
-    position = 0
-    entry = ENTRY.pack(issuer.incarnation, issuer.next_base(), 1)
-    while position < len(entries) and (held := entries[position : position + _N_AT]) <= entry[:_N_AT]:
-        if held == entry[:_N_AT]:
-            entry = ENTRY.pack(issuer.incarnation, issuer.next_base(), 1)
-        else:
-            position += ENTRY_BYTES
-    return entries[:position] + entry + entries[position:], position // ENTRY_BYTES
+    clock = decode_clock(entries)
+    actor = issuer.new_actor(issuer.writer, time, clock)
+    return encode_clock({**clock, actor: 1}), sum(other < actor for other in clock)
 
 
-def _goes_on_with_members(old: bytes, dot: Dot, written: State) -> bool:
-    """Tell whether a write that ends a collection was minted under the base that follows the one of its members."""
-    (incarnation, base), n = dot
-    wrote_members = old[0] & OWN_MEMBERS or (is_collected(old) and opened(old).own_base)
-    return bool(wrote_members) and n > 1 and (incarnation, base - 1) in written.context
+def _holds_member_actor(old: bytes) -> bool:
+    """Return whether this process may go on with the actor that last wrote members of the key."""
+    return bool(old[0] & OWN_BASE and (old[0] & OWN_MEMBERS or (is_collected(old) and opened(old).own_members)))
 
 
 def _write_state(
@@ -220,7 +212,7 @@ def _write_state(
     """The general case of ``write`` and ``delete``, by the kernel."""
     state = EMPTY if old is None else decode(old)
     clock = None if context is None else context.clock
-    unseen = clock is not None and any(state.context.get(actor, 0) < n for actor, n in clock.items())
+    unseen = clock is not None and not kernel.clock_includes(state.context, clock)
     if expire_ms and (history_unknown or unseen or kernel.outlives(state.dots, expire_ms)):
         flags |= MAY_BE_OUTLIVED
     if flags & TAGGED and (history_unknown or unseen or may_lack_a_tag(flags, payload, state.dots.values())):
@@ -230,18 +222,12 @@ def _write_state(
         seen = kernel.resolve(state.dots, now_ms)
         parts = [part for part in (seen.winner, seen.base, *seen.cells) if part is not None]
         created_ms = min([state.dots[part].created_ms for part in parts], default=now_ms)
-    dot = mint(old, state, clock, issuer)
+    dot = mint(old, state, clock, issuer, time)
     version = Version(kind, flags, time, expire_ms, created_ms, payload)
     written = kernel.write(state, dot, version, clock)
-    has_counters = any(v.kind >= kernel.COUNTER for v in state.dots.values())
-    if len(written.context) > PRUNE_ABOVE_ACTORS and not unseen and not has_counters:
-        newest_ms = max((v.time >> 16 for v in state.dots.values()), default=now_ms)
-        pruned = kernel.prune_context(written.context, written.dots, newest_ms, now_ms)
-        written = State(pruned, written.cloud, written.dots)
-    check_entry_count(len(written.context))
     if clock is not None and old is not None and is_collected(old):
         kept = uncovered(opened(old).pages, State(clock, frozenset(), {}))
         local = sealed(Collection(written, kept), OWN_BASE)
         return local, _WIRE + flat(local)[1:]
-    goes_on = old is not None and _goes_on_with_members(old, dot, written)
+    goes_on = old is not None and dot[1] > 1 and _holds_member_actor(old)
     return split(closed(written), OWN_BASE | OWN_MEMBERS if goes_on else OWN_BASE)

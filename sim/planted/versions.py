@@ -31,8 +31,8 @@ def _reuse_actors(original: Callable[..., None]) -> Callable[..., None]:
     def init(self: Node, config: Any, node_id: str, *rest: Any) -> None:
         original(self, config, node_id, *rest)
         issuer = self.shared.issuer
-        issuer.incarnation = crc32(node_id.encode())
-        issuer.incarnation_bytes = issuer.incarnation.to_bytes(8, "big")
+        issuer.incarnation, issuer.last_birth = crc32(node_id.encode()), 2**62
+        issuer.__attrs_post_init__()
 
     return init
 
@@ -48,7 +48,7 @@ def _actor_reused() -> Scenario:
 
 
 def _resume_own(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda entries, own, issuer: original(entries, 1, issuer)
+    return lambda entries, own, *rest: original(entries, 1, *rest)
 
 
 def _own_base_resumed() -> Scenario:

@@ -79,7 +79,7 @@ class Replica:
         return result
 
     def _apply(self, changes: Sequence[Change], actor: Actor) -> None:
-        assert len({change.member for change in changes}) == len(changes), "each member is written once"
+        assert len({(each.member, each.replaces) for each in changes}) == len(changes), "each cell is written once"
         cells: Cells = {}
         dots: set[Dot] = set()
         for change in changes:
@@ -94,7 +94,7 @@ class Replica:
                 self._minted += 1
                 dot = (actor, self._minted)
                 dots.add(dot)
-                cells[change.member] = {dot: MemberCell(self.time, dot, change.payload)}
+                cells.setdefault(change.member, {})[dot] = MemberCell(self.time, dot, change.payload)
         self.last_delta = Delta(cells, frozenset(dots))
         self.merge(self.last_delta)
 

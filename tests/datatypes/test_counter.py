@@ -230,7 +230,7 @@ def test_an_increment_after_the_expiry_starts_from_nothing() -> None:
     record = add(None, by, 5, expire_ms=NOW + 50)
     again = add(record, by, 2, expire_ms=NOW + 900, now_ms=NOW + 60)
     assert number(again, NOW + 60) == 2
-    assert decode(again).context == {(1, 1): 2}
+    assert decode(again).context == {(1, by.writer): 2}
     over = add(put(None, by, 7, expire_ms=NOW + 50), by, 2, time=2, now_ms=NOW + 60)
     assert number(over, NOW + 60) == 2
 

@@ -65,7 +65,9 @@ class Model:
 
     def increment(self, field: bytes, by: float) -> float:
         flags, payload = self.held.get(field, (0, b"\0"))
-        value = msgpack.unpackb(payload) if flags == 0 else None
+        value = msgpack.unpackb(payload) if flags == 0 else payload if flags == 1 else None
+        if isinstance(value, str | bytes) and value.isdigit():
+            value = int(value)
         if not isinstance(value, int | float):
             raise WrongType
         self.held[field] = (0, pack(value + by))

@@ -64,9 +64,9 @@ def siblings(count: int) -> bytes:
 
 
 def with_clock(actors: int, own: bool, time: int = 1) -> bytes:
-    context = {(incarnation, 1): 1 for incarnation in range(actors)}
+    context = {(incarnation, 1): 1 for incarnation in range(1, actors + 1)}
     version = Version(REGISTER, 0, time, 0, 0, b"")
-    return encode(State(context, frozenset(), {((0, 1), 1): version}), OWN_BASE if own else 0)
+    return encode(State(context, frozenset(), {((1, 1), 1): version}), OWN_BASE if own else 0)
 
 
 A_SET = Shape(0, 0, 0, b"\x01")
@@ -83,6 +83,6 @@ def collect(
     unasked: bool = False,
 ) -> tuple[bytes, bytes]:
     """Write members as a coordinator does: (record to keep, record to send)."""
-    before = Collection(EMPTY) if old is None else resumed(expire(opened(old), NOW), old[0], by)
+    before = Collection(EMPTY) if old is None else resumed(expire(opened(old), NOW), old[0])
     is_own = old is not None and old[0] & OWN_BASE != 0
     return write(before, is_own, by, time << 16, NOW, shape, edits, history_unknown, unasked)

@@ -1,24 +1,18 @@
-"""Actors: bases are issued once, and run out with a clear error."""
+"""Actors are created once, and only the youngest of a clock may write."""
 
 import pytest
 
-from dynacache.errors import InvalidRequest, Overloaded
+from dynacache.errors import InvalidRequest
 from dynacache.versioning import packed
-from dynacache.versioning.actors import BASE_LIMIT, INCARNATION_LIMIT, ActorIssuer
+from dynacache.versioning.actors import ACTIVE_ACTORS, FLOOR, INCARNATION_LIMIT, ActorIssuer, active_actor
+from dynacache.versioning.layout import decode
+from tests.versioning.records import put
 
 
-def test_every_base_is_new() -> None:
+def test_every_actor_is_new_and_above_the_floor() -> None:
     issuer = ActorIssuer(7)
-    assert [issuer.next_base() for _ in range(3)] == [1, 2, 3]
-
-
-def test_the_last_base_is_issued_and_then_no_more() -> None:
-    issuer = ActorIssuer(7, last_base=BASE_LIMIT - 1)
-    assert issuer.next_base() == BASE_LIMIT
-    with pytest.raises(Overloaded, match="restart the node"):
-        issuer.next_base()
-    with pytest.raises(Overloaded):
-        packed.write(None, issuer, 1, 0, packed.RAW, b"value", 1)
+    assert [issuer.new_actor(7, time, {})[0] for time in (5, 5, 2, 20)] == [5, 6, 7, 20]
+    assert issuer.new_actor(7, 1, {FLOOR: 50}) == (50, 7)
 
 
 @pytest.mark.parametrize("incarnation", [-1, INCARNATION_LIMIT + 1])
@@ -27,6 +21,12 @@ def test_an_incarnation_must_fit_64_bits(incarnation: int) -> None:
         ActorIssuer(incarnation)
 
 
-def test_the_packed_incarnation_is_what_a_clock_holds() -> None:
-    assert ActorIssuer(INCARNATION_LIMIT).incarnation_bytes == b"\xff" * 8
-    assert ActorIssuer(258).incarnation_bytes == bytes([0, 0, 0, 0, 0, 0, 1, 2])
+@pytest.mark.parametrize("younger", [ACTIVE_ACTORS - 1, ACTIVE_ACTORS])
+def test_an_actor_stops_writing_once_enough_others_are_younger(younger: int) -> None:
+    issuer = ActorIssuer(7)
+    record = put(None, issuer)
+    for number in range(younger):
+        record = packed.merge(record, packed.wire(put(packed.wire(record), ActorIssuer(100 + number), time=2 + number)))
+    is_active = younger < ACTIVE_ACTORS
+    assert (active_actor(decode(record).context, issuer.writer) is not None) == is_active
+    assert packed.live_dot(put(record, issuer, time=99))[1] == (2 if is_active else 1)

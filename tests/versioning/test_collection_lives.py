@@ -37,7 +37,7 @@ class Copy:
     def edit(self, random: Random, now_ms: int, minted: set[Dot]) -> bytes:
         """Write a member, or take it out; ``minted`` has the dots of all members that were ever written."""
         old, member = self.record, random.choice(MEMBERS)
-        before = Collection(EMPTY) if old is None else resumed(opened(old), old[0], self.issuer)
+        before = Collection(EMPTY) if old is None else resumed(opened(old), old[0])
         replaced = tuple(map(cell_dot, listed(dict(before.pages.items()).get(member))))
         payload = None if replaced and random.random() < 0.5 else b"%d" % now_ms
         shape = Shape(0, random.choice((0, now_ms + 500, now_ms + 1_500)), 0, b"\x01")

@@ -26,20 +26,20 @@ def test_versions_and_members_have_actors_of_their_own_that_go_on_while_the_key_
     record = add(add(None, issuer, b"a"), issuer, b"b")
     members = {cell_dot(cell)[0] for _, cells in opened(record).pages.items() for cell in listed(cells)}
     versions = {actor for actor, _ in decode(record).dots}
-    assert (members, versions) == ({(7, 1)}, {(7, 2)})
-    assert actor_of(record, issuer) == (7, 1)
+    assert (members, versions) == ({(65536, 7)}, {(65537, issuer.writer)})
+    assert actor_of(record, issuer) == (65536, 7)
     assert actor_of(packed.strip_local(record), issuer) is None
     again = add(packed.strip_local(record), issuer, b"c")
-    assert actor_of(again, issuer) == (7, 3)
+    assert actor_of(again, issuer) == (65538, 7)
 
 
 def test_a_plain_write_between_two_collections_goes_on_under_the_actor_of_versions() -> None:
     issuer = ActorIssuer(7)
     record, _ = packed.write(add(None, issuer, b"a"), issuer, 2 << 16, 0, 0, b"x", NOW)
-    assert list(decode(record).dots) == [((7, 2), 2)]
+    assert list(decode(record).dots) == [((65537, issuer.writer), 2)]
     assert record[0] & OWN_BASE
     collection = add(record, issuer, b"b", time=3)
-    assert actor_of(collection, issuer) == (7, 1)
+    assert actor_of(collection, issuer) == (65536, 7)
 
 
 def test_only_the_newest_version_of_the_collection_is_kept() -> None:
@@ -95,7 +95,7 @@ def test_the_next_collection_under_a_key_goes_on_under_the_actors_of_the_last(is
         assert record[1] == packed.TOMBSTONE
         assert len(decode(record).context) == 2
     assert record is not None
-    assert actor_of(add(packed.strip_local(record), issuer, b"a"), issuer) == (7, 3), (
+    assert actor_of(add(packed.strip_local(record), issuer, b"a"), issuer) == (65538, 7), (
         "who let go of the key begins anew"
     )
 

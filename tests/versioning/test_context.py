@@ -35,7 +35,7 @@ def test_a_token_of_one_entry_has_25_bytes() -> None:
     token = make_context(write(None, ActorIssuer(7), 1), KEY)
     assert len(token) == 25
     assert token[0] == 1
-    assert parse_context(token, KEY).clock == {(7, 1): 1}
+    assert parse_context(token, KEY).clock == {(65536, ActorIssuer(7).writer): 1}
 
 
 def test_a_key_never_seen_has_an_empty_context() -> None:

@@ -242,18 +242,3 @@ def test_a_touch_of_a_number_with_increments_reaches_both() -> None:
     held = state({(A, 1): register(1, 50), (B, 1): cell(2, 50)})
     touched = kernel.apply_touch(held, 90, None)
     assert {version.expire_ms for version in touched.dots.values()} == {90}
-
-
-def test_pruning_forgets_the_oldest_actors_without_live_dots_and_only_when_all_is_old() -> None:
-    context = {(incarnation, 1): 1 for incarnation in range(30)}
-    dots = {((0, 1), 1): register(1)}
-    day_ms = kernel.PRUNE_AGE_MS
-    assert kernel.prune_context(context, dots, 0, day_ms) == context
-    pruned = kernel.prune_context(context, dots, 0, day_ms + 1)
-    assert sorted(pruned) == [(0, 1), *((incarnation, 1) for incarnation in range(7, 30))]
-    assert kernel.prune_context(pruned, dots, 0, day_ms + 1) == pruned
-
-
-def test_the_clock_of_a_counter_is_never_pruned() -> None:
-    context = {(incarnation, 1): 1 for incarnation in range(30)}
-    assert kernel.prune_context(context, {((0, 1), 1): cell(1)}, 0, kernel.PRUNE_AGE_MS + 1) == context

@@ -1,9 +1,7 @@
 """The layout: exactly the bytes that other parts read by hand, and one encoding for each state."""
 
-import pytest
 from hypothesis import given
 
-from dynacache.errors import Overloaded
 from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.layout import (
@@ -74,11 +72,11 @@ def test_the_header_of_many_tells_the_newest_time_and_the_next_change() -> None:
     assert header == (0, MANY, 0, 1, 0, 9, 100, 0)
 
 
-def test_a_clock_that_does_not_fit_is_refused() -> None:
-    context = {(incarnation, 0): 1 for incarnation in range(ENTRY_LIMIT + 1)}
-    dots = {((0, 0), 1): Version(REGISTER, 0, 1, 0, 0, b"")}
-    with pytest.raises(Overloaded, match="256 actors"):
-        encode(State(context, frozenset(), dots), 0)
+def test_a_clock_that_does_not_fit_is_pruned() -> None:
+    context = {(birth, 0): 1 for birth in range(1, ENTRY_LIMIT + 2)}
+    dots = {((1, 0), 1): Version(REGISTER, 0, 1, 0, 0, b"")}
+    pruned = decode(encode(State(context, frozenset(), dots), 0))
+    assert (pruned.dots, len(pruned.context)) == (dots, 14)
     del context[255, 0]
     assert decode(encode(State(context, frozenset(), dots), 0)).context == context
 

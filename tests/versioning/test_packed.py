@@ -6,16 +6,14 @@ from random import Random
 
 import pytest
 
-from dynacache.errors import Overloaded
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.layout import ENTRY_LIMIT, OWN_BASE, decode
+from dynacache.versioning.layout import OWN_BASE, decode
 from tests.versioning.records import (
     NOW,
     issuer,
     put,
     siblings,
-    with_clock,
 )
 
 
@@ -68,15 +66,6 @@ def test_the_digest_has_64_bits_and_ignores_byte_0() -> None:
 
 
 # Limits.
-
-
-def test_a_clock_that_is_full_refuses_the_write_and_the_merge() -> None:
-    full = with_clock(ENTRY_LIMIT, own=False, time=NOW << 16)
-    with pytest.raises(Overloaded, match="256 actors"):
-        put(full, issuer(999), now_ms=NOW)
-    with pytest.raises(Overloaded, match="256 actors"):
-        packed.merge(full, packed.strip_local(put(None, issuer(999))))
-    assert put(with_clock(ENTRY_LIMIT, own=True, time=NOW << 16), issuer(3), now_ms=NOW)[3] == ENTRY_LIMIT
 
 
 def test_since_keeps_what_is_not_older() -> None:

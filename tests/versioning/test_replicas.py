@@ -34,9 +34,8 @@ def test_resuming_an_own_base_after_a_merge_is_caught_by_the_ledger() -> None:
     assert breaches.get("DotMintedTwice", 0) > 0
 
 
-def test_keeping_the_incarnation_over_a_loss_of_memory_is_caught_by_the_ledger() -> None:
+def test_reusing_actors_after_a_loss_of_memory_is_caught_by_the_ledger() -> None:
     breaches = run_until_breach(300, "restart", lambda seed: seeded_operations(seed, PLAIN))
-    # A base of the same process is never issued twice, so the harm needs the process to forget its bases as well.
     assert breaches.get("DotMintedTwice", 0) > 0
 
 

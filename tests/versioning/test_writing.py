@@ -10,7 +10,6 @@ from dynacache.versioning.kernel import (
     BLIND,
     FILL,
     MAY_BE_OUTLIVED,
-    PRUNE_AGE_MS,
     RAW,
     REGISTER,
     State,
@@ -26,63 +25,63 @@ from tests.versioning.records import (
     put,
     remove,
     siblings,
-    with_clock,
 )
 
-# Dots and bases.
+OURS = issuer().writer
+
+# Dots and actors.
 
 
-def test_a_writer_goes_on_under_its_base_while_it_holds_the_key() -> None:
+def test_a_writer_goes_on_under_its_actor_while_it_holds_the_key() -> None:
     by = issuer()
     record = put(None, by)
     for n in range(2, 5):
         record = put(record, by)
-        assert packed.live_dot(record) == ((7, 1), n)
+        assert packed.live_dot(record) == ((1, OURS), n)
 
 
-def test_a_record_that_came_back_by_merge_gets_a_new_base() -> None:
+def test_a_record_that_came_back_by_merge_gets_a_new_actor() -> None:
     by = issuer()
     wire = packed.strip_local(put(put(None, by), by))
     again = put(wire, by)
-    assert packed.live_dot(again) == ((7, 2), 1)
-    assert decode(again).context == {(7, 1): 2, (7, 2): 1}
+    assert packed.live_dot(again) == ((2, OURS), 1)
+    assert decode(again).context == {(1, OURS): 2, (2, OURS): 1}
 
 
-def test_with_several_own_bases_it_goes_on_under_the_last() -> None:
+def test_with_several_own_actors_it_goes_on_under_the_last() -> None:
     by, other = issuer(7), issuer(8)
     lost = packed.strip_local(put(None, by))
     held = put(None, by)
     merged = packed.merge(held, lost)
-    assert packed.live_dot(put(merged, by)) == ((7, 2), 2)
+    assert packed.live_dot(put(merged, by)) == ((2, OURS), 2)
     over = packed.merge(held, packed.strip_local(put(packed.strip_local(held), other)))
-    assert packed.live_dot(put(over, by)) == ((7, 2), 2)
+    assert packed.live_dot(put(over, by)) == ((2, OURS), 2)
 
 
-def test_a_new_incarnation_never_goes_on_under_the_bases_of_the_last() -> None:
+def test_a_new_incarnation_never_goes_on_under_the_actors_of_the_last() -> None:
     record = put(None, issuer(7))
-    assert packed.live_dot(put(record, issuer(8))) == ((8, 1), 1)
+    assert packed.live_dot(put(record, issuer(8))) == ((1, issuer(8).writer), 1)
 
 
-def test_a_base_whose_numbers_are_used_up_is_followed_by_another() -> None:
+def test_an_actor_whose_numbers_are_used_up_is_followed_by_another() -> None:
     by = issuer()
-    state = State({(7, 1): N_LIMIT}, frozenset(), {((7, 1), N_LIMIT): Version(REGISTER, 0, 1, 0, 0, b"")})
-    by.next_base()
-    assert packed.live_dot(put(encode(state, OWN_BASE), by)) == ((7, 2), 1)
+    state = State({(1, OURS): N_LIMIT}, frozenset(), {((1, OURS), N_LIMIT): Version(REGISTER, 0, 1, 0, 0, b"")})
+    assert packed.live_dot(put(encode(state, OWN_BASE), by)) == ((2, OURS), 1)
 
 
-def test_a_context_that_claims_bases_of_ours_that_we_do_not_know_cannot_hide_our_writes() -> None:
+def test_a_context_that_claims_actors_of_ours_that_we_do_not_know_cannot_hide_our_writes() -> None:
     by = issuer()
     record = put(None, by)
-    forged = Context({(7, 1): 50, (7, 2): 50}, b"forged")
+    forged = Context({(1, OURS): 50, (2, OURS): 50}, b"forged")
     written = put(record, by, context=forged)
     ((dot, _),) = decode(written).dots.items()
-    assert dot == ((7, 3), 1)
+    assert dot == ((3, OURS), 1)
 
 
-def test_a_merged_clock_that_claims_our_next_base_makes_us_skip_it() -> None:
+def test_a_merged_clock_that_claims_our_next_actor_makes_us_skip_it() -> None:
     by = issuer()
-    state = State({(7, 1): 9, (8, 1): 1}, frozenset(), {((8, 1), 1): Version(REGISTER, 0, 1, 0, 0, b"")})
-    assert packed.live_dot(put(encode(state, 0), by)) == ((7, 2), 1)
+    state = State({(1, OURS): 9, (8, 1): 1}, frozenset(), {((8, 1), 1): Version(REGISTER, 0, 1, 0, 0, b"")})
+    assert packed.live_dot(put(encode(state, 0), by)) == ((2, OURS), 1)
 
 
 # What a write supersedes and carries on.
@@ -180,7 +179,7 @@ def test_a_delete_over_an_own_value() -> None:
     record = remove(put(None, by, payload=b"value"), by, time=9, now_ms=NOW + 1)
     assert HEADER.unpack_from(record) == (OWN_BASE, TOMBSTONE, 0, 1, 0, 9, 0, NOW + 1)
     assert len(record) == 45
-    assert packed.live_dot(record) == ((7, 1), 2)
+    assert packed.live_dot(record) == ((1, OURS), 2)
 
 
 def test_a_blind_delete_of_a_key_that_is_not_held_beats_older_values_only() -> None:
@@ -198,14 +197,3 @@ def test_a_delete_with_context_leaves_what_that_does_not_cover() -> None:
     record = put(record, by, payload=b"\x02")
     local, _ = packed.delete(record, by, 3, NOW, seen)
     assert sorted(v.kind for v in decode(local).dots.values()) == [VALUE, TOMBSTONE]
-
-
-# Merge.
-
-
-def test_old_actors_are_forgotten_by_a_write_and_young_ones_are_not() -> None:
-    old = with_clock(40, own=False, time=NOW << 16)
-    young = put(old, issuer(99), now_ms=NOW + PRUNE_AGE_MS)
-    assert len(decode(young).context) == 41
-    pruned = put(old, issuer(99), now_ms=NOW + PRUNE_AGE_MS + 1)
-    assert sorted(decode(pruned).context) == [*((incarnation, 1) for incarnation in range(17, 40)), (99, 1)]
