@@ -247,7 +247,7 @@ class Writer:
         route = shared.routes.route(partition)
         held = shared.store.peek(partition, key) if route.is_owner and shared.clock_safe else None
         try:
-            records = None if held is None else write_above(shared, key, held, written, rival, self._tick())
+            records = None if held is None else write_above(shared, key, held, written, rival, self.tick())
             if records is None:
                 return False
             local, record = records

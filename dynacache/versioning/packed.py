@@ -200,6 +200,8 @@ def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | No
     dots = {dot: version for dot, version in state.dots.items() if version.time >= time}
     if not dots:
         return None
+    if with_context and any(version.kind == kernel.COUNTER for version in dots.values()):
+        return record  # the older cells and the base are part of the newer sum
     left_out = [dot for dot in state.dots if dot not in dots]
     context: dict[Actor, int] = {}
     if with_context:

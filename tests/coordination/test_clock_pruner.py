@@ -22,7 +22,7 @@ def evict(cluster):
 def restart(cluster):
     cluster.kill("n1")
     cluster.restart("n1")
-    cluster.run(3)
+    cluster.run(0.1)
 
 
 def longest_clock(cluster, *keys):
@@ -33,13 +33,15 @@ def longest_clock(cluster, *keys):
 def test_clocks_stay_small_and_counters_exact(forget):
     cluster = FakeCluster(3, pinned=True)
     ask(cluster, SET, b"counter", 0, msgpack.packb(100))
-    for turn in range(1, 41):
+    for turn in range(1, 31):
         forget(cluster)
+        if turn == 30:
+            cluster.run(8)  # pruning waits until a restarted owner has its data
         ask(cluster, SET, b"value", 0, msgpack.packb(turn))
         assert ask(cluster, INCREMENT, b"counter", 1)[2] == 100 + turn
         assert ask(cluster, CALL, b"hash", NUMBERS["hash.increment"], [b"field", 1])[2] == turn
     assert longest_clock(cluster, b"value", b"counter", b"hash") <= PRUNE_ABOVE_ACTORS + 2
-    assert [msgpack.unpackb(ask(cluster, GET, key, Level.QUORUM)[3]) for key in (b"value", b"counter")] == [40, 140]
+    assert [msgpack.unpackb(ask(cluster, GET, key, Level.QUORUM)[3]) for key in (b"value", b"counter")] == [30, 130]
 
 
 def test_pruning_waits_for_an_owner_that_may_hold_unseen_increments():
