@@ -81,8 +81,6 @@ class Caller:
             level = level_for(shared, route, partition, request.key, digest, request.level)
             request = attrs.evolve(request, level=level)
         if route.complete and (request.level == Level.ONE or len(route.readers) == 1 == len(route.owner_sets)):
-            if shared.turn_reply_bytes > shared.settings.turn_reply_limit_bytes:
-                self.reader.refuse()
             record = shared.store.get(partition, request.key, shared.now_ms)
             if record is not None and not packed.is_partial(record) and _has_members(record, shared.now_ms):
                 self._reply(connection, request, record)
@@ -112,6 +110,8 @@ class Caller:
 
     def _reply(self, connection: ConnectionId, request: Request, record: bytes | None, is_miss: bool = False) -> None:
         shared, operation = self.shared, OPERATIONS[request.call]
+        if shared.turn_reply_bytes > shared.settings.turn_reply_limit_bytes:
+            self.reader.refuse()
         circumstances = Call(shared.clock.last, shared.now_ms, shared.issuer.incarnation, None, shared.random)
         try:
             result: Any = inspect(

@@ -1,4 +1,7 @@
-"""Pruning a whole record: its clock (``versioning.pruning``) and the increments of hash fields and scores."""
+"""Pruning a whole record.
+
+Prunes its clock (``versioning.pruning``) and sums the old increments of each hash field and score.
+"""
 
 from collections.abc import Callable, Sequence
 

@@ -1,4 +1,7 @@
-"""MessagePack encoding for records."""
+"""MessagePack encoding for records.
+
+A shared encoder is not thread-safe and never releases its largest buffer.
+"""
 
 import msgpack
 
@@ -6,6 +9,6 @@ __all__ = ["pack"]
 
 
 def pack(value: object) -> bytes:
-    """Encode a value with a new encoder. A shared one is not thread-safe and never releases its largest buffer."""
+    """Encode a value with a new encoder."""
     packed: bytes = msgpack.Packer(buf_size=256).pack(value)
     return packed

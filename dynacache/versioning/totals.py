@@ -1,4 +1,7 @@
-"""The sum of counter cells, independent of their order."""
+"""The sum of counter cells.
+
+It does not depend on their order, so replicas with the same cells return the same number.
+"""
 
 import math
 import sys

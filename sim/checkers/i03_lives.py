@@ -76,6 +76,8 @@ def _minted(case: Case, touches: dict[bytes, list[OperationRecord]]) -> Iterator
             continue
         asked = operation.arguments.get("ttl_s")
         for mint in case.mints_of(operation):
+            if mint.is_rewrite:
+                continue  # it keeps the expiry of the write that it repeats
             event = mint.event
             held = settings_held(case.evidence, event, _UNDER_WAY_S)
             touched = [_asked_ms(each) for each in touches.get(operation.key, []) if each.call_s <= event.at_s]

@@ -1,6 +1,7 @@
 import attrs
+import pytest
 
-from dynacache.versioning import fates, kernel, packed
+from dynacache.versioning import collecting, fates, kernel, packed
 from dynacache.versioning.collected import is_collected, opened, sealed
 from dynacache.versioning.invalidating import invalidate
 from dynacache.versioning.layout import decode, encode
@@ -10,6 +11,12 @@ from sim.evidence import CatalogueEvent
 from sim.history import HINT, OperationKind, OperationRecord, StoreCause
 from tests.sim.checkers.test_i05_collections import give_life
 from tests.sim.story import KEY, Story
+
+
+@pytest.fixture
+def protocol_1_expiry(monkeypatch):
+    """An expired collection forgets all other actors, as it does those that protocol 1 nodes created."""
+    monkeypatch.setattr(collecting, "may_write_members", lambda _: True)
 
 
 def siblings() -> Story:
@@ -152,6 +159,7 @@ def test_a_collection_that_keeps_what_it_knew_to_be_superseded_is_found() -> Non
     assert ["which superseded it" in violation.text for violation in check(story.evidence())] == [True]
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_what_is_left_of_a_collection_that_expired_is_no_sibling() -> None:
     """Seed 700015: a change comes after the end of the collection, to a node that has let it expire."""
     story = Story()
@@ -169,6 +177,7 @@ def test_what_is_left_of_a_collection_that_expired_is_no_sibling() -> None:
     assert check(story.evidence()) == []
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_what_is_left_of_a_collection_that_expired_may_stand_beside_its_next_life() -> None:
     """Seed 62: a node missed the last change before the end, and is brought what is left of it by the next life."""
     story = Story()
@@ -199,6 +208,7 @@ def brought_back_after_a_collection(story: Story) -> None:
     assert len(decode(story.held["c", KEY]).dots) == 2
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_a_delete_may_return_that_the_end_of_a_collection_made_a_node_forget() -> None:
     """Seed 464: an old hint had a delete that a later one had superseded."""
     story = Story()
@@ -210,6 +220,7 @@ def test_a_delete_may_return_that_the_end_of_a_collection_made_a_node_forget() -
     assert check(story.evidence()) == []
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_a_value_that_returns_after_the_end_of_a_collection_is_found() -> None:
     story = Story()
     story.set("b", b"1:")
@@ -227,6 +238,7 @@ def written_beside_a_collection(life_ms: int = 1_000, *, c_expires: bool = True)
     for node in "abc" if c_expires else "ab":
         story.put(node, packed.clean(story.held[node, KEY], story.now_ms()), cause=StoreCause.EXPIRE)
     end_ms = story.now_ms() + life_ms
+    story.held["b", KEY] = packed.strip_local(story.held["b", KEY])  # the collection gets a new actor
     story.perform("b", "set.add", [b"u1"])
     give_life(story, "b", end_ms)
     story.set("a", b"2:")
@@ -240,17 +252,20 @@ def written_beside_a_collection(life_ms: int = 1_000, *, c_expires: bool = True)
     return story
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_a_value_loses_its_context_with_a_collection_that_expires_beside_it() -> None:
     """Seed 994: a hint had a value and a collection that had been written at the same time. Its target let the
     collection expire on the way in, and kept what was left of the value before."""
     assert check(written_beside_a_collection().evidence()) == []
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_a_value_that_stays_beside_another_after_the_end_of_a_collection_is_found() -> None:
     violations = check(written_beside_a_collection(c_expires=False).evidence())
     assert ["superseded the second" in violation.text for violation in violations] == [True]
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_what_an_expiry_left_beside_its_successor_is_found_while_the_collection_lives() -> None:
     violations = check(written_beside_a_collection(life_ms=9_000).evidence())
     assert ["superseded the second" in violation.text for violation in violations] == [True]
@@ -285,6 +300,7 @@ def test_a_collection_that_is_invalidated_leaves_what_stood_beside_it() -> None:
     assert ["superseded the second" in violation.text for violation in violations] == [True], "nobody invalidated it"
 
 
+@pytest.mark.usefixtures("protocol_1_expiry")
 def test_a_collection_may_return_only_where_the_end_of_a_later_one_hides_it() -> None:
     """Seed 7112: one without an end was given one while b was away, expired, and was followed by another."""
     story = Story()

@@ -2,7 +2,6 @@ import attrs
 import pytest
 
 from dynacache.versioning import kernel
-from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.context import make_context
 from dynacache.versioning.layout import decode, encode
 from sim.checkers.i14_dots import check
@@ -30,9 +29,10 @@ def test_a_life_with_siblings_restarts_and_eviction_is_clean() -> None:
 
 def test_a_dot_minted_twice_is_found() -> None:
     story = Story()
+    story.issuers["a"].last_birth = 2**62
     story.set("a", b"1:", "b")
     story.drop("a", StoreCause.LOST)
-    story.issuers["a"] = ActorIssuer(story.issuers["a"].incarnation)
+    story.issuers["a"].last_birth = 2**62
     story.set("a", b"2:")
     assert any("another version" in text for text in texts(story))
 
