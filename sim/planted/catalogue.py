@@ -14,6 +14,7 @@ from typing import Final
 
 from ..run import Result, run_scenario
 from . import (
+    answers,
     batches,
     changes,
     collections,
@@ -59,6 +60,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *tags.BUGS,
         *settings.BUGS,
         *reports.BUGS,
+        *answers.BUGS,
     )
 }
 """Every planted bug, by name."""

@@ -1,0 +1,90 @@
+"""Planted bugs that the clients' history alone reveals (I21)."""
+
+from collections.abc import Callable
+from typing import Any
+
+import attrs
+
+from dynacache.coordination import conditional
+from dynacache.coordination.key_order import KeyOrder
+from dynacache.coordination.minting import Prepared
+from dynacache.errors import OutOfMemory
+from dynacache.storage.engine import Engine
+from dynacache.types import Level
+
+from ..history import OperationKind
+from ..run import Scenario
+from .bug import Bug, Patch, Script
+
+__all__ = ["BUGS"]
+
+_STRICT = Level.STRICT_QUORUM.value
+
+
+def _never_queued(original: Callable[..., bool]) -> Callable[..., bool]:
+    return lambda *_: False
+
+
+def _reads_as_at_quorum(original: Callable[..., bool]) -> Callable[..., bool]:
+    def needs_read(writer: Any, prepared: Prepared, route: Any) -> bool:
+        request = attrs.evolve(prepared.request, level=min(prepared.request.level, Level.QUORUM))
+        return original(writer, attrs.evolve(prepared, request=request), route)
+
+    return needs_read
+
+
+def _refusing(original: Callable[..., None]) -> Callable[..., None]:
+    def admit(engine: Engine, *given: Any) -> None:
+        if engine.statistics().tombstones >= 50:
+            raise OutOfMemory("no room for another tombstone")
+        original(engine, *given)
+
+    return admit
+
+
+def _pipeline() -> Scenario:
+    """The delete of an absent key waits for a quorum read; the set behind it need not."""
+    script = Script.of()
+    script.at(1.0, OperationKind.PIPELINE, steps=[["delete", 2], ["set", 2], ["get_and_set", 2], ["get", 1]])
+    return script.scenario()
+
+
+def _skewed_sets() -> Scenario:
+    """An owner whose clock is ahead takes a set. Just afterwards, an owner that has not heard of it takes the next."""
+    script = Script.of(hint_settle_s=40.0, healing=False)
+    behind, ahead, last = script.owners()
+    script.fault(0.2, "clock_offset", node=ahead, offset_ms=400, duration_s=9.0)
+    script.hide(0.0, 6.0, 0, [behind])
+    script.get(1.2)  # the client learns to avoid the owner that it cannot reach
+    script.cut(2.9, 3.2, [ahead, last], [behind])
+    script.set(3.0, level=_STRICT)
+    script.set(3.05, client=1, level=_STRICT)
+    script.get(7.0, client=1, level=_STRICT)
+    return script.scenario()
+
+
+def _many_deletes() -> Scenario:
+    script = Script.of(storage_limit_bytes=160_000, partition_count=16)
+    for number in range(250):
+        script.at(1.0 + number / 50, OperationKind.DELETE, key=b"k%d" % number)
+    return script.scenario()
+
+
+BUGS = (
+    Bug(
+        "pipelined requests overtake each other", "I21",
+        "a request does not wait for an earlier one on the same key and connection",
+        (Patch(KeyOrder, "enqueue", _never_queued),), _pipeline, lambda each: each.options.pipelines_per_s > 0,
+    ),
+    Bug(
+        "strict writes do not read first", "I21",
+        "a write at strict_quorum supersedes only what its coordinator holds",
+        (Patch(conditional, "needs_read", _reads_as_at_quorum),), _skewed_sets,
+    ),
+    Bug(
+        "deletes are refused for lack of room", "I21",
+        "a store with 50 tombstones refuses the next one instead of evicting",
+        (Patch(Engine, "_admit_tombstones", _refusing),), _many_deletes,
+    ),
+)  # fmt: skip
+"""Bugs in order, strict writes and admission."""
