@@ -33,6 +33,7 @@ from . import (
     i18_batches,
     i19_levels,
     i20_reports,
+    i21_history,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -58,6 +59,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I18": i18_batches.check,
     "I19": i19_levels.check,
     "I20": i20_reports.check,
+    "I21": i21_history.check,
 }
 """Invariant to its checker."""
 
