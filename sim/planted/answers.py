@@ -16,7 +16,7 @@ from ..history import OperationKind
 from ..run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
+__all__ = ["BUGS", "WITHOUT_READ"]
 
 _STRICT = Level.STRICT_QUORUM.value
 
@@ -33,6 +33,10 @@ def _reads_as_at_quorum(original: Callable[..., bool]) -> Callable[..., bool]:
     return needs_read
 
 
+WITHOUT_READ = Patch(conditional, "needs_read", _reads_as_at_quorum)
+"""Also used by bugs in the write path that the read before a strict write would mask."""
+
+
 def _refusing(original: Callable[..., None]) -> Callable[..., None]:
     def admit(engine: Engine, *given: Any) -> None:
         if engine.statistics().tombstones >= 50:
@@ -44,7 +48,7 @@ def _refusing(original: Callable[..., None]) -> Callable[..., None]:
 
 def _pipeline() -> Scenario:
     """The delete of an absent key waits for a quorum read; the set behind it need not."""
-    script = Script.of()
+    script = Script.of(pipelines_per_s=1.0)
     script.at(1.0, OperationKind.PIPELINE, steps=[["delete", 2], ["set", 2], ["get_and_set", 2], ["get", 1]])
     return script.scenario()
 
@@ -79,7 +83,7 @@ BUGS = (
     Bug(
         "strict writes do not read first", "I21",
         "a write at strict_quorum supersedes only what its coordinator holds",
-        (Patch(conditional, "needs_read", _reads_as_at_quorum),), _skewed_sets,
+        (WITHOUT_READ,), _skewed_sets,
     ),
     Bug(
         "deletes are refused for lack of room", "I21",

@@ -140,6 +140,12 @@ class Script:
         """Split these nodes from all others for a while; clients reach everyone."""
         self.fault(begin_s, "split", side=side, duration_s=end_s - begin_s)
 
+    def disconnect(self, at_s: float, node: str) -> None:
+        """Break a node's connections to its peers. During a partition they then stop forwarding to it at once."""
+        for other in node_names(self.options):
+            if other != node:
+                self.fault(at_s, "reset", first=node, second=other)
+
     def cut(self, begin_s: float, end_s: float, sources: list[str], targets: list[str]) -> None:
         """Let nothing from some nodes reach some others for a while."""
         self.fault(begin_s, "cut", sources=sources, targets=targets, duration_s=end_s - begin_s)

@@ -53,6 +53,7 @@ def _two_join() -> Scenario:
     script = Script.of(joiners=2, **_QUICK)
     script.set(0.5)
     for name in ("j1", "j2"):
+        script.fault(1.0, "delay", node=name, extra_s=0.1, duration_s=5.0)  # so neither hears of the other in time
         script.fault(2.0, "join", node=name)
     return script.scenario(6.0)
 

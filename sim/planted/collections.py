@@ -35,7 +35,7 @@ __all__ = ["BUGS", "Calls", "apart", "cut_off"]
 Calls = Sequence[tuple[Any, ...]]
 """Names of calls, each with what it is given."""
 
-_LATE_HINTS: Final[dict[str, Any]] = {"hint_settle_s": 17.0, "exchange_interval_s": 30.0, "drain_limit_s": 20.0}
+_LATE_HINTS: Final[dict[str, Any]] = {"hint_settle_s": 17.0, "drain_limit_s": 20.0, "healing": False}
 """So that copies differ for some seconds after a cut, until somebody reads."""
 
 _Write = Callable[..., tuple[bytes, bytes]]
@@ -51,6 +51,7 @@ def cut_off(until_s: float, **fixed: Any) -> Script:
     first = script.owners()[0]
     script.part(1.5, until_s, [first])
     script.hide(1.5, until_s, 0, [first])
+    script.disconnect(1.5, first)
     return script
 
 
@@ -80,9 +81,9 @@ def _readded() -> Scenario:
     return apart([("set.add", [b"a", b"b"])], [("set.remove", [b"a"])], [("set.add", [b"a"])])
 
 
-def _missed(before: Calls, missed: Calls, after: Calls) -> Scenario:
+def _missed(before: Calls, missed: Calls, after: Calls, **fixed: Any) -> Scenario:
     """The last owner misses some calls, whose hints wait for long, and hears of all others."""
-    script = Script.of(**_LATE_HINTS)
+    script = Script.of(**(_LATE_HINTS | fixed))
     script.part(1.5, 10.0, [script.owners()[2]])
     for begin_s, calls in (0.5, before), (3.0, missed), (12.0, after):
         for name, *given in calls:
@@ -105,7 +106,7 @@ def _behind() -> Scenario:
 def _repaired() -> Scenario:
     """An owner is away; the second keeps a hint for it, and not the first's hint of ``late``. A reader then repairs the
     second by what it lacks, and its hint is the first to arrive."""
-    script = Script.of(page_members=1, hint_settle_s=3.0, exchange_interval_s=60.0)
+    script = Script.of(page_members=1, hint_settle_s=3.0, healing=False)
     first, second, away = script.owners()
     script.call(0.5, "set.add", _names(b"a", 9), client=1, level=4)
     script.part(1.5, 25.0, [away])
@@ -290,7 +291,9 @@ BUGS = (
         "a sketch misses a page", "I5",
         "who tells how its large collection differs from another leaves out the last page that does",
         (Patch(replica, "answer", _forget_last_page),),
-        lambda: _missed([("set.add", _names(b"a", 1_200))], [("set.add", _names(b"b", 20))], [("set.members",)]),
+        lambda: _missed(
+            [("set.add", _names(b"a", 1_200))], [("set.add", _names(b"b", 20))], [("set.members",)], healing=True
+        ),
     ),
     Bug(
         "what a copy lacked is taken for a hint", "I5",

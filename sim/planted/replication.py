@@ -20,6 +20,7 @@ from dynacache.types import Level
 
 from ..history import OperationKind
 from ..run import Scenario
+from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]
@@ -49,7 +50,7 @@ def _stood_in_for() -> Scenario:
 
 
 def _acknowledge_unmerged(original: Callable[..., Any]) -> Callable[..., Any]:
-    return lambda self, payload: None
+    return lambda *_: None
 
 
 def _then_lost() -> Scenario:
@@ -166,7 +167,7 @@ def _loses_memory(scenario: Scenario) -> bool:
 
 def _is_strict(scenario: Scenario) -> bool:
     """Return whether strict writes and strict reads occur: only they promise what a fallback must not stand in for."""
-    strict = [each for each in scenario.operations if each.arguments["level"] in (Level.STRICT_QUORUM, Level.ALL)]
+    strict = [each for each in scenario.operations if each.arguments.get("level") in (Level.STRICT_QUORUM, Level.ALL)]
     return len({each.kind is OperationKind.GET for each in strict}) == 2
 
 
@@ -198,8 +199,8 @@ BUGS = (
     Bug(
         "quorum counts a fallback as home", "I9",
         "at strict_quorum the answer of a fallback counts like that of the owner it stands in for",
-        (Patch(routes._Reachable, "needed", _sloppy_needed), Patch(WriteGroup, "start", _sloppy_start)), _two_sides,
-        _has_fallbacks,
+        (Patch(routes._Reachable, "needed", _sloppy_needed), Patch(WriteGroup, "start", _sloppy_start), WITHOUT_READ),
+        _two_sides, _has_fallbacks,
     ),
     Bug(
         "hints are never replayed", "I2",

@@ -26,6 +26,7 @@ from dynacache.repair.warming_plan import WarmingPlan
 
 from ..faults.draw import node_names
 from ..run import Scenario
+from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]
@@ -204,7 +205,7 @@ BUGS = (
     Bug(
         "what comes under another table is served", "I9",
         "a replica takes writes whatever member table their sender has: no fence",
-        (Patch(PeerMessages, "_write", _serve_all),), _writer_behind,
+        (Patch(PeerMessages, "_write", _serve_all), WITHOUT_READ), _writer_behind,
     ),
     Bug(
         "writes need one quorum alone", "I9",

@@ -16,6 +16,7 @@ from dynacache.versioning.marks import parse_mark
 
 from ..history import OperationKind
 from ..run import Scenario
+from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]
@@ -102,7 +103,7 @@ BUGS = (
     Bug(
         "clocks do not follow sessions", "I7",
         "a coordinator dates what a session writes by what its own clock knows",
-        (Patch(gate, "follow", _no_clock),), _slow_clock, _has_sessions,
+        (Patch(gate, "follow", _no_clock), WITHOUT_READ), _slow_clock, _has_sessions,
     ),
 )  # fmt: skip
 """Bugs in sessions."""

@@ -78,14 +78,14 @@ def _apart(kind: OperationKind, read_s: float = 0.0, **given: Any) -> Scenario:
     """An owner is cut off; something is written elsewhere, then there; and the copies meet, where asked by a read."""
     script = _configured({"last_write_wins": True}, mode="last_write_wins")
     first, *others = script.owners()
-    script.at(0.5, kind, client=1, **given)
+    if kind is not OperationKind.INCREMENT:  # two cells must first meet in a merge
+        script.at(0.5, kind, client=1, **given)
     script.part(1.5, 10.0, [first])
     script.hide(1.5, 10.0, 0, [first])
     script.hide(1.5, 10.0, 1, others)
+    script.disconnect(1.5, first)
     script.at(3.0, kind, client=0, **given)
-    script.at(5.0, kind, client=1, level=1 if read_s else 2, **given)
-    for other in others:
-        script.fault(9.9, "reset", first=first, second=other)  # or what was under way would still arrive
+    script.at(5.0, kind, client=1, level=1, **given)
     if read_s:
         script.get(read_s, client=1, level=_ALL)
     return script.scenario(13.0)

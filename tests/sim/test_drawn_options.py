@@ -47,11 +47,11 @@ def test_an_absence_is_long_and_quiet() -> None:
         assert (options.loss_rate, options.duplicate_rate, options.reorder_rate) == (0.0, 0.0, 0.0)
 
 
-def test_a_full_store_evicts_and_keeps_what_does_not_expire() -> None:
-    full = [options for options in map(draw, range(300)) if options.keys == 200]
+def test_only_evicting_stores_are_overfilled() -> None:
+    full = [options for options in map(draw, range(300)) if options.keys == 200 or options.churn_keys_per_s]
     assert full
     for options in full:
-        assert (options.storage_limit_bytes, options.ttl_share) == (160_000, 0.0)
+        assert options.storage_limit_bytes == 160_000
         assert options.eviction != "noeviction"
     assert {options.eviction for options in full} >= {"s3fifo", "lru"}
 

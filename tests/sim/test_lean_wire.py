@@ -25,7 +25,7 @@ def test_delays_are_kept() -> None:
     began_s = wire.now_s
     rids = wire.ask("n1", [[SET, b"key", PAYLOAD_RAW, b"value", int(Level.ALL)]])
     wire.run_until_replied(rids)
-    assert wire.replied_at_s[rids[0]] - began_s == pytest.approx(0.02)
+    assert wire.replied_at_s[rids[0]] - began_s == pytest.approx(0.04), "one round trip to read, one to write"
 
 
 def test_parts_and_bytes_are_metered() -> None:

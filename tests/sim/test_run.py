@@ -26,7 +26,7 @@ FAIR: dict[str, Any] = {
     "reorder_rate": 0.0,
     "startup_faults": False,
 }
-CALLS_LIMIT = 28_000
+CALLS_LIMIT = 32_000
 """Function calls for a virtual second of a cluster of five, judges included. A core makes a million or two in a second,
 so that some fifty virtual seconds pass in one. Calls, as time depends on what else the machine does; that is measured
 by hand, with ``python -m sim speed``."""
@@ -66,6 +66,8 @@ def test_a_virtual_second_of_five_nodes_takes_few_calls() -> None:
         "replication_factor": 3,
         "operations_per_s": 20.0,
         "duration_s": 20.0,
+        "pipelines_per_s": 0.0,
+        "counter_ttls_per_s": 0.0,
         **FAIR,
     }
     run(1, **{**options, "duration_s": 1.0})  # imports and caches

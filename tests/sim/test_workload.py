@@ -43,6 +43,7 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
     assert {each.kind for each in operations} == set(OperationKind) - {
         OperationKind.BATCH,
         OperationKind.CALL,
+        OperationKind.PIPELINE,
     }  # drawn apart
     keys, tags = set(keys_of(OPTIONS)), set(tags_of(OPTIONS))
     for each in operations:

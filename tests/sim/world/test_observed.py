@@ -249,7 +249,8 @@ def test_a_seeds_events_lead_to_what_its_nodes_hold() -> None:
     result = run(6, keep=True, fault_kinds=kinds, eviction="lru", operations_per_s=40.0, **small, **run_of)
     evidence = result.evidence
     assert evidence is not None
-    by_node = {name: [each for each in evidence.store_events if each.node_id == name] for name in evidence.snapshots}
+    events = [each for each in evidence.store_events if each.sequence <= evidence.snapshots_sequence]
+    by_node = {name: [each for each in events if each.node_id == name] for name in evidence.snapshots}
     for name, snapshot in evidence.snapshots.items():
         held = replayed(by_node[name])
         assert {key: value for (place, key), value in held.items() if not place} == snapshot.records
