@@ -11,6 +11,7 @@ What an epoch has ended may be dropped by whatever comes next: it is over everyw
 Why both conditions: a clock that covers a dot nobody superseded loses that write for good, everywhere it is merged.
 """
 
+from dynacache.types import Level
 from dynacache.versioning.layout import decode
 
 from ..evidence import Evidence, Violation
@@ -64,10 +65,10 @@ def _departures(case: Case) -> list[Violation]:
 
 
 def _overreaching(case: Case) -> list[Violation]:
-    """A set without a version covers what its coordinator held, and not a dot more."""
+    """A set that has no version and does not read first covers what its coordinator held, and not a dot more."""
     found = []
     for operation in case.evidence.history:
-        if operation.kind is not OperationKind.SET or operation.arguments.get("version"):
+        if operation.kind is not OperationKind.SET or operation.arguments.get("version") or _may_read_first(operation):
             continue
         for mint in case.mints_of(operation):
             if not mint.beyond or mint.is_rewrite or mint.event.place or _by_a_touch(case, operation, mint):
@@ -81,6 +82,11 @@ def _overreaching(case: Case) -> list[Violation]:
                 )
                 found.append(Violation("I14", operation.key, text, (mint.event.sequence,)))
     return found
+
+
+def _may_read_first(operation: OperationRecord) -> bool:
+    level_is_unknown = "unnamed" in operation.metadata and "receipt" not in operation.metadata
+    return operation.level >= Level.STRICT_QUORUM or level_is_unknown
 
 
 def _by_a_touch(case: Case, operation: OperationRecord, mint: Mint) -> bool:

@@ -14,6 +14,7 @@ from math import inf
 import attrs
 
 from dynacache.types import Level
+from dynacache.versioning.kernel import SIBLING_LIMIT
 
 from ..evidence import Evidence, Violation
 from ..history import OperationKind, OperationRecord, Outcome
@@ -51,11 +52,23 @@ def check(evidence: Evidence) -> list[Violation]:
     return found
 
 
-def _refusals(history: Iterable[OperationRecord], conditions: Conditions) -> Iterator[Violation]:
+def _refusals(history: Sequence[OperationRecord], conditions: Conditions) -> Iterator[Violation]:
     for operation in history if conditions.options.eviction != "noeviction" else ():
         name, text = operation.metadata.get("error", ("", ""))
-        if name in _NO_ROOM and not exempt("I21", "no room during a fault", conditions.fault_during(operation)):
+        if name not in _NO_ROOM or exempt("I21", "no room during a fault", conditions.fault_during(operation)):
+            continue
+        if not exempt("I21", "one key exceeds a namespace's share", _is_oversized(operation, history, conditions)):
             yield _violation(operation, f"was refused for lack of room with no fault active: {text}")
+
+
+def _is_oversized(write: OperationRecord, history: Sequence[OperationRecord], conditions: Conditions) -> bool:
+    """Return whether a value with its siblings can exceed its namespace's whole share, so that no eviction helps."""
+    namespace, size = namespace_of(write.key)[0], SIBLING_LIMIT * len(write.arguments.get("value", b""))
+    return any(
+        0 < each.arguments["settings"].get("memory_share", 0) * conditions.options.storage_limit_bytes < size
+        for each in history
+        if each.kind is OperationKind.CONFIGURE and each.arguments.get("namespace", b"") == namespace
+    )
 
 
 @attrs.frozen

@@ -81,13 +81,13 @@ def _readded() -> Scenario:
     return apart([("set.add", [b"a", b"b"])], [("set.remove", [b"a"])], [("set.add", [b"a"])])
 
 
-def _missed(before: Calls, missed: Calls, after: Calls, **fixed: Any) -> Scenario:
+def _missed(before: Calls, missed: Calls, after: Calls) -> Scenario:
     """The last owner misses some calls, whose hints wait for long, and hears of all others."""
-    script = Script.of(**(_LATE_HINTS | fixed))
+    script = Script.of(**_LATE_HINTS)
     script.part(1.5, 10.0, [script.owners()[2]])
     for begin_s, calls in (0.5, before), (3.0, missed), (12.0, after):
         for name, *given in calls:
-            script.call(begin_s, name, *given, client=1)
+            script.call(begin_s, name, *given, client=1, level=4 if name == "set.members" else 2)
     return script.scenario(14.0)
 
 
@@ -288,12 +288,10 @@ BUGS = (
         lambda: _missed([], [("set.add", [b"a"])], [("set.add", [b"b"])]),
     ),
     Bug(
-        "a sketch misses a page", "I5",
+        "a sketch misses a page", "I2",
         "who tells how its large collection differs from another leaves out the last page that does",
         (Patch(replica, "answer", _forget_last_page),),
-        lambda: _missed(
-            [("set.add", _names(b"a", 1_200))], [("set.add", _names(b"b", 20))], [("set.members",)], healing=True
-        ),
+        lambda: _missed([("set.add", _names(b"a", 1_200))], [("set.add", _names(b"b", 20))], [("set.members",)]),
     ),
     Bug(
         "what a copy lacked is taken for a hint", "I5",
