@@ -112,8 +112,11 @@ def increment(
         )
     # Rounded up: what was invalidated in the same millisecond, before this cell began, must not end it.
     began_ms = time >> 16 if own is None else -(-oldest_of(own) >> 16)
-    state = kernel.set_expiry(kernel.expire(state, now_ms), parts, expire_ms, time)
-    ttl_time = state.dots[parts[0]].ttl_time if parts else 0
+    if len(seen.parts) < len(state.dots):  # what is visible has not expired
+        state = kernel.expire(state, now_ms)
+    if any(state.dots[part].expire_ms != expire_ms for part in parts):
+        state = kernel.set_expiry(state, parts, expire_ms, time)
+    ttl_time = max([state.dots[part].ttl_time for part in parts]) if parts else 0
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
     return *split(_with_cell(state, dot, cell)), value
 

@@ -56,6 +56,7 @@ def merge(first: Collection, second: Collection) -> Collection:
     """Join what two replicas know of a key. The result is a delta only if both are."""
     if first.is_partial and not second.is_partial:
         first, second = second, first
+    first, second = _expired_as(first, second), _expired_as(second, first)
     first, second = _corrected(first, second), _corrected(second, first)
     state = kernel.merge(first.state, second.state)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
@@ -242,6 +243,27 @@ def _without_members(state: State) -> State:
     live = {actor for actor, _ in state.dots}
     context = {actor: n for actor, n in state.context.items() if actor in live or not may_write_members(actor)}
     return State(context, state.cloud, state.dots)
+
+
+def _expired_as(collection: Collection, other: Collection) -> Collection:
+    """Apply an expiry that a replica skipped because it missed the delta that set the TTL.
+
+    Such a replica keeps the version from before that delta, which keeps its later versions alive. Merged as they are,
+    these would replace their tombstones and bring expired members into the next collection under the key.
+    """
+    dots, known = collection.state.dots, other.state
+    if len(dots) < 2:
+        return collection
+    live = [dot for dot, version in dots.items() if version.kind == COLLECTION]
+    current = [dot for dot in live if dot in known.dots or not kernel.covers(known, dot)]
+    if len(current) == len(live):
+        return collection
+    expired = {dot: known.dots[dot] for dot in current if known.dots.get(dot) == kernel.remains(dots[dot])}
+    end_ms = max([dots[dot].expire_ms for dot in expired], default=0)
+    # Another version may have extended the TTL, unless it belongs to a collection created after the expiry.
+    if not end_ms or any(dots[dot].created_ms < end_ms for dot in current if dot not in expired):
+        return collection
+    return attrs.evolve(collection, state=attrs.evolve(collection.state, dots={**dots, **expired}))
 
 
 def _corrected(collection: Collection, other: Collection) -> Collection:

@@ -9,6 +9,7 @@ from dynacache.types import Level
 from dynacache.versioning.collected import Collection, opened
 from dynacache.wire.epoch_names import TAG
 from dynacache.wire.messages import CALL, DELETE, DONE, GET, INCREMENT, NUMBER, SET
+from sim.cluster import SimulatedCluster
 from tests.coordination.test_calls import KEY, NUMBERS, call, members
 from tests.coordination.test_invalidate import invalidate
 from tests.fake_cluster import FakeCluster
@@ -123,3 +124,19 @@ def test_no_counter_covers_a_gap_that_a_quorum_cannot_close(cluster: FakeCluster
     assert change(cluster, "n2", "set.remove", [b"first", b"last"], Level.ONE, 500) == 2
     assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.6)[2] == WrongType.code
     assert healed(cluster) == {b"missed"}
+
+
+@pytest.mark.parametrize("recreated_at", ["quorum", "strict_quorum"])
+def test_a_hint_that_missed_the_ttl_brings_no_expired_members_back(recreated_at) -> None:
+    cluster = SimulatedCluster.start(seed=1, nodes=4, partition_count=16)
+    cache = cluster.client()
+    cluster.fault("stop", node=cache.owners("k")["owners"][0], down_s=15)
+    cluster.advance(4)
+    cache.set_of("k").add("before")
+    cache.touch("k", 2, level="strict_quorum")  # not sent to the fallback node
+    cache.set_of("k").add("after")
+    cluster.advance(5)
+    cache.set_of("k").add("new", level=recreated_at)
+    cache.set_of("k").add("newer")
+    cluster.advance(45)
+    assert cache.set_of("k").members(level="all") == {"new", "newer"}
