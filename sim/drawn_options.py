@@ -84,8 +84,8 @@ def _cluster(draws: Draws) -> dict[str, Any]:
 def _workload(draws: Draws) -> dict[str, Any]:
     ttl = _stream(draws, "ttl_share").choice([0.0, 0.0, 0.2, 0.6])
     absence = _is_absence(draws)
-    # What a full store promises is another matter where it refuses, or where expiry leaves tombstones: those get less.
-    much = _storage_limit_bytes(draws) == _SMALL_STORE_BYTES and _eviction(draws) != "noeviction" and not ttl
+    # A full store that evicts nothing refuses its hints until they expire, so the run would not converge in time.
+    much = _storage_limit_bytes(draws) == _SMALL_STORE_BYTES and _eviction(draws) != "noeviction"
     keys = [(12, 1), (40, 2), (200, 3)] if much else [(1, 1), (4, 1), (12, 1), (40, 1)]
     lengths = [128, 4096, 4096] if much else [32, 128, 4096]
     return {
@@ -101,6 +101,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         **_collections(draws),
         **_counting(draws),
         "batches_per_s": _stream(draws, "batches_per_s").weighted([(0.0, 4), (2.0, 1), (8.0, 1)]),
+        "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
         "sessions": _stream(draws, "sessions").weighted([(0, 4), (1, 1), (4, 1)]),
         "sliding_share": _stream(draws, "sliding_share").choice([0.0, 0.4, 0.8]) if ttl else 0.0,
         "ttl_maximum_s": _stream(draws, "ttl_maximum_s").choice([3.0, 10.0, 30.0]),
@@ -109,7 +110,16 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "conditional_share": _stream(draws, "conditional_share").choice([0.0, 0.05, 0.2]),
         "touch_share": _stream(draws, "touch_share").choice([0.0, 0.05]) if ttl else 0.0,
         "increment_share": _stream(draws, "increment_share").choice([0.0, 0.1, 0.3]),
-    }
+    } | _churn(draws)
+
+
+def _churn(draws: Draws) -> dict[str, Any]:
+    """A quarter of the runs on small evicting stores trade most of their usual workload for 40 seconds of churn."""
+    evicts = _storage_limit_bytes(draws) == _SMALL_STORE_BYTES and _eviction(draws) != "noeviction"
+    if not evicts or _is_absence(draws) or not _stream(draws, "churn").chance(0.25):
+        return {}
+    nodes = _stream(draws, "churn nodes").choice([3, 3, 4])
+    return {"churn_keys_per_s": 15.0, "duration_s": 40.0, "operations_per_s": 5.0, "nodes": nodes}
 
 
 def _invalidating(draws: Draws) -> dict[str, Any]:

@@ -119,6 +119,8 @@ class NodeSnapshot:
     """Keys for which the last that a replica was to merge found no room in its full store."""
     remembered: dict[bytes, int] = attrs.field(factory=dict)
     """Of keys that some store has evicted and this one does not hold: the time of what it knows to be evicted."""
+    watermarks: dict[int, int] = attrs.field(factory=dict)
+    """By partition, the newest timestamp that the store may have forgotten."""
 
 
 @attrs.frozen

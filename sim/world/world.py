@@ -270,7 +270,11 @@ class World:
         events, witnessed = self.recorder.store_events, self.witnessed()
         left_out = sorted({*witnessed, *(event.key for event in events if event.cause is StoreCause.EVICT)})
         nodes = [(name, machine, machine.node) for name, machine in self.machines.items()]
-        return {name: snapshot(machine, node, left_out) for name, machine, node in nodes if node is not None}
+        return {
+            name: attrs.evolve(snapshot(machine, node, left_out), watermarks=dict(node.engine.watermarks.highest))
+            for name, machine, node in nodes
+            if node is not None
+        }
 
     def witnessed(self) -> dict[bytes, frozenset[int]]:
         """Return the keys that repair asked a full store to remember, each with the hybrid times of the versions."""
