@@ -45,8 +45,8 @@ _FACTOR_LIMIT_S = 20.0
 _BIRTH_LIMIT_S = 90.0
 _SETTLE_LIMIT_S = 60.0
 _REST_S = 3.0
-_CLOCKWORK_S = 5.0
-"""What goes by its clock, as an expiry, goes on all nodes within this."""
+_CLOCKWORK_S = 20.0
+"""What happens by the clock, such as expiry or the retirement of an invalidation, reaches all nodes within this."""
 _INSTANT_S = 0.01
 """Many nodes that compare twice a second are seldom between two questions all at once (seed 2269)."""
 _LONGEST_REST_S = 12.0
