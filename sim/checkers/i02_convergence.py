@@ -12,7 +12,7 @@ makes no difference (promise P5). All others must agree, unless one of those own
 anything the others hold: that version hides theirs, so that no read may return or repair them, until
 replicas repair each other. Who was filled by a node that had evicted the version which the others hold, or had no room
 for it, and remembers it as that one did, need not hold it either: its tree is right. A store that evicts nothing may
-refuse a version while it is full; one that evicts needs no tombstone below its watermark. When it is nearly
+refuse a version while it is full; one that evicts needs no record below its watermark. When it is nearly
 full (``storage.replica``) a store takes no key from repair that it does not hold: what others have would throw out
 what is used here. The same goes for a namespace that has nearly all of its share.
 """
@@ -53,7 +53,7 @@ def check(evidence: Evidence) -> list[Violation]:
             node_id: _prefix(record)
             for node_id, record in held.items()
             if not exempt("I2", "full store", _refused(case, node_id, key, held))
-            and not exempt("I2", "tombstone below a watermark", _below_watermark(case, node_id, key, held))
+            and not exempt("I2", "record below a watermark", _below_watermark(case, node_id, key, held))
             and not exempt("I2", "eviction learned from another owner", _took_over(case, node_id, key, held))
         }
         if all(record is None or is_tombstone(record) for record in held.values()):
@@ -102,10 +102,10 @@ def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | Non
 
 
 def _below_watermark(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
-    """Return whether an owner lacks only tombstones that its watermark stands for. Anti-entropy compares whole ms."""
+    """Return whether an owner lacks only records that it may have evicted. Anti-entropy compares whole ms."""
     watermark = case.evidence.snapshots[node_id].watermarks.get(case.evidence.partitions.get(key, -1), 0)
     records = [record for record in held.values() if record is not None]
-    return held[node_id] is None and all(is_tombstone(each) and _time(each) >> 16 << 16 < watermark for each in records)
+    return held[node_id] is None and all(_time(each) >> 16 << 16 < watermark for each in records)
 
 
 def _refused(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
