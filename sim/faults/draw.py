@@ -75,6 +75,7 @@ def draw(options: Options, draws: Draws) -> tuple[Fault, ...]:
     faults = [_fault(options, draws, draws.stream("fault", number), 0.0) for number in range(count)]
     faults = _gathered(options, draws, faults)
     faults = [_at_once(draws, number, fault, faults) for number, fault in enumerate(faults)]
+    faults += _rival_leaves(options, draws, faults)
     early = sorted(_AT_STARTUP.intersection(options.fault_kinds))
     if options.startup_faults and early:
         kinds = [draws.stream("startup fault", number).choice(early) for number in range(2)]
@@ -121,6 +122,17 @@ def _at_once(draws: Draws, number: int, fault: Fault, faults: list[Fault]) -> Fa
     if fault.kind not in ("join", "leave") or not others or not stream.chance(0.4):
         return fault
     return attrs.evolve(fault, at_s=round(stream.choice(others).at_s + stream.uniform(0.0, 0.3), 3))
+
+
+def _rival_leaves(options: Options, draws: Draws, faults: list[Fault]) -> list[Fault]:
+    """In some larger clusters, a second node leaves together with the first, briefly cut off so that neither waits."""
+    stream = draws.stream("rival leave")
+    first = next((fault for fault in faults if fault.kind == "leave" and fault.arguments["node"][0] == "n"), None)
+    if first is None or options.nodes < options.replication_factor + 2 or "split" not in options.fault_kinds:
+        return []
+    rival = stream.choice([name for name in node_names(options) if name != first.arguments["node"]])
+    apart = Fault(first.at_s, "split", {"side": [rival], "duration_s": 1.0})
+    return [apart, attrs.evolve(first, arguments=first.arguments | {"node": rival})]
 
 
 def _beside(options: Options, stream: Stream, fault: Fault, anchor: Fault) -> Fault:

@@ -143,7 +143,7 @@ def _overwritten() -> Scenario:
     keys = [b"k%d" % number for number in range(6)]
     for at_s in (0.5, 1.0):
         for step, key in enumerate(keys):
-            script.set(at_s + step / 50, key=key, level=_ALL, tags=[b"a"])
+            script.set(at_s + step / 50, key=key, tags=[b"a"])
     script.at(1.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
     for step, key in enumerate(keys):
         script.get(2.5 + step / 20, key=key, level=_STRICT)
@@ -158,7 +158,7 @@ def _written_after() -> Scenario:
         script.set(0.5 + step / 50, key=key, level=_ALL, tags=[b"a"])
     script.at(1.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
     for step, key in enumerate(keys):
-        script.set(4.0 + step / 50, key=key, tags=[b"a"])
+        script.set(4.0 + step / 50, key=key, level=_STRICT, tags=[b"a"])
         script.get(5.0 + step / 50, key=key, level=_STRICT)
     return script.scenario(6.0)
 
@@ -206,7 +206,7 @@ BUGS = (
         (Patch(Writer, "set", _untagged),), _overwritten,
     ),
     Bug(
-        "ghost of an invalidated entry blocks a newer one", "I2",
+        "ghost of an invalidated entry blocks a newer one", "I21",
         "the sweep leaves ghosts that are newer than what is written next",
         (Patch(Invalidation, "_bury", _haunted), Patch(Invalidation, "_bury_plain", _all_haunted)), _written_after,
     ),
