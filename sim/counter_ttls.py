@@ -1,4 +1,7 @@
-"""Counters with a TTL in the workload: increments that set one, touches that change it, and persist."""
+"""Counters with a TTL in the workload: increments that set one, touches that change it, and persist.
+
+All increments are positive, so a total that includes expired ones is an overcount.
+"""
 
 from typing import Any
 

@@ -31,7 +31,7 @@ _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
 _MAKING_WAY = (StoreCause.EVICT, StoreCause.EXPIRE)
 """Causes for which a record may go between the mint that follows it and the put of what was minted."""
 
-FLOOR: Actor = (0, 0)
+_FLOOR: Actor = (0, 0)
 """The key under which a pruned clock holds its floor."""
 
 Name = tuple[bytes, Dot]
@@ -156,16 +156,16 @@ class Ledger:
         come = [dot for dot in after if dot not in before]
         gone = [dot for dot in before if dot not in after]
         for dot in after:
-            self._meet(event, dot, after[dot], dot in come and not is_pruned(has_seen, dot))
+            self._meet(event, dot, after[dot], dot in come and not _is_pruned(has_seen, dot))
         if event.cause is StoreCause.PUT:
             come_new = [dot for dot in come if (event.key, dot) not in self.mints and self._own(event, dot)]
             for dot in come_new:
                 self._mint(event, dot, before, had_seen, after, has_seen)
             if not come_new and event.before is not None:
                 self._touch(event, before, after)
-        if has_seen.clock.get(FLOOR, 0) > self._floors.get(event.key, 0):
-            self._floors[event.key] = has_seen.clock[FLOOR]
-            self._prune(event.key, {dot: before[dot] for dot in gone if is_pruned(has_seen, dot)}, after, has_seen)
+        if has_seen.clock.get(_FLOOR, 0) > self._floors.get(event.key, 0):
+            self._floors[event.key] = has_seen.clock[_FLOOR]
+            self._prune(event.key, {dot: before[dot] for dot in gone if _is_pruned(has_seen, dot)}, after, has_seen)
         for dot in come:
             self._come(event, dot, before, had_seen)
         for dot in gone:
@@ -183,7 +183,7 @@ class Ledger:
         """Enter what the first node to raise a floor dropped: siblings that lost, and cells added to an older one."""
         for dot, version in gone.items():
             for heir, kept in after.items():
-                is_sum = version.kind == kept.kind == COUNTER and heir < dot and is_pruned(seen, heir)
+                is_sum = version.kind == kept.kind == COUNTER and heir < dot and _is_pruned(seen, heir)
                 wins = kept.kind != COUNTER and kept.kind in (version.kind, TOMBSTONE) and kept.time >= version.time
                 if is_sum or wins:
                     self.superseders.setdefault((key, dot), []).append(heir)
@@ -290,12 +290,12 @@ def _repeats(new: Version, old: Version) -> bool:
 
 def covered(seen: Seen, dot: Dot) -> bool:
     """Return whether a dot is among those that were seen."""
-    return seen.clock.get(dot[0], 0) >= dot[1] or dot in seen.cloud or is_pruned(seen, dot)
+    return seen.clock.get(dot[0], 0) >= dot[1] or dot in seen.cloud or _is_pruned(seen, dot)
 
 
-def is_pruned(seen: Seen, dot: Dot) -> bool:
+def _is_pruned(seen: Seen, dot: Dot) -> bool:
     """Return whether a dot's actor was born before the floor of a clock."""
-    return 0 < dot[0][0] < seen.clock.get(FLOOR, 0)
+    return 0 < dot[0][0] < seen.clock.get(_FLOOR, 0)
 
 
 def dots_of(record: bytes | None) -> tuple[Dot, ...]:

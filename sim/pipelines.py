@@ -1,4 +1,7 @@
-"""Pipelines in the workload: a few operations on one key, sent without waiting for replies."""
+"""Pipelines in the workload: a few operations on one key, sent without waiting for replies.
+
+Each pipeline ends with a read, which shows whether its writes took effect in order.
+"""
 
 from .draws import Draws, Stream
 from .history import OperationKind

@@ -1,4 +1,7 @@
-"""What an operator knows about a run without looking inside a node: its options, faults and restarts."""
+"""What an operator knows about a run without looking inside a node: its options, faults and restarts.
+
+The history checker (I21) may use these, and nothing else, to excuse a finding.
+"""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,7 @@
-"""Counts the findings that checkers excuse, so that an exemption that is too wide shows in a run's output."""
+"""Counts the findings that checkers excuse, so that an exemption that is too wide shows in a run's output.
+
+The counts join the run's coverage counters. Outside ``counting`` nothing is recorded.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping

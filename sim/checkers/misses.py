@@ -1,4 +1,7 @@
-"""Why a read may miss a write that it is guaranteed to observe. Shared by I7 and I9."""
+"""Why a read may miss a write that it is guaranteed to observe. Shared by I7 and I9.
+
+An invalidation counts only if a client asked for it, so one that a node widens by itself is a violation.
+"""
 
 from collections.abc import Collection
 

@@ -1,4 +1,7 @@
-"""Planted bugs that the clients' history alone reveals (I21)."""
+"""Planted bugs that the clients' history alone reveals (I21).
+
+They cover the order of pipelines, older values at strict consistency levels, and refusals for lack of room.
+"""
 
 from collections.abc import Callable
 from typing import Any

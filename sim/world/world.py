@@ -245,14 +245,14 @@ class World:
         return not any(node.engine.warming or node.engine.stale for node in nodes)
 
     def is_full(self) -> bool:
-        """Tell whether some store takes nothing, of some namespace at least, from repair that it does not hold."""
-        return any(
-            machine.node.engine.room() is not True for machine in self.machines.values() if machine.node is not None
-        )
+        """Tell whether some store may decline what repair brings, for lack of room or because of a watermark."""
+        engines = [machine.node.engine for machine in self.machines.values() if machine.node is not None]
+        return any(engine.room() is not True or engine.watermarks.highest for engine in engines)
 
     def differences_found(self) -> int:
-        """Return how many differences all processes that run have repaired."""
-        return repair_spent([each.node for each in self.machines.values() if each.node is not None])["differences"]
+        """Return how many differences all processes that run have repaired, or verified by a read."""
+        nodes = [each.node for each in self.machines.values() if each.node is not None]
+        return repair_spent(nodes)["differences"] + sum(node.exchange.ground.counters.verified for node in nodes)
 
     def clients_rest(self) -> bool:
         """Tell whether every operation has ended."""
