@@ -216,7 +216,7 @@ class Case:
     def _below_watermark(self, key: bytes, dot: Dot) -> bool:
         """Return whether an owner may have declined this version as one that it could have evicted."""
         time, partition = self.ledger.mints[key, dot].version.time, self.evidence.partitions.get(key, -1)
-        return any(time <= each.watermarks.get(partition, 0) for each in self.evidence.snapshots.values())
+        return any(time >> 16 << 16 <= each.watermarks.get(partition, 0) for each in self.evidence.snapshots.values())
 
     def _left_out(self, key: bytes, dot: Dot) -> bool:
         """Return whether a full store was to take a record with this version, and kept no more than its time."""

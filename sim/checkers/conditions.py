@@ -51,18 +51,20 @@ class Conditions:
 
     def may_evict(self, read: OperationRecord) -> bool:
         """Return whether a store may have had to evict before a read returned."""
-        is_small = self.options.storage_limit_bytes < _AMPLE_BYTES or self._had("memory", read)
+        is_small = self.options.storage_limit_bytes < _AMPLE_BYTES or self._had("memory", read) > 0
         return is_small and self.options.eviction != "noeviction"
 
     def outside_fault_model(self, write: OperationRecord, read: OperationRecord) -> str:
         """Return why nothing guarantees that a write survived until a read, or an empty string."""
         exits = sum(write.call_sequence < event.sequence < (read.return_sequence or 0) for event in self.exits)
-        if exits >= write_quorum(self.options, namespace_of(read.key)[0].decode()):
+        remaining = max(1, self.options.nodes - self._had("leave", read))
+        if exits >= min(remaining, write_quorum(self.options, namespace_of(read.key)[0].decode())):
             return "a quorum of nodes restarted"
         return "a clock was beyond the allowed skew" if self._had("clock_wrong", read) else ""
 
-    def _had(self, kind: str, read: OperationRecord) -> bool:
-        return any(each == kind and begin_s <= (read.return_s or 0.0) for begin_s, _, each in self.faults)
+    def _had(self, kind: str, read: OperationRecord) -> int:
+        """Count the faults of a kind that began before a read returned."""
+        return sum(each == kind and begin_s <= (read.return_s or 0.0) for begin_s, _, each in self.faults)
 
 
 def _active_s(fault: Fault) -> float:

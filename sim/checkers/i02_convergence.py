@@ -105,7 +105,7 @@ def _below_watermark(case: Case, node_id: str, key: bytes, held: dict[str, bytes
     """Return whether an owner lacks only records that it may have evicted. Anti-entropy compares whole ms."""
     watermark = case.evidence.snapshots[node_id].watermarks.get(case.evidence.partitions.get(key, -1), 0)
     records = [record for record in held.values() if record is not None]
-    return held[node_id] is None and all(_time(each) >> 16 << 16 < watermark for each in records)
+    return held[node_id] is None and all(_time(each) >> 16 << 16 <= watermark for each in records)
 
 
 def _refused(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
