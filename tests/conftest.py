@@ -22,6 +22,11 @@ settings.register_profile(
 )
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "default"))
 
+# The developer's own settings must not reach the commands and nodes under test.
+for _name in list(os.environ):
+    if _name.startswith("DYNACACHE_") and not _name.startswith("DYNACACHE_TEST_"):
+        del os.environ[_name]
+
 gc.set_threshold(20_000, 20, 20)
 """With nearly ten thousand tests in memory, an eighth of all processor time went into the search for garbage."""
 

@@ -13,11 +13,13 @@ from typing import Annotated, Literal
 import attrs
 from cyclopts import Parameter
 
+from dynacache.cli.converters import DURATION, LEVEL, SIZE
+from dynacache.cli.session import Connection
 from dynacache.errors import InvalidOption
 
 __all__ = ["BenchOptions"]
 
-_Level = Literal["one", "quorum", "strict_quorum", "all"]
+_Level = Annotated[Literal["one", "quorum", "strict_quorum", "all"], LEVEL]
 _ROUNDS_WITH_REDIS = 7
 
 
@@ -26,10 +28,12 @@ _ROUNDS_WITH_REDIS = 7
 class BenchOptions:
     """What to measure."""
 
-    server: Annotated[tuple[str, ...], Parameter(name=["--server", "-s"], negative=(), show_default=False)] = ()
+    server: Annotated[tuple[str, ...], Parameter(name=["--server", "-s"], negative=(), show_default=False)] = (
+        attrs.field(default=(), repr=False)
+    )
     """host:port of the nodes of a running cluster, each named; left out, a cluster is started for the bench."""
-    secret_file: Annotated[Path | None, Parameter(env_var="DYNACACHE_SECRET_FILE")] = None
-    """File whose first line is the running cluster's secret."""
+    secret_file: Path | None = None
+    """File whose first line is the running cluster's secret. Default: DYNACACHE_SECRET_FILE or DYNACACHE_SECRET."""
     nodes: int = 3
     """Nodes of a cluster started for the bench; --scale and the restarts have their own."""
     memory: Annotated[bool, Parameter(negative=())] = False
@@ -79,7 +83,7 @@ class BenchOptions:
     """Connections, spread over the nodes."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()
     """Requests sent together on a connection; repeat it for several. Left out: 1 and 16, with --types 16."""
-    value_bytes: int | None = None
+    value_bytes: Annotated[int | None, SIZE] = None
     """Size of values; left out, 512, or 64 with --memory."""
     read_share: float | None = None
     """Share of reads; left out, writes and reads are measured apart (with --rate: 0.8)."""
@@ -97,7 +101,7 @@ class BenchOptions:
     rate: Annotated[tuple[float, ...], Parameter(negative=(), show_default=False)] = ()
     """Send so many requests a second on schedule (open loop); repeat it for several. Where data move, 300 if left
     out."""
-    seconds: float | None = None
+    seconds: Annotated[float | None, DURATION] = None
     """Length of each round; left out, 1.5 (with --types 1). Where data move, the time before the first change, 10 if
     left out."""
     requests: int = 0
@@ -106,6 +110,15 @@ class BenchOptions:
     """Rounds; left out, 7 with --against and 3 without."""
     seed: int = 1
     """Seed of keys and order."""
+
+    @property
+    def address(self) -> str:
+        """The first node named by --server."""
+        return Connection(self.server).addresses[0]
+
+    def read_secret(self) -> str:
+        """Return the secret of the running cluster. A cluster started for the bench has none."""
+        return Connection(self.server, self.secret_file).resolved().secret if self.server else ""
 
     @property
     def moves_data(self) -> bool:

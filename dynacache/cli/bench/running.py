@@ -40,8 +40,7 @@ from dynacache.cli.bench_options import BenchOptions
 from dynacache.cli.local_cluster import LocalCluster
 from dynacache.cli.output import Answer, Output, show
 from dynacache.cli.processes import ProcessGroup, StartFailed, terminate_as_exit
-from dynacache.cli.session import read_secret
-from dynacache.cli.sizes import parse_size
+from dynacache.parsing import parse_size
 from dynacache.types import Level
 
 __all__ = ["OURS", "REDIS", "REDIS_BATCH", "cases_of", "run"]
@@ -164,10 +163,10 @@ def _run_load(options: BenchOptions, output: Output) -> int:
 
 def _our_job(options: BenchOptions, group: ProcessGroup, stack: contextlib.ExitStack) -> Job:
     """The job for our side, without depth and shares; starts the cluster where none was named."""
-    secret = read_secret(options.secret_file)
+    secret = options.read_secret()
     watch: tuple[int, ...] = ()
     if options.server:
-        address = options.server[0]
+        address = options.address
     else:
         cluster = LocalCluster(group, options.nodes, _NODE_MEMORY)
         stack.callback(cluster.close)

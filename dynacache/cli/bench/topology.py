@@ -15,8 +15,8 @@ import contextlib
 import attrs
 
 from dynacache.cli.bench.connect import greeted
-from dynacache.config.cluster import parse_address
 from dynacache.errors import UnavailableError
+from dynacache.parsing import parse_address
 from dynacache.placement.placement import Placement
 from dynacache.placement.table import MemberTable
 

@@ -26,7 +26,6 @@ from dynacache.cli.bench.type_systems import NodesClient, RedisClient, TypeClien
 from dynacache.cli.bench_options import BenchOptions
 from dynacache.cli.local_cluster import LocalCluster
 from dynacache.cli.processes import ProcessGroup
-from dynacache.cli.session import read_secret
 from dynacache.types import Level
 
 __all__ = ["OURS", "REDIS", "TypesFigures", "measured_types"]
@@ -54,12 +53,12 @@ class TypesFigures:
 
 def measured_types(options: BenchOptions, tell: Callable[[str], None]) -> TypesFigures:
     """Measure as the options say. Raises StartFailed, and errors of the tree where the cluster named is not there."""
-    secret, version = read_secret(options.secret_file), ""
+    secret, version = options.read_secret(), ""
     seconds, rounds, depths = options.seconds or _SECONDS, options.rounds or _ROUNDS, options.depth or (_DEPTH,)
     cases = [(type_name, size) for type_name in PAYLOAD_BYTES for size in SIZES]
     redis_members: list[float] = []
     with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        address = options.server[0] if options.server else _started(options.nodes, group, tell)
+        address = options.address if options.server else _started(options.nodes, group, tell)
         read_level, write_level = Level[options.read_level.upper()], Level[options.write_level.upper()]
         ours = NodesClient(topology_of(address, secret), secret, stack, read_level, write_level)
         clients: dict[str, TypeClient] = {OURS: ours}

@@ -63,7 +63,7 @@ class NodesClient:
     """A client of a cluster, with a connection to each node."""
 
     topology: Topology
-    secret: str
+    secret: str = attrs.field(repr=False)
     stack: contextlib.ExitStack
     read_level: Level = Level.QUORUM
     write_level: Level = Level.QUORUM

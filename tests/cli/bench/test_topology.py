@@ -24,6 +24,6 @@ def test_a_node_is_asked() -> None:
 
 def test_what_is_no_address_or_no_table_is_said() -> None:
     with pytest.raises(InvalidOption, match="--server"):
-        topology_of("nowhere", "")
+        topology_of("127.0.0.1:port", "")
     with pytest.raises(DynacacheError):
         topology_from_wire([b"", 3, 1, []])
