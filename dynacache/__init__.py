@@ -19,6 +19,12 @@ if TYPE_CHECKING:
     from dynacache.client.handles.lists import List
     from dynacache.client.handles.sets import SetOf
     from dynacache.client.handles.sorted_sets import SortedSet
+    from dynacache.client.io.asynchronous.client import AsyncCacheSession, AsyncClient, AsyncNamespace, connect
+    from dynacache.client.io.asynchronous.subscription import AsyncSubscription
+    from dynacache.client.io.batches import AsyncBatch, Batch
+    from dynacache.client.io.blocking.client import CacheSession, Client, Namespace
+    from dynacache.client.io.blocking.subscription import Subscription
+    from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
     from dynacache.client.scanning import ScanPage
@@ -50,12 +56,6 @@ if TYPE_CHECKING:
         VersionMismatch,
         WrongType,
     )
-    from dynacache.runtime.clients.async_subscription import AsyncSubscription
-    from dynacache.runtime.clients.asynchronous import AsyncCacheSession, AsyncClient, AsyncNamespace, connect
-    from dynacache.runtime.clients.batches import AsyncBatch, Batch
-    from dynacache.runtime.clients.blocking_subscription import Subscription
-    from dynacache.runtime.clients.pipelines import AsyncPipeline, Pipeline
-    from dynacache.runtime.clients.synchronous import CacheSession, Client, Namespace
     from dynacache.types import KeyChange, Level, MissReason
 
 __all__ = [
@@ -122,19 +122,19 @@ __all__ = [
 ]
 
 _HOMES = {
-    "AsyncBatch": "dynacache.runtime.clients.batches",
-    "AsyncCacheSession": "dynacache.runtime.clients.asynchronous",
-    "AsyncClient": "dynacache.runtime.clients.asynchronous",
-    "AsyncNamespace": "dynacache.runtime.clients.asynchronous",
-    "AsyncPipeline": "dynacache.runtime.clients.pipelines",
-    "AsyncSubscription": "dynacache.runtime.clients.async_subscription",
+    "AsyncBatch": "dynacache.client.io.batches",
+    "AsyncCacheSession": "dynacache.client.io.asynchronous.client",
+    "AsyncClient": "dynacache.client.io.asynchronous.client",
+    "AsyncNamespace": "dynacache.client.io.asynchronous.client",
+    "AsyncPipeline": "dynacache.client.io.pipelines",
+    "AsyncSubscription": "dynacache.client.io.asynchronous.subscription",
     "AtOnce": "dynacache.client.handles.base",
     "Awaited": "dynacache.client.handles.base",
-    "Batch": "dynacache.runtime.clients.batches",
+    "Batch": "dynacache.client.io.batches",
     "Bitmap": "dynacache.client.handles.bitmaps",
     "Bits": "dynacache.client.handles.bitmaps",
-    "CacheSession": "dynacache.runtime.clients.synchronous",
-    "Client": "dynacache.runtime.clients.synchronous",
+    "CacheSession": "dynacache.client.io.blocking.client",
+    "Client": "dynacache.client.io.blocking.client",
     "Counter": "dynacache.client.handles.counters",
     "EventsLost": "dynacache.client.watching",
     "Fetched": "dynacache.client.results",
@@ -145,18 +145,18 @@ _HOMES = {
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
     "MissReason": "dynacache.types",
-    "Namespace": "dynacache.runtime.clients.synchronous",
+    "Namespace": "dynacache.client.io.blocking.client",
     "Noted": "dynacache.client.handles.base",
-    "Pipeline": "dynacache.runtime.clients.pipelines",
+    "Pipeline": "dynacache.client.io.pipelines",
     "Receipt": "dynacache.client.results",
     "RetryPolicy": "dynacache.client.retries",
     "ScanPage": "dynacache.client.scanning",
     "SetOf": "dynacache.client.handles.sets",
     "Sibling": "dynacache.client.results",
     "SortedSet": "dynacache.client.handles.sorted_sets",
-    "Subscription": "dynacache.runtime.clients.blocking_subscription",
+    "Subscription": "dynacache.client.io.blocking.subscription",
     "Written": "dynacache.client.results",
-    "connect": "dynacache.runtime.clients.asynchronous",
+    "connect": "dynacache.client.io.asynchronous.client",
 }
 """The module of each public name; errors live in `dynacache.errors`."""
 

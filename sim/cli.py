@@ -22,16 +22,16 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 from dynacache.errors import DynacacheError, InvalidOption
 
 from .checkers.exemptions import used
-from .coverage import SEEDS_ENOUGH, unreached
-from .explain import register as register_explain
 from .faults.schedule import to_json
-from .many import Summary, Tally, run_many
 from .options import Options
 from .planted.command import register as register_planted
 from .ring.command import register as register_model
-from .run import Result, draw_scenario, run
-from .speed import register as register_speed
-from .studies import register
+from .runner.coverage import SEEDS_ENOUGH, unreached
+from .runner.explain import register as register_explain
+from .runner.many import Summary, Tally, run_many
+from .runner.run import Result, draw_scenario, run
+from .studies.command import register
+from .studies.speed import register as register_speed
 
 __all__ = ["Fixed", "Output", "app", "main", "many", "one"]
 

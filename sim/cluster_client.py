@@ -29,8 +29,8 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.wire.messages import CALL
 
-from .history import OperationKind
-from .workload import Operation
+from .recording.history import OperationKind
+from .workload.operations import Operation
 from .world.clients import SimClient
 from .world.running import Running
 from .world.scans import walk_of

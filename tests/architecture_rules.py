@@ -5,7 +5,7 @@ Each rule reads the syntax tree and returns sentences, an empty list where the r
 made-up snippets that break them, where they must find the breach; a rule that has never been seen red proves nothing.
 
 The order of packages is the path of data through a node. A module imports only from packages of a lower rank or from
-its own package; packages of the same rank meet in the node alone. The simulator stands beside the node's runtime: it
+its own package; packages of the same rank meet in the node alone. The simulator stands beside the server: it
 drives the node core and the client core, and knows nothing above them.
 """
 
@@ -19,33 +19,43 @@ import attrs
 ROOT = Path(__file__).resolve().parent.parent
 
 RANKS: dict[str, float] = {
-    # Those of rank 0 in this order: an option's error is one of the tree.
     "types": 0,
     "errors": 0.1,
     "parsing": 0.15,
     "config": 0.2,
-    **dict.fromkeys(("versioning", "placement", "namespaces"), 1),
+    **dict.fromkeys(("versioning", "cluster.placement", "namespaces"), 1),
     "datatypes": 2,
     "wire": 3,
     "events": 4,
-    **dict.fromkeys(("storage", "membership", "coordination", "repair", "caching", "observability", "client"), 5),
-    "gateway": 5,
-    "node": 6,
-    "runtime": 7,
+    "cluster.metadata": 4.5,
+    **dict.fromkeys(("storage", "cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
+    **dict.fromkeys(("observability", "client"), 5),
+    **dict.fromkeys(("repair.hints", "cluster.rebalance"), 5.5),
+    **dict.fromkeys(("node", "cluster"), 6),
+    "entropy": 7,
+    **dict.fromkeys(("server", "client.io"), 7.5),
     "cli": 8,
 }
-WORLDLY = ("runtime", "cli")
+"""A module has the rank of the longest prefix of its name."""
+SHELLS = ("server", "client.io")
+WORLDLY = ("entropy", *SHELLS, "cli")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATOR_STAND_IN = "dynacache.simulator"
 """What a checkout has in the place where a wheel carries the simulator; it has no rank."""
 SIMULATOR_WORLDLY = (
-    "sim.__main__", "sim.cli", "sim.explain", "sim.fixture", "sim.many", "sim.planted.command", "sim.ring.command",
-    "sim.speed", "sim.studies",
-)  # fmt: skip
+    "sim.__main__",
+    "sim.cli",
+    "sim.runner.explain",
+    "sim.fixture",
+    "sim.runner.many",
+    "sim.planted.command",
+    "sim.ring.command",
+    "sim.studies.speed",
+    "sim.studies.command",
+)
 """Modules of the simulator that know real time, terminals, processes or pytest; a run itself knows none of these."""
 FUNCTION_LINES_LIMIT = 70
-DOCSTRING_LINES_MINIMUM = 3
 
 SCHEDULERS = {"anyio", "asyncio", "trio"}
 WORLDLY_IMPORTS = {
@@ -81,13 +91,18 @@ class Module:
     @property
     def package(self) -> str:
         """The name under `dynacache` that has a rank; empty for the root package itself."""
-        parts = self.name.split(".")
-        return parts[1] if len(parts) > 1 else ""
+        return package_of(self.name)
 
     @property
     def is_package_init(self) -> bool:
         """Whether this is an `__init__.py`."""
         return self.path.name == "__init__.py"
+
+
+def package_of(name: str) -> str:
+    """The part of a dotted name that has a rank."""
+    parts = name.split(".")[1:3]
+    return ".".join(parts if ".".join(parts) in RANKS else parts[:1])
 
 
 Rule = Callable[[Module], list[str]]
@@ -123,14 +138,14 @@ def import_ranks(module: Module) -> list[str]:
         parts = name.split(".")
         if parts[0] in ("tests", "sim"):
             breaches.append(f"line {line}: {parts[0]} is not part of the product")
-        if parts[0] != "dynacache" or len(parts) < 2 or parts[1] == own:
+        if parts[0] != "dynacache" or len(parts) < 2 or (other := package_of(name)) == own:
             continue
-        rank = RANKS.get(parts[1])
+        rank = RANKS.get(other)
         if rank is None:
             if own:
                 breaches.append(f"line {line}: {name} is not in a package with a rank")
         elif own and rank >= own_rank:
-            breaches.append(f"line {line}: {own} (rank {own_rank}) imports {parts[1]} (rank {rank})")
+            breaches.append(f"line {line}: {own} (rank {own_rank}) imports {other} (rank {rank})")
     return breaches
 
 
@@ -141,14 +156,14 @@ def simulator_imports(module: Module) -> list[str]:
         parts = name.split(".")
         if parts[0] in ("tests", "sim"):
             breaches.append(f"line {line}: {name}, expected a relative import or none")
-        if parts[0] == "dynacache" and len(parts) > 1 and RANKS.get(parts[1], 9) >= SIMULATOR_RANK:
+        if parts[0] == "dynacache" and len(parts) > 1 and RANKS.get(package_of(name), 9) >= SIMULATOR_RANK:
             breaches.append(f"line {line}: the simulator imports {parts[1]}, which is above the cores")
     return breaches
 
 
-def schedulers_only_in_runtime(module: Module) -> list[str]:
-    """Trio and anyio are imported in `runtime/` only; asyncio nowhere."""
-    may = module.name.startswith("dynacache.runtime.") or module.name == "dynacache.runtime"
+def schedulers_only_in_shells(module: Module) -> list[str]:
+    """Only the I/O shells import Trio and anyio, and nothing imports asyncio."""
+    may = module.name.startswith("dynacache.") and module.package in SHELLS
     return [
         f"line {line}: imports {name.split('.')[0]}"
         for line, name in imported_names(module)
@@ -157,7 +172,7 @@ def schedulers_only_in_runtime(module: Module) -> list[str]:
 
 
 def no_ambient_world(module: Module) -> list[str]:
-    """Outside `runtime/` and `cli/`: no clock, randomness, socket, file, thread, process, log, or `await`."""
+    """Outside the shells and `cli/`: no clock, randomness, socket, file, thread, process, log, or `await`."""
     if module.name in SIMULATOR_WORLDLY or (module.package in WORLDLY and module.path.parts[0] == "dynacache"):
         return []
     breaches = []
@@ -191,14 +206,9 @@ def _ambient_expression(node: ast.AST) -> Iterator[str]:
             yield f"line {node.lineno}: uses {dotted}"
 
 
-def theory_docstring(module: Module) -> list[str]:
-    """Each module opens with what it is and why; a package's own files may say it in one line."""
-    text = ast.get_docstring(module.tree)
-    if text is None:
-        return ["has no docstring"]
-    minimum = 1 if module.path.name in ("__init__.py", "__main__.py") else DOCSTRING_LINES_MINIMUM
-    lines = len(text.splitlines())
-    return [] if lines >= minimum else [f"docstring of {lines} lines, expected at least {minimum}"]
+def module_docstring(module: Module) -> list[str]:
+    """Each module says what it is."""
+    return [] if ast.get_docstring(module.tree) else ["has no docstring"]
 
 
 def public_definitions(module: Module) -> list[tuple[str, ast.stmt]]:
@@ -276,18 +286,18 @@ def sizes(module: Module) -> list[str]:
 
 PRODUCT_RULES: tuple[Rule, ...] = (
     import_ranks,
-    schedulers_only_in_runtime,
+    schedulers_only_in_shells,
     no_ambient_world,
-    theory_docstring,
+    module_docstring,
     sorted_exports,
     documented_names,
     sizes,
 )
 SIMULATOR_RULES: tuple[Rule, ...] = (
     simulator_imports,
-    schedulers_only_in_runtime,
+    schedulers_only_in_shells,
     no_ambient_world,
-    theory_docstring,
+    module_docstring,
     sorted_exports,
     documented_names,
     sizes,

@@ -15,6 +15,8 @@ from typing import Any
 import attrs
 import msgpack
 
+from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config
 from dynacache.events import (
     Connect,
@@ -30,9 +32,7 @@ from dynacache.events import (
     Stopped,
     StopRequested,
 )
-from dynacache.membership.birth import Birth, Born, Joined
 from dynacache.node import Node
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import Instant, Role
 
 WALL_MS = 1_700_000_000_000

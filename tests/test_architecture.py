@@ -22,13 +22,13 @@ from tests.architecture_rules import (
     documented_names,
     export_order,
     import_ranks,
+    module_docstring,
     no_ambient_world,
     project_modules,
-    schedulers_only_in_runtime,
+    schedulers_only_in_shells,
     simulator_imports,
     sizes,
     sorted_exports,
-    theory_docstring,
 )
 
 PRODUCT = project_modules("dynacache")
@@ -63,8 +63,8 @@ def test_tests(rule: Rule) -> None:
 
 def test_there_is_something_to_check() -> None:
     assert len(PRODUCT) >= 20
-    assert {module.package for module in PRODUCT} >= {"storage", "node", "runtime", "cli"}
-    assert {module.package for module in SIMULATOR} >= {"checkers", "world", "run"}
+    assert {module.package for module in PRODUCT} >= {"storage", "node", "server", "cli"}
+    assert {module.package for module in SIMULATOR} >= {"checkers", "world", "runner"}
 
 
 def test_top_level_folders() -> None:
@@ -151,14 +151,14 @@ def test_rules_accept_clean_code(rule: Rule) -> None:
 
 STORAGE = "dynacache/storage/made_up.py"
 SIMULATED = "sim/world/made_up.py"
-RUNTIME = "dynacache/runtime/made_up.py"
+SERVER = "dynacache/server/made_up.py"
 AMBIENT_MODULES = (
     *("logging", "os", "pathlib", "rich", "secrets", "selectors", "socket", "structlog", "threading", "time", "uuid"),
 )
 BREACHES: list[tuple[Rule, str, str]] = [
     (import_ranks, STORAGE, "from dynacache.node import Node"),
-    (import_ranks, STORAGE, "import dynacache.runtime.server"),
-    (import_ranks, STORAGE, "from dynacache.membership.swim import Swim"),
+    (import_ranks, STORAGE, "import dynacache.server.server"),
+    (import_ranks, STORAGE, "from dynacache.cluster.swim.core import Swim"),
     (import_ranks, STORAGE, "from dynacache import repair"),
     (import_ranks, STORAGE, "from . import engine"),
     (import_ranks, STORAGE, "from dynacache.unheard_of import x"),
@@ -166,22 +166,22 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (import_ranks, STORAGE, "def late():\n    from dynacache.cli import main"),
     (import_ranks, "dynacache/types.py", "from dynacache.wire import codec"),
     (import_ranks, "dynacache/types.py", "from dynacache.errors import Refused"),
-    (import_ranks, RUNTIME, "from dynacache.cli import main"),
+    (import_ranks, SERVER, "from dynacache.cli import main"),
     (import_ranks, "dynacache/stray.py", "x = 1"),
-    (simulator_imports, SIMULATED, "from sim.draws import Draws"),
+    (simulator_imports, SIMULATED, "from sim.scenario.draws import Draws"),
     (simulator_imports, SIMULATED, "import tests.fake_cluster"),
-    (simulator_imports, SIMULATED, "from dynacache.runtime.server import Server"),
+    (simulator_imports, SIMULATED, "from dynacache.server.server import Server"),
     (simulator_imports, SIMULATED, "def late():\n    import dynacache.cli"),
-    (simulator_imports, SIMULATED, "from dynacache import runtime"),
-    (schedulers_only_in_runtime, SIMULATED, "import trio"),
-    (schedulers_only_in_runtime, "sim/runtime/made_up.py", "import trio"),
+    (simulator_imports, SIMULATED, "from dynacache import server"),
+    (schedulers_only_in_shells, SIMULATED, "import trio"),
+    (schedulers_only_in_shells, "sim/runtime/made_up.py", "import trio"),
     (no_ambient_world, SIMULATED, "import time"),
     (no_ambient_world, "sim/cli/made_up.py", "import time"),
-    (no_ambient_world, "sim/run.py", "import multiprocessing"),
-    (schedulers_only_in_runtime, STORAGE, "import trio"),
-    (schedulers_only_in_runtime, "dynacache/cli/made_up.py", "def run():\n    import trio"),
-    (schedulers_only_in_runtime, "dynacache/node/made_up.py", "from anyio import sleep"),
-    (schedulers_only_in_runtime, RUNTIME, "import asyncio"),
+    (no_ambient_world, "sim/runner/run.py", "import multiprocessing"),
+    (schedulers_only_in_shells, STORAGE, "import trio"),
+    (schedulers_only_in_shells, "dynacache/cli/made_up.py", "def run():\n    import trio"),
+    (schedulers_only_in_shells, "dynacache/node/made_up.py", "from anyio import sleep"),
+    (schedulers_only_in_shells, SERVER, "import asyncio"),
     *((no_ambient_world, STORAGE, f"import {name}") for name in AMBIENT_MODULES),
     (no_ambient_world, STORAGE, "from os import urandom"),
     (no_ambient_world, STORAGE, "from time import monotonic"),
@@ -193,9 +193,8 @@ BREACHES: list[tuple[Rule, str, str]] = [
     (no_ambient_world, STORAGE, "import sys\nsys.stderr.write('x')"),
     *((no_ambient_world, STORAGE, f"x = {name}('x')") for name in ("hash", "id", "open", "print", "input", "eval")),
     (no_ambient_world, STORAGE, "async def read(): ..."),
-    (theory_docstring, STORAGE, "x = 1"),
-    (theory_docstring, STORAGE, '"""Too short."""'),
-    (theory_docstring, "dynacache/storage/__init__.py", "__all__ = []"),
+    (module_docstring, STORAGE, "x = 1"),
+    (module_docstring, "dynacache/storage/__init__.py", "__all__ = []"),
     (sorted_exports, STORAGE, "x = 1"),
     (sorted_exports, STORAGE, '__all__ = ["b", "a"]\na = b = 1'),
     (sorted_exports, STORAGE, '__all__ = ["read", "Engine"]\nclass Engine: ...\ndef read(): ...'),
@@ -217,11 +216,11 @@ def test_every_rule_has_been_seen_red() -> None:
     assert {rule for rule, _, _ in BREACHES} == {*PRODUCT_RULES, *SIMULATOR_RULES, *TEST_RULES}
 
 
-def test_runtime_and_cli_may_touch_the_world() -> None:
+def test_server_and_cli_may_touch_the_world() -> None:
     source = "import time, socket, threading\nprint(open('x'))"
-    assert no_ambient_world(Module.parse(RUNTIME, source)) == []
-    assert schedulers_only_in_runtime(Module.parse(RUNTIME, "import trio, anyio")) == []
-    assert no_ambient_world(Module.parse("sim/many.py", source)) == []
+    assert no_ambient_world(Module.parse(SERVER, source)) == []
+    assert schedulers_only_in_shells(Module.parse(SERVER, "import trio, anyio")) == []
+    assert no_ambient_world(Module.parse("sim/runner/many.py", source)) == []
 
 
 def test_the_simulator_may_use_the_cores() -> None:

@@ -22,7 +22,7 @@ from dynacache.cli.shown import cell
 from dynacache.client.results import Written
 from dynacache.errors import ConditionFailed, InvalidRequest
 from dynacache.parsing import parse_duration
-from dynacache.runtime.text_files import read_text
+from dynacache.server.text_files import read_text
 
 __all__ = ["OPERATIONS", "append", "atomic", "length", "lines_of", "part"]
 

@@ -15,9 +15,9 @@ from dynacache.cli.asking import Answered, Member, ask_all, survey
 from dynacache.cli.output import Answer, Rows
 from dynacache.cli.session import CacheClient
 from dynacache.cli.shown import cell, counted
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import NotReady
 from dynacache.parsing import format_address
-from dynacache.placement.table import MemberTable
 
 __all__ = ["members", "owners", "ping", "ready", "status"]
 

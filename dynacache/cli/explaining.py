@@ -17,9 +17,9 @@ from dynacache.cli.asking import Answered, ask_all, survey
 from dynacache.cli.output import Answer, Rows
 from dynacache.cli.session import CacheClient
 from dynacache.cli.shown import counted, shown_instant, shown_span
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import UnavailableError
 from dynacache.namespaces.names import qualify
-from dynacache.placement.table import MemberTable
 
 __all__ = ["explain"]
 

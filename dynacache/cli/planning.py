@@ -6,7 +6,8 @@ without it, and shows partitions gained and lost by each node, bytes, balance an
 Invariant: nothing is changed, here or there. The bytes are an estimate: copies times the mean bytes of one copy, by the
 figures of the members that answered; without any, a dash.
 
-Why computed here: it is a pure function of the table (`dynacache/placement/plan.py`), so no node has to stop for it.
+Why computed here: it is a pure function of the table (`dynacache/cluster/placement/plan.py`), so no node has to stop
+for it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,13 +19,13 @@ from dynacache.cli.asking import Answered, ask_all, survey
 from dynacache.cli.output import Answer, Rows
 from dynacache.cli.session import CacheClient
 from dynacache.cli.shown import cell, counted, shown_bytes
+from dynacache.cluster.placement.plan import Change, ChangeKind
+from dynacache.cluster.placement.plan import plan as plan_of
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import InvalidOption
-from dynacache.placement.plan import Change, ChangeKind
-from dynacache.placement.plan import plan as plan_of
-from dynacache.placement.table import MemberTable
 
 if TYPE_CHECKING:
-    from dynacache.placement.plan import Plan
+    from dynacache.cluster.placement.plan import Plan
 
 __all__ = ["Wanted", "plan"]
 

@@ -1,4 +1,4 @@
-"""The command that runs a node: from flags to a configuration to `dynacache.runtime.server`.
+"""The command that runs a node: from flags to a configuration to `dynacache.server.server`.
 
 What: `overrides_of` turns the named flags and every ``--set section.option=value`` into one map of option to value,
 which the settings put on top of defaults, file and environment; `serve` runs the node until it is stopped.
@@ -82,7 +82,7 @@ def _secret_of(flags: Flags) -> str | None:
 def serve(flags: Flags) -> int:
     """Run a node until SIGTERM or SIGINT; return the exit code. Raises an error of the tree when it cannot start."""
     overrides = overrides_of(flags)
-    from dynacache.runtime.server import run
-    from dynacache.runtime.settings import load_config
+    from dynacache.server.server import run
+    from dynacache.server.settings import load_config
 
     return run(load_config(flags.config, overrides))

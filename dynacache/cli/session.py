@@ -22,7 +22,7 @@ from cyclopts import Parameter
 from dynacache.cli.converters import DURATION
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.parsing import format_address, parse_duration, parse_target
-from dynacache.runtime.text_files import read_text
+from dynacache.server.text_files import read_text
 
 __all__ = [
     "DEFAULT_SERVER",
@@ -258,7 +258,7 @@ def environment_secret() -> str:
 
 def open_client(connection: Connection) -> CacheClient:
     """Open the synchronous client; raises an error of the tree."""
-    from dynacache.runtime.clients import Client
+    from dynacache.client.io.blocking.client import Client
 
     timeout = _DEFAULT_TIMEOUT_S if connection.timeout is None else connection.timeout
     client: Any = Client(connection.addresses, secret=connection.secret or None, timeout=timeout)

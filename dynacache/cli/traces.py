@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from dynacache.runtime.text_files import as_text
+from dynacache.server.text_files import as_text
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 __all__ = ["read_sized_trace", "read_trace"]

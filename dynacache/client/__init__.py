@@ -1,1 +1,1 @@
-"""The client without its sockets: values, requests, replies, one connection's protocol, routing and retries."""
+"""The client. Only ``client.io`` does I/O; the simulator runs the rest unchanged."""

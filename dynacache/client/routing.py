@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
+from dynacache.cluster.placement.partitions import key_hash, partition_of_key
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberState, MemberTable
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.namespaces.names import DEFAULT, FACTOR_LIMIT, check_name, prefix, with_factor
-from dynacache.placement.partitions import key_hash, partition_of_key
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberState, MemberTable
 from dynacache.types import MEMBER_STOPPING
 
 if TYPE_CHECKING:

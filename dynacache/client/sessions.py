@@ -23,8 +23,8 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.errors import InvalidRequest
-from dynacache.placement.partitions import fingerprint
 from dynacache.types import Level
 from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
 from dynacache.wire.messages import BATCH, CALL, DELETE, GET, INCREMENT, INVALIDATE, SET, TOUCH

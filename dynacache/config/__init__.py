@@ -6,7 +6,7 @@ checks what concerns more than one section.
 Invariant: a ``Config`` that exists is valid; nothing changes it afterwards.
 
 Why: a core that is handed five numbers can be tested with five numbers. Loading from files, environment and flags
-lives in ``runtime/settings.py``, because a core reads no files.
+lives in ``server/settings.py``, because a core reads no files.
 """
 
 from dynacache.config.cluster import ClusterConfig

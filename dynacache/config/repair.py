@@ -1,6 +1,6 @@
 """Anti-entropy between owners: how often, how fast, and how patient with what is under way.
 
-What: the section that ``repair.exchange`` receives.
+What: the section that ``repair.anti_entropy.core`` receives.
 
 Invariant: intervals and rates are positive; a leaf is confirmed no later than the next exchange is due.
 

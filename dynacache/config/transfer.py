@@ -1,6 +1,6 @@
 """Transfers: how fast a node fills the partitions whose content it lacks, and what it keeps open for others.
 
-What: the section that ``repair.transfer`` receives.
+What: the section that ``repair.transfer.core`` receives.
 
 Invariant: every number is above 0, so a transfer may be slow but always ends; a page is at most 256 KiB, unless a
 single value is larger.

@@ -8,14 +8,14 @@ Invariant: `qualify` is injective, and `split` is its inverse on exactly its ima
 ``{`` is refused as malformed. All keys of a namespace, and no others, begin with its `prefix`; the default one's are
 those that do not begin with 0, or with ``00 00``.
 
-Why ``{``: a key that begins with a hash tag lives where its tag says (``placement.partitions``). Escaped, it is among
-the keys that begin with byte 0, so that whoever places all others looks for no tag. Requests are not searched for a
-``{`` that a client failed to escape: it would be a key of its own, which no client of ours can name.
+Why ``{``: a key that begins with a hash tag lives where its tag says (``cluster.placement.partitions``). Escaped, it is
+among the keys that begin with byte 0, so that whoever places all others looks for no tag. Requests are not searched for
+a ``{`` that a client failed to escape: it would be a key of its own, which no client of ours can name.
 
 Inside the cluster a key of a namespace with a replication factor of its own carries that factor: ``00 len(name)+1 name
-factor key``, so that the partition of a key follows from its bytes (``placement.partitions``), whatever a node has
-heard of namespaces yet. The node that a client asks puts it in (`with_factor`); what clients are shown is without it
-(`without_factor`). No name has a byte as small as a factor, so the two forms cannot be mistaken for each other.
+factor key``, so that the partition of a key follows from its bytes (``cluster.placement.partitions``), whatever a node
+has heard of namespaces yet. The node that a client asks puts it in (`with_factor`); what clients are shown is without
+it (`without_factor`). No name has a byte as small as a factor, so the two forms cannot be mistaken for each other.
 
 Why names of so few characters: they stand in configuration, metrics, file names and command lines, where case, spaces
 and look-alikes cost more than they give. The first character is a letter or a digit so that none looks like an option.

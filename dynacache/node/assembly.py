@@ -10,16 +10,16 @@ Why apart from ``core``: that file is about a turn; what a part is handed at its
 from random import Random
 from typing import TYPE_CHECKING
 
+from dynacache.cluster.placement.table import MemberTable
+from dynacache.cluster.swim.core import Swim
+from dynacache.cluster.swim.state import Member
 from dynacache.config import Config
-from dynacache.coordination.invalidate import Invalidator
-from dynacache.membership.state import Member
-from dynacache.membership.swim import Swim
+from dynacache.coordinator.invalidate import Invalidator
 from dynacache.node.clock_watch import ClockWatch
 from dynacache.node.closing import Closing
 from dynacache.node.quarantine import Quarantine
-from dynacache.placement.table import MemberTable
-from dynacache.repair.sync_times import STALE_SHARE
-from dynacache.repair.transfer import Transfer
+from dynacache.repair.anti_entropy.sync_times import STALE_SHARE
+from dynacache.repair.transfer.core import Transfer
 from dynacache.storage.engine import Engine
 from dynacache.types import Instant
 from dynacache.wire.messages import INVALIDATE

@@ -21,11 +21,11 @@ from typing import TYPE_CHECKING
 
 import attrs
 
-from dynacache.coordination.tally import required_answers
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberState
+from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.errors import DynacacheError, TimedOut
 from dynacache.events import ConnectionId, Message
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberState
 from dynacache.types import Level, NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
 

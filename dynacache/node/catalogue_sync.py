@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
-from dynacache.coordination.catalogue import Catalogue, Entry, check_entry
-from dynacache.coordination.namespaces import namespace_concerned
-from dynacache.coordination.ports import CatalogueWaiter
-from dynacache.coordination.shared import Shared
-from dynacache.coordination.timeline import timeout_class_ms
+from dynacache.cluster.metadata.catalogue import Catalogue, Entry, check_entry
+from dynacache.cluster.metadata.namespaces import namespace_concerned
+from dynacache.coordinator.ports import CatalogueWaiter
+from dynacache.coordinator.quorum.timeline import timeout_class_ms
+from dynacache.coordinator.shared import Shared
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.node.catalogue_change import GONE, Change, Levels

@@ -25,7 +25,7 @@ from typing import Any
 import attrs
 
 from dynacache.config.memory import MemoryConfig
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.shared import Shared
 from dynacache.events import Input, MemoryMeasured, TrimMemory
 from dynacache.storage.compaction import Compaction
 from dynacache.storage.engine import Engine

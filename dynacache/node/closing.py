@@ -15,12 +15,12 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordination.gate import Gate
-from dynacache.coordination.hint_replay import HintReplay
-from dynacache.coordination.in_parts import ITSELF
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.update.sliced_calls import ITSELF
 from dynacache.events import Stopped
 from dynacache.node.members import Members
+from dynacache.repair.hints.replay import HintReplay
 from dynacache.types import Instant
 
 __all__ = ["Closing"]

@@ -14,24 +14,28 @@ Why a turn and not a request: many requests share one decode, one tally, one enc
 from collections.abc import Callable, Sequence
 from random import Random
 
+from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.placement.partitions import partition_shift
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberTable
+from dynacache.cluster.rebalance.change import RingChange
 from dynacache.config import Config
-from dynacache.coordination.clock_pruner import ClockPruner
-from dynacache.coordination.conditional import Conditional
-from dynacache.coordination.counters import Counters
-from dynacache.coordination.forward import Forwarder, in_frames
-from dynacache.coordination.gate import Gate
-from dynacache.coordination.hint_replay import HintReplay
-from dynacache.coordination.links import Links
-from dynacache.coordination.operation_ids import OperationIds
-from dynacache.coordination.read import Reader
-from dynacache.coordination.read_batch import Asker
-from dynacache.coordination.reconciling import Reconciler
-from dynacache.coordination.replica import Replica
-from dynacache.coordination.routes import Routes
-from dynacache.coordination.shared import Shared
-from dynacache.coordination.sliding import Slider
-from dynacache.coordination.touch_digests import TouchDigests
-from dynacache.coordination.write import Writer
+from dynacache.coordinator.counters import Counters
+from dynacache.coordinator.dispatch.forward import Forwarder, in_frames
+from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.quorum.links import Links
+from dynacache.coordinator.quorum.routes import Routes
+from dynacache.coordinator.read.batch import Asker
+from dynacache.coordinator.read.reader import Reader
+from dynacache.coordinator.read.reconcile import Reconciler
+from dynacache.coordinator.read.sliding_ttl import Slider
+from dynacache.coordinator.read.touch_digests import TouchDigests
+from dynacache.coordinator.replica import Replica
+from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.update.clock_pruner import ClockPruner
+from dynacache.coordinator.update.conditional import Conditional
+from dynacache.coordinator.write.operation_ids import OperationIds
+from dynacache.coordinator.write.writer import Writer
 from dynacache.events import (
     Blocked,
     Connected,
@@ -47,7 +51,6 @@ from dynacache.events import (
     StopRequested,
     Writable,
 )
-from dynacache.membership.birth import Birth
 from dynacache.node.assembly import (
     closing_of,
     engine_of,
@@ -69,13 +72,10 @@ from dynacache.node.rehoming import Rehoming
 from dynacache.node.repair_port import NodeRepairPort
 from dynacache.node.reports import Reports
 from dynacache.node.upkeep import Upkeep
-from dynacache.placement.partitions import partition_shift
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberTable
-from dynacache.repair.exchange import Exchange
-from dynacache.repair.hints import HintStore
-from dynacache.repair.ring_change import RingChange
-from dynacache.repair.sync_times import STALE_SHARE
+from dynacache.repair.anti_entropy.core import Exchange
+from dynacache.repair.anti_entropy.sync_times import STALE_SHARE
+from dynacache.repair.hints.replay import HintReplay
+from dynacache.repair.hints.store import HintStore
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock

@@ -12,9 +12,9 @@ Why on each node and not gathered here: a node answers for itself; who asks join
 
 from typing import TYPE_CHECKING, Any
 
+from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.datatypes.operations import TYPE_NAMES
 from dynacache.datatypes.reading import read
-from dynacache.placement.partitions import partition_of_key
 from dynacache.storage.records import deleted_ms, is_tombstone
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import FLOOR, Actor, process_of

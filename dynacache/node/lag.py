@@ -9,8 +9,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordination.links import Link
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.quorum.links import Link
+from dynacache.coordinator.shared import Shared
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 from dynacache.wire.messages import LAG, LAG_REPLY

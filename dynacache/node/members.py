@@ -17,16 +17,16 @@ from random import Random
 import attrs
 import msgpack
 
-from dynacache.coordination.shared import Shared
+from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT, MemberEntry, MemberState, MemberTable
+from dynacache.cluster.swim import effects as swim_effects
+from dynacache.cluster.swim.core import Swim
+from dynacache.cluster.swim.state import Member, NodeState
+from dynacache.coordinator.shared import Shared
 from dynacache.errors import AddressInUse, DynacacheError
 from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Message, Note
-from dynacache.membership import effects as swim_effects
-from dynacache.membership.birth import Birth
-from dynacache.membership.state import Member, NodeState
-from dynacache.membership.swim import Swim
 from dynacache.node.cluster_version import PeerVersions
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import FACTORS_PARTITION_LIMIT, MemberEntry, MemberState, MemberTable
 from dynacache.types import MEMBER_STOPPING, Instant, NodeId
 from dynacache.wire.messages import BIRTH, MEMBERSHIP, PROTOCOL_VERSION_MAX, STALE_TABLE, TABLE, TOPOLOGY
 

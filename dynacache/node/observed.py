@@ -1,6 +1,6 @@
 """What a node notes of the requests it serves: hot keys, misses, key events.
 
-What: ``Observed`` puts the counters of ``observability`` and the subscriptions of ``coordination.key_events`` at the
+What: ``Observed`` puts the counters of ``observability`` and the subscriptions of ``coordinator.key_events`` at the
 places of a turn where they have work: a batch arrives, the turn ends, housekeeping runs, a connection goes.
 
 Invariant: it changes nothing of what is answered. A turn without misses and without subscribers costs it a subtraction
@@ -16,8 +16,8 @@ from typing import Any
 import attrs
 
 from dynacache.config.observability import ObservabilityConfig
-from dynacache.coordination.key_events import KeyEvents
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.shared import Shared
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, HotKeys

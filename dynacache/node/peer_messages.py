@@ -13,9 +13,9 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordination.gate import Gate
-from dynacache.coordination.replica import Replica
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.replica import Replica
+from dynacache.coordinator.shared import Shared
 from dynacache.errors import DynacacheError, NotReady
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync

@@ -33,10 +33,10 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.shared import Shared
 from dynacache.events import ConnectionId, Message
 from dynacache.node.clock_watch import ClockWatch, Trust
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import Engine
 from dynacache.storage.records import deleted_ms, is_tombstone
 from dynacache.types import Instant, NodeId

@@ -19,10 +19,10 @@ record has been moved do not see it; an operator is told so, and gives a namespa
 
 import attrs
 
-from dynacache.coordination.shared import Shared
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.shared import Shared
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import namespace_of, without_factor
-from dynacache.placement.partitions import partition_of_key
 from dynacache.storage.engine import Engine
 from dynacache.versioning.packed import strip_local
 

@@ -14,10 +14,10 @@ from random import Random
 
 import attrs
 
-from dynacache.coordination.shared import Shared
-from dynacache.coordination.timeline import timeout_class_ms
+from dynacache.cluster.placement.placement import Placement
+from dynacache.coordinator.quorum.timeline import timeout_class_ms
+from dynacache.coordinator.shared import Shared
 from dynacache.events import ConnectionId, Message
-from dynacache.placement.placement import Placement
 from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE

@@ -8,11 +8,11 @@ from typing import Final
 
 import attrs
 
-from dynacache.coordination.shared import Shared
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.shared import Shared
 from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
-from dynacache.placement.partitions import partition_of_key
 from dynacache.wire.messages import (
     BATCH,
     CALL,

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, Any
 
 import attrs
 
+from dynacache.cluster.placement.partitions import factor_in, partition_of_key
+from dynacache.cluster.swim.state import NodeState
 from dynacache.errors import InvalidRequest, NotReady
 from dynacache.events import ConnectionId, Message
-from dynacache.membership.state import NodeState
 from dynacache.namespaces.names import split
 from dynacache.node.explanation import explain
 from dynacache.parsing import format_address
-from dynacache.placement.partitions import factor_in, partition_of_key
 from dynacache.wire.messages import KEY_LIMIT_BYTES, REPORTED
 
 if TYPE_CHECKING:

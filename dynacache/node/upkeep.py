@@ -15,10 +15,10 @@ from collections.abc import Callable, Mapping
 
 import attrs
 
-from dynacache.coordination.shared import Shared
+from dynacache.cluster.placement.placement import Placement
+from dynacache.coordinator.shared import Shared
 from dynacache.events import ConnectionId, Message
 from dynacache.node.repair_port import NodeRepairPort
-from dynacache.placement.placement import Placement
 from dynacache.repair.ports import Core, Handler
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE

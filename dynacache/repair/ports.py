@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from random import Random
 from typing import Protocol
 
+from dynacache.cluster.placement.placement import Placement
 from dynacache.events import ConnectionId, Message
-from dynacache.placement.placement import Placement
 from dynacache.types import NodeId
 
 __all__ = ["Core", "Handler", "RepairPort", "Waiter"]

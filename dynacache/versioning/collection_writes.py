@@ -10,7 +10,7 @@ from an actor of their own, since at an expiry they are forgotten and those of v
 whenever this process has not held the key without a break (``actors``).
 
 Why a delta: it costs the same whatever the collection has. Whoever holds nothing to apply it to says so, and is sent
-the whole (``coordination.write_group``).
+the whole (``coordinator.write.group``).
 """
 
 from collections.abc import Sequence

@@ -70,7 +70,7 @@ TIME                  0, the node's monotonic clock (ms); answers a STAMP that a
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
                       whether they are of one batch, to be taken whole or not at all=false, whether to report
-                      rivals (``coordination.rivals``)=false
+                      rivals (``coordinator.write.rivals``)=false
 WRITE_ACK             request_id, clock, exceptions (nil, or [[position or ``WHOLE_GROUP``, error code], ...]), rivals
                       ([[position, context], ...])=[]
 READ                  request_id, clock, digest, remaining_ms, [key, version_prefix or nil, ...]
@@ -115,9 +115,9 @@ LAG                   number; asks whether the sender has missed writes that the
 LAG_REPLY             number, whether it has; also sent unasked, with number 0, at the next missed write
 ====================  ==================================================================================================
 
-``state`` is a list: the sender's partitions that are warming, as ``repair.copy_state`` packs them, and those that are
-stale, empty for none. ``u16s``, ``u32s`` and ``u64s`` are big-endian numbers packed in bytes. Nodes are numbered as in
-a heap (``repair.exchange_nodes``), entries packed by ``repair.differences``.
+``state`` is a list: the sender's partitions that are warming, as ``repair.replica_state`` packs them, and those that
+are stale, empty for none. ``u16s``, ``u32s`` and ``u64s`` are big-endian numbers packed in bytes. Nodes are numbered as
+in a heap (``repair.anti_entropy.tree_nodes``), entries packed by ``repair.anti_entropy.differences``.
 
 An ``answer`` is: ``bytes`` a record (found or tombstone), ``True`` the same version as asked, ``None`` absent,
 ``False`` unknown (memory incomplete), an ``int`` evicted (its hybrid timestamp, 0 when not remembered), ``[record]``

@@ -13,7 +13,7 @@ running a cluster, and each is also seen red by a planted bug.
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from ..evidence import Evidence, Violation
+from ..recording.evidence import Evidence, Violation
 from . import (
     i01_acknowledged,
     i02_convergence,

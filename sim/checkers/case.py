@@ -24,11 +24,11 @@ from dynacache.versioning.fates import oldest_of
 from dynacache.versioning.kernel import COLLECTION, COMPRESSED, COUNTER, EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 from dynacache.versioning.layout import decode
 
-from ..evidence import Evidence
-from ..frames import unframed
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
-from ..ledger import Ledger, Mint, dots_of
 from ..options import write_quorum
+from ..recording.evidence import Evidence
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
+from ..recording.ledger import Ledger, Mint, dots_of
+from ..scenario.frames import unframed
 from .invalidations import Invalidations, namespace_of
 from .last_writes import LastWrites
 from .lost_hints import lost_hints

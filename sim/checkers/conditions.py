@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 import attrs
 
-from ..evidence import Evidence, MachineEvent
 from ..faults.schedule import Fault
-from ..history import OperationRecord
 from ..options import Options, write_quorum
+from ..recording.evidence import Evidence, MachineEvent
+from ..recording.history import OperationRecord
 from .i03_resurrection import clock_slack_s
 from .invalidations import namespace_of
 

@@ -13,9 +13,9 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.coordination.namespaces import SETTINGS_KIND
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 
-from ..evidence import CatalogueEvent, Evidence
+from ..recording.evidence import CatalogueEvent, Evidence
 
 __all__ = ["LOSSES", "Span", "held_between", "settings_of"]
 

@@ -5,10 +5,10 @@ the end (``case``). Increments are checked as sums: a counter that was only incr
 acknowledged, and at most that and what is unknown. Expiry excuses only the increments before it, and nothing excuses an
 overcount.
 
-Invariant kept by: ``coordination.write_group``, ``repair.hints``, ``versioning.kernel``. Fault model: at most W-1 of
-the nodes that acknowledged a write lose their memory before W owners hold it again; hints lost at the end of their life
-are counted and noted, which is not silent: what such a hint held is excused (``lost_hints``), and nothing else. What
-went with more memories than that is excused as well (``memory_losses``), and must have been told by some node.
+Invariant kept by: ``coordinator.write.group``, ``repair.hints.store``, ``versioning.kernel``. Fault model: at most W-1
+of the nodes that acknowledged a write lose their memory before W owners hold it again; hints lost at the end of their
+life are counted and noted, which is not silent: what such a hint held is excused (``lost_hints``), and nothing else.
+What went with more memories than that is excused as well (``memory_losses``), and must have been told by some node.
 
 Why against versions and not values: a later write may rightly have replaced the value; only the ledger knows.
 """
@@ -22,8 +22,8 @@ from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.attachments import value_start
 from dynacache.versioning.kernel import COUNTER, Version
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from .case import SETTERS, Case
 from .exemptions import exempt
 

@@ -4,8 +4,8 @@ What: at the end, what every owner holds of a key, cleaned at one common moment,
 a bound of virtual time the cluster has come to rest (``sim.world.rest``): nothing is filled, stale or departing, no
 hint is kept, no change of members is under way, and the owners' trees are equal where no difference is settled.
 
-Invariant kept by: ``repair.exchange``, ``repair.transfer``, ``coordination.hint_replay``. Nobody reads to help: the
-only reads after the faults come after what is judged here, but for scenarios that have no healing.
+Invariant kept by: ``repair.anti_entropy.core``, ``repair.transfer.core``, ``repair.hints.replay``. Nobody reads to
+help: the only reads after the faults come after what is judged here, but for scenarios that have no healing.
 
 What eviction excuses is the owner that evicted the key in its present life and does not hold it: eviction is local, and
 makes no difference (promise P5). All others must agree, unless one of those owners evicted a version that is newer than
@@ -21,8 +21,8 @@ from dynacache.storage.records import is_tombstone
 from dynacache.storage.replica import ADMIT_SHARE
 from dynacache.versioning import packed
 
-from ..evidence import Evidence, NodeSnapshot, Violation
-from ..history import StoreCause
+from ..recording.evidence import Evidence, NodeSnapshot, Violation
+from ..recording.history import StoreCause
 from . import i02_settings
 from .case import Case
 from .exemptions import exempt

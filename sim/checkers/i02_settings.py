@@ -3,7 +3,7 @@
 What: when the cluster has come to rest, every running node's catalogue says the same of every namespace; and it says
 what an acknowledged change said, or what a later one did.
 
-Invariant kept by: ``coordination.catalogue``, ``node.catalogue_sync``, ``node.catalogue_change``.
+Invariant kept by: ``cluster.metadata.catalogue``, ``node.catalogue_sync``, ``node.catalogue_change``.
 
 Left out: a change of which as many nodes lost their memory as make a quorum, while it was made or before it had spread,
 which is beyond the fault model; one that was acknowledged by fewer than a quorum; and one after which all nodes were
@@ -12,11 +12,11 @@ down at once, since settings are kept in memory and a cluster that is stopped as
 
 from collections.abc import Iterator
 
-from dynacache.coordination.namespaces import SETTINGS_KIND
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 from dynacache.types import Level
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, Outcome
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, Outcome
 from .invalidations import all_down_since, lost_while_spreading
 
 __all__ = ["check"]

@@ -29,9 +29,9 @@ from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
 from dynacache.versioning.layout import decode
 from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
-from ..ledger import Mint
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..recording.ledger import Mint
 from . import i03_members
 from .case import SETTERS, Case, value_of
 from .invalidations import applies, concerns, lost_while_spreading

@@ -5,7 +5,8 @@ coordinator held put it: the namespace's default for who names none, cut to the 
 to a longer one than a client's touch asked for, or than a sliding value's own, both cut to the maximum; or of a value
 that neither slides nor was touched.
 
-Invariant kept by: ``namespaces.settings`` (``lifetime_ms``), ``coordination.gate``, ``coordination.sliding``.
+Invariant kept by: ``namespaces.settings`` (``lifetime_ms``), ``coordinator.dispatch.gate``,
+``coordinator.read.sliding_ttl``.
 
 That nothing is read after the latest expiry that it was ever given is judged beside this (``i03_resurrection``), and
 so is that no touch changes which version wins (the ledger). Together: nothing is read longer after its last write,
@@ -22,13 +23,13 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.coordination.namespaces import SETTINGS_KIND
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 from dynacache.versioning.attachments import sliding_ms_of
 from dynacache.versioning.kernel import REGISTER, SLIDING, Version
 from dynacache.versioning.layout import decode
 
-from ..evidence import CatalogueEvent, Evidence, Violation
-from ..history import OperationKind, OperationRecord, StoreCause, StoreEvent
+from ..recording.evidence import CatalogueEvent, Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent
 from .case import SETTERS, Case
 from .invalidations import namespace_of
 

@@ -18,8 +18,8 @@ from dynacache.versioning.attachments import ANY_TAG, tags_of
 from dynacache.versioning.cells import cell_dated_tags, listed
 from dynacache.versioning.kernel import TAGGED
 
-from ..evidence import Violation
-from ..history import OperationKind, OperationRecord, Outcome
+from ..recording.evidence import Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
 from .case import Case
 from .invalidations import concerns, lost_while_spreading
 from .type_models import Item, added, shown, type_of, written

@@ -25,9 +25,9 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE, Version
 from dynacache.versioning.layout import decode
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
-from ..ledger import Mint, dots_of
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
+from ..recording.ledger import Mint, dots_of
 from . import i03_invalidations, i03_lives
 from .case import Case
 from .exemptions import exempt

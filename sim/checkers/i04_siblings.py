@@ -4,11 +4,11 @@ What: of two versions that live beside each other in one record, neither superse
 others. A coordinator that mints without a context leaves nothing beside the new version but counter cells. A
 coordinator never leaves more siblings than the limit. A read shows no more different values than writes had been begun.
 
-Invariant kept by: ``versioning.kernel.write`` and ``merge``, ``coordination.write``.
+Invariant kept by: ``versioning.kernel.write`` and ``merge``, ``coordinator.write.writer``.
 
 A copy that was out of touch for too long keeps what is young, without the context that it was written in
-(``repair.exchange_drive``), and a reader believes no more of it (``coordination.read_operation``), so such a version
-may stand beside what it has superseded.
+(``repair.anti_entropy.rounds``), and a reader believes no more of it (``coordinator.read.operation``), so such a
+version may stand beside what it has superseded.
 
 A change of a collection covers what its writer saw of it, and not what that had superseded before: where it comes
 before the change that it follows, the write before both stands beside it until that one has come, too. A touch changes
@@ -41,9 +41,9 @@ from dynacache.versioning.collected import is_collected
 from dynacache.versioning.kernel import BLIND, COLLECTION, REGISTER, SIBLING_LIMIT, TOMBSTONE, Version
 from dynacache.versioning.layout import MANY, decode
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
-from ..ledger import Mint, Seen, covered, is_spent
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
+from ..recording.ledger import Mint, Seen, covered, is_spent
 from .case import SETTERS, Case, value_of
 from .exemptions import exempt
 from .last_writes import is_rival

@@ -6,7 +6,7 @@ What:
 - A call leaves a collection the life that it has, the longest where writers gave it several at the same time.
 - What was written before a delete began, and by nobody since, is gone, whether its node had seen it or not.
 
-Invariant kept by: ``coordination.shared`` (``merge``), ``datatypes.collections``, ``versioning.collecting``.
+Invariant kept by: ``coordinator.shared`` (``merge``), ``datatypes.collections``, ``versioning.collecting``.
 
 What is let pass: bits and registers, since who writes one writes all of its chunk or block anew.
 
@@ -19,9 +19,9 @@ from dynacache.types import Level
 from dynacache.versioning.collected import Collection, is_partial, opened
 from dynacache.versioning.kernel import COLLECTION, covers
 
-from ..evidence import Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreCause
-from ..ledger import Mint
+from ..recording.evidence import Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from ..recording.ledger import Mint
 from .case import Case
 from .item_traces import Trace
 from .type_models import Item, shown, type_of, written

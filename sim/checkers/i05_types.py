@@ -32,8 +32,8 @@ from dynacache.versioning.cells import cell_dot
 from dynacache.versioning.collected import Collection
 from dynacache.versioning.kernel import RAW, covers
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
 from . import i05_collections
 from .case import DELETERS, Case
 from .exemptions import exempt

@@ -20,8 +20,8 @@ import attrs
 
 from dynacache.types import Level
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
 
 __all__ = ["ANY", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
 

@@ -5,7 +5,8 @@ A read *goes back*: it returns a value although the session had seen or written 
 superseded this value, or something that came after the session had seen this value. And a read *misses* what the
 session had seen or written last, although nothing explains a miss.
 
-Invariant kept by: ``coordination.sessions``, ``client.sessions``, and the strict quorum reads and writes beneath (I9).
+Invariant kept by: ``coordinator.read.sessions``, ``client.sessions``, and the strict quorum reads and writes beneath
+(I9).
 
 Expiry, eviction and invalidation excuse a miss (``misses``), never a superseded value. A concurrent value may show
 again once the sibling that hid it is gone, and a value whose writer is still retrying may be written again.
@@ -23,9 +24,9 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE
 from dynacache.versioning.layout import decode_clock
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
-from ..ledger import Mint, Seen, covered
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..recording.ledger import Mint, Seen, covered
 from .case import DELETERS, SETTERS, Case
 from .exemptions import exempt
 from .misses import may_be_invalidated, may_have_expired, miss_reason

@@ -3,7 +3,7 @@
 What: from the life of the machines and the faults as applied, what must have been noticed is computed; the membership
 events say what was. At the end everyone who runs is alive to everyone who runs.
 
-Invariant kept by: ``membership.swim``, ``membership.suspicion``, ``membership.evidence``.
+Invariant kept by: ``cluster.swim.core``, ``cluster.swim.suspicion``, ``cluster.swim.evidence``.
 
 ``DETECTION_S`` is a bound, not an estimate: one round of probes, the longest suspicion, and the spread of the rumour. A
 verdict is called false only if nothing at all had been wrong for ``QUIET_S`` before it: a network that loses datagrams
@@ -12,11 +12,11 @@ may bury a healthy node for a while, and be contradicted.
 
 import attrs
 
+from dynacache.cluster.placement.table import MemberState
+from dynacache.cluster.swim.state import NodeState
 from dynacache.config import MembershipConfig
-from dynacache.membership.state import NodeState
-from dynacache.placement.table import MemberState
 
-from ..evidence import Evidence, MembershipEvent, Violation
+from ..recording.evidence import Evidence, MembershipEvent, Violation
 
 __all__ = ["DETECTION_S", "QUIET_S", "check"]
 

@@ -5,22 +5,22 @@ tables that differ by one owning member, at most one owner of a partition is ano
 two states, and all have one table. A read at ``strict_quorum`` that began after a write at that level had been
 acknowledged returns neither a version that this write superseded, nor (if nothing else can explain it) a miss.
 
-Invariant kept by: ``placement.placement``, ``coordination.read_operation``, ``coordination.replica`` (warming).
+Invariant kept by: ``cluster.placement.placement``, ``coordinator.read.operation``, ``coordinator.replica`` (warming).
 
 ``misses`` decides what explains a miss. Eviction never excuses a superseded value.
 """
 
 import attrs
 
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import Level
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE
 
-from ..evidence import Evidence, TableEvent, Violation
-from ..history import OperationKind, OperationRecord, Outcome
-from ..ledger import Mint
+from ..recording.evidence import Evidence, TableEvent, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..recording.ledger import Mint
 from .case import Case
 from .exemptions import exempt
 from .misses import miss_reason

@@ -2,8 +2,8 @@
 
 What: each gauge has its limit beside it. The store may pass its limit by one entry, as it says itself.
 
-Invariant kept by: ``storage.holdings``, ``repair.hints``, ``coordination.shared``, ``coordination.operation_ids``,
-``coordination.key_events``, ``coordination.invalidate``.
+Invariant kept by: ``storage.holdings``, ``repair.hints.store``, ``coordinator.shared``,
+``coordinator.write.operation_ids``, ``coordinator.key_events``, ``coordinator.invalidate``.
 
 A namespace with a share of the memory has no more than that for longer than a moment, in which clean-up brings it down
 to a share or a limit that has become smaller; a process that stands still cleans up nothing.
@@ -13,7 +13,7 @@ While a fault has lowered a store's limit the clean-up has to evict down to it f
 
 from collections.abc import Iterator
 
-from ..evidence import Evidence, Gauge, Violation
+from ..recording.evidence import Evidence, Gauge, Violation
 
 __all__ = ["check"]
 

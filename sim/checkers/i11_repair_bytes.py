@@ -8,7 +8,7 @@ A collection may be larger than any value. Where two owners differ in one, it go
 once for each two owners and for each difference found. Of a large one (``is_large``) that is so only between stale
 copies that meet; others bring it together by its differences, which cost repair nothing.
 
-Invariant kept by: ``repair.exchange`` and its parts, ``coordination.hint_replay``.
+Invariant kept by: ``repair.anti_entropy.core`` and its parts, ``repair.hints.replay``.
 
 Why the figures: some 260 bytes a difference were measured for a walk down the trees, beside the
 values; 79 bytes are sent for an exchange of equal copies.
@@ -22,8 +22,8 @@ from dynacache.versioning.collected import flat, is_collected
 from dynacache.versioning.kernel import SIBLING_LIMIT
 from dynacache.versioning.sketches import is_large
 
-from ..evidence import Evidence, Traffic, Violation
-from ..history import StoreCause
+from ..recording.evidence import Evidence, Traffic, Violation
+from ..recording.history import StoreCause
 
 __all__ = [
     "BYTES_AN_EXCHANGE",

@@ -14,9 +14,9 @@ Why both conditions: a clock that covers a dot nobody superseded loses that writ
 from dynacache.types import Level
 from dynacache.versioning.layout import decode
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, StoreCause
-from ..ledger import Breach, Mint, Seen, covered, dots_of
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, StoreCause
+from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
 from .case import Case
 from .exemptions import exempt
 

@@ -3,13 +3,13 @@
 What: wherever a gauge or a snapshot carries both figures they are equal: bytes of the store, bytes of hints; and
 every tree equals one that is built afresh (``Engine.check_trees``).
 
-Invariant kept by: ``storage.holdings`` (``usage() == recount()``), ``repair.hints`` (``recount_bytes``),
+Invariant kept by: ``storage.holdings`` (``usage() == recount()``), ``repair.hints.store`` (``recount_bytes``),
 ``storage.trees``.
 
 Why at random moments: a figure that is right at the end may have been wrong while it mattered.
 """
 
-from ..evidence import Evidence, Violation
+from ..recording.evidence import Evidence, Violation
 
 __all__ = ["check"]
 

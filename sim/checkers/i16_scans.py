@@ -4,7 +4,7 @@ What: for each scan that came to its end, the keys with its prefix and of its pa
 partition held, as one value without an end to its life, from before the scan was called until after it returned. Each
 of them must be among what it returned. Nothing may be there twice, that was not asked for, or that nobody ever wrote.
 
-Invariant kept by: ``coordination.scan``, ``storage.key_orders``, ``client.scanning``, ``wire.cursors``.
+Invariant kept by: ``coordinator.read.scan``, ``storage.key_orders``, ``client.scanning``, ``wire.cursors``.
 
 Enough are so many that one of them must have answered: all at level one, all but a minority at quorum, one at level
 all. No eviction elsewhere, change of owners or death of a node may hide what they have. Owners are those of every table
@@ -18,8 +18,8 @@ from dynacache.types import Level
 from dynacache.versioning.layout import VALUE
 from dynacache.versioning.packed import HEADER
 
-from ..evidence import Evidence, TableEvent, Violation
-from ..history import OperationKind, OperationRecord, Outcome, StoreEvent
+from ..recording.evidence import Evidence, TableEvent, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreEvent
 from .case import Case
 from .invalidations import matches, namespace_of
 

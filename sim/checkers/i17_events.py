@@ -8,7 +8,7 @@ subscription on, but for as many as it was told to have lost, or any number wher
 answered with nothing was told all that had happened before it was asked. At the end every running node was asked so.
 When the last subscriber has closed and a node knows, it has nobody to tell.
 
-Invariant kept by: ``coordination.key_events``, ``client.watching``.
+Invariant kept by: ``coordinator.key_events``, ``client.watching``.
 
 What the promise leaves out (docs/keys.md): events of one write that was tried again at another coordinator, and of one
 expiry while nodes disagree on who can be reached, are several; what happens to a copy that is being filled is not told.
@@ -25,9 +25,9 @@ from dynacache.types import KeyChange
 from dynacache.versioning.kernel import COUNTER, REGISTER, TOMBSTONE, resolve
 from dynacache.versioning.layout import decode
 
-from ..evidence import Evidence, KeyHappening, Subscriber, Told, Violation
-from ..history import OperationKind, StoreCause, StoreEvent
-from ..ledger import Mint
+from ..recording.evidence import Evidence, KeyHappening, Subscriber, Told, Violation
+from ..recording.history import OperationKind, StoreCause, StoreEvent
+from ..recording.ledger import Mint
 from .case import DELETERS, Case
 from .memory_losses import founded_since
 

@@ -4,7 +4,7 @@ What: three things are demanded of each batch. Its versions are minted by one no
 that was refused has minted none, one that was acknowledged all. And when a node takes the message that brings a batch,
 it holds, or has seen superseded, every version of it from then on, or it took none of them.
 
-Invariant kept by: ``coordination.batch``, ``coordination.batch_group``, ``coordination.replica``,
+Invariant kept by: ``coordinator.write.batch``, ``coordinator.write.batch_group``, ``coordinator.replica``,
 ``storage.reserving``.
 
 Why by the message and not by the state of a store at any time: what repair, a hint or a transfer brings to a copy that
@@ -17,9 +17,9 @@ from collections.abc import Iterator
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.layout import decode
 
-from ..evidence import BatchTaken, Evidence, Violation
-from ..history import HINT, OperationRecord, Outcome, StoreCause, StoreEvent
-from ..ledger import Mint, Seen, covered
+from ..recording.evidence import BatchTaken, Evidence, Violation
+from ..recording.history import HINT, OperationRecord, Outcome, StoreCause, StoreEvent
+from ..recording.ledger import Mint, Seen, covered
 from .case import SETTERS, Case
 
 __all__ = ["check"]

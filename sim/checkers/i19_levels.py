@@ -4,16 +4,16 @@ What: the receipt of each such read and write names a level that its coordinator
 call and return; where they said none, that of the node's configuration. A node that may have missed writes raises
 reads from ``one`` to ``quorum``.
 
-Invariant kept by: ``coordination.gate``, ``namespaces.settings``. That a level is what it promises is for the judges of
-reads and writes to say, who take the receipt at its word.
+Invariant kept by: ``coordinator.dispatch.gate``, ``namespaces.settings``. That a level is what it promises is for the
+judges of reads and writes to say, who take the receipt at its word.
 """
 
 from typing import Final
 
 from dynacache.types import Level
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, Outcome
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, Outcome
 from .exemptions import exempt
 from .held_settings import held_between, settings_of
 from .invalidations import namespace_of

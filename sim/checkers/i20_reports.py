@@ -9,7 +9,7 @@ What: for every process, its last reports beside what was really asked of it (``
   no key was read more often than it says, no error is above the total by the number of counters (Space-Saving's bound),
   and every key with more reads than that is there.
 
-Invariant kept by: ``observability``, ``node.observed``, ``coordination.misses``.
+Invariant kept by: ``observability``, ``node.observed``, ``coordinator.read.misses``.
 
 Why the last of every process: a node that crashes takes its counts with it, and the simulator asks it just before.
 """
@@ -20,7 +20,7 @@ from typing import Any
 
 from dynacache.types import MissReason
 
-from ..evidence import Evidence, NodeReport, Violation
+from ..recording.evidence import Evidence, NodeReport, Violation
 from .invalidations import namespace_of
 
 __all__ = ["check"]

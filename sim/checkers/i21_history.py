@@ -16,8 +16,8 @@ import attrs
 from dynacache.types import Level
 from dynacache.versioning.kernel import SIBLING_LIMIT
 
-from ..evidence import Evidence, Violation
-from ..history import OperationKind, OperationRecord, Outcome
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, Outcome
 from .case import DELETERS, SETTERS
 from .conditions import Conditions
 from .exemptions import exempt

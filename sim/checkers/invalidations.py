@@ -13,9 +13,9 @@ import attrs
 
 from dynacache.wire.epoch_names import ALL_TAGS, EPOCH_PREFIX, FLUSH, PATTERN, TAG, parse_epoch_name
 
-from ..evidence import Evidence
-from ..history import OperationKind, OperationRecord
 from ..options import write_quorum
+from ..recording.evidence import Evidence
+from ..recording.history import OperationKind, OperationRecord
 
 __all__ = [
     "INVALIDATORS",

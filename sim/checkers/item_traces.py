@@ -17,7 +17,7 @@ import attrs
 
 from dynacache.versioning.collected import Collection
 
-from ..history import StoreCause, StoreEvent
+from ..recording.history import StoreCause, StoreEvent
 from .case import Case
 
 __all__ = ["Trace"]

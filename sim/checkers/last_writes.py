@@ -20,9 +20,9 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, Version
 from dynacache.versioning.layout import decode
 
-from ..evidence import Evidence
-from ..history import StoreCause, StoreEvent
-from ..ledger import Ledger, Seen, covered
+from ..recording.evidence import Evidence
+from ..recording.history import StoreCause, StoreEvent
+from ..recording.ledger import Ledger, Seen, covered
 from .held_settings import Span, settings_of
 from .invalidations import namespace_of
 

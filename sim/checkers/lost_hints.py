@@ -14,9 +14,9 @@ from collections.abc import Mapping
 
 from dynacache.versioning.actors import Dot
 
-from ..evidence import Evidence
-from ..history import HINT, StoreCause, StoreEvent
-from ..ledger import dots_of
+from ..recording.evidence import Evidence
+from ..recording.history import HINT, StoreCause, StoreEvent
+from ..recording.ledger import dots_of
 
 __all__ = ["lost_hints"]
 

@@ -26,9 +26,9 @@ import attrs
 
 from dynacache.versioning.actors import Dot
 
-from ..evidence import Evidence, TableEvent
-from ..history import StoreCause, StoreEvent
-from ..ledger import Ledger, dots_of
+from ..recording.evidence import Evidence, TableEvent
+from ..recording.history import StoreCause, StoreEvent
+from ..recording.ledger import Ledger, dots_of
 
 __all__ = ["MemoryLosses", "founded_since", "was_told"]
 

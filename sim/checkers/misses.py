@@ -8,8 +8,8 @@ from collections.abc import Collection
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import TOMBSTONE
 
-from ..history import OperationRecord, Outcome
-from ..ledger import Mint
+from ..recording.history import OperationRecord, Outcome
+from ..recording.ledger import Mint
 from .case import Case, value_of
 from .invalidations import concerns
 

@@ -24,7 +24,7 @@ from dynacache.datatypes.registers import register_of, unpack_registers
 from dynacache.versioning.cells import cell_payload, listed
 from dynacache.versioning.collected import Collection
 
-from ..history import OperationKind, OperationRecord, Outcome
+from ..recording.history import OperationKind, OperationRecord, Outcome
 
 __all__ = ["Item", "added", "cells_of", "kept", "shown", "taken", "type_of", "written"]
 

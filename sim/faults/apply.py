@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from dynacache.storage.ghosts import GHOST_BYTES
 
-from ..draws import Draws
+from ..scenario.draws import Draws
 from ..world.heap import Heap
 from ..world.machine import Machine
 from ..world.network import Network

@@ -20,8 +20,8 @@ from typing import Any, Final
 
 import attrs
 
-from ..draws import Draws, Stream
 from ..options import Options
+from ..scenario.draws import Draws, Stream
 from .schedule import Fault
 
 __all__ = ["CLOCK_LIMIT_MS", "STARTUP_S", "client_names", "draw", "node_names", "subscriber_names", "victims_of"]

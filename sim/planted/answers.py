@@ -8,15 +8,15 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordination import conditional
-from dynacache.coordination.key_order import KeyOrder
-from dynacache.coordination.minting import Prepared
+from dynacache.coordinator.dispatch.key_order import KeyOrder
+from dynacache.coordinator.update import conditional
+from dynacache.coordinator.update.minting import Prepared
 from dynacache.errors import OutOfMemory
 from dynacache.storage.engine import Engine
 from dynacache.types import Level
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS", "WITHOUT_READ"]

@@ -9,12 +9,12 @@ Invariant: as in ``bug``. Repair mends the first within seconds, so that nobody 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination.batch import Batcher
-from dynacache.coordination.batch_group import BatchGroup
+from dynacache.coordinator.write.batch import Batcher
+from dynacache.coordinator.write.batch_group import BatchGroup
 from dynacache.wire.messages import BATCHED
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -17,16 +17,16 @@ from typing import Any
 
 import attrs
 
-from dynacache.placement.partitions import key_hash
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 
 from ..faults.draw import node_names
 from ..faults.schedule import Fault
-from ..history import OperationKind
 from ..options import Options
-from ..run import Scenario
-from ..workload import Operation
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
+from ..workload.operations import Operation
 
 __all__ = ["Bug", "Patch", "Script", "active"]
 

@@ -12,7 +12,7 @@ Why both: the directed scenario proves the judge, the seeds prove that the draw 
 from collections.abc import Mapping
 from typing import Final
 
-from ..run import Result, run_scenario
+from ..runner.run import Result, run_scenario
 from . import (
     answers,
     batches,

@@ -1,6 +1,6 @@
 """Planted bugs in changes of the ring: members that join, leave, are removed and come back.
 
-What: each leaves out one rule of ``dynacache.placement`` or of ``repair.ring_change`` and its transfers.
+What: each leaves out one rule of ``dynacache.cluster.placement`` or of ``cluster.rebalance.change`` and its transfers.
 
 Invariant: as in ``bug``. Rules whose breach shows only in rarer schedules are left out one at a time in the model
 (``sim.ring``), which is faster by far and shares no code with the product.
@@ -11,10 +11,10 @@ from typing import Any
 
 from pyroaring import BitMap
 
-from dynacache.repair import transfer
-from dynacache.repair.ring_change import RingChange
+from dynacache.cluster.rebalance.change import RingChange
+from dynacache.repair.transfer import core as transfer
 
-from ..run import Scenario
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

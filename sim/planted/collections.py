@@ -14,10 +14,10 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.coordination import replica
-from dynacache.coordination.calls import Caller
+from dynacache.coordinator import replica
+from dynacache.coordinator.update.collection_calls import Caller
 from dynacache.datatypes import collections
-from dynacache.repair import hints
+from dynacache.repair.hints import store as hints
 from dynacache.types import Level
 from dynacache.versioning import collecting, collection_writes, kernel, packed
 from dynacache.versioning.cells import Cells, listed
@@ -26,8 +26,8 @@ from dynacache.versioning.collection_writes import Edit
 from dynacache.versioning.kernel import State
 from dynacache.versioning.pages import Pages, unpack_page
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS", "Calls", "apart", "cut_off"]

@@ -7,12 +7,14 @@ Invariant: as in ``bug``. A namespace of five copies in a cluster of three is wh
 
 from collections.abc import Callable
 
-from dynacache.coordination import read, read_operation, routes, tally
+from dynacache.coordinator.quorum import routes, tally
+from dynacache.coordinator.read import operation as read_operation
+from dynacache.coordinator.read import reader as read
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..options import FIRST_NAMESPACE
-from ..run import Scenario
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

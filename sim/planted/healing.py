@@ -9,18 +9,18 @@ Invariant: as in ``bug``.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination.hint_replay import HintReplay
-from dynacache.coordination.replica import Replica
+from dynacache.coordinator.replica import Replica
 from dynacache.node.quarantine import Quarantine
-from dynacache.repair import exchange_decisions
-from dynacache.repair.exchange import Exchange
-from dynacache.repair.exchange_answers import ExchangeAnswers
-from dynacache.repair.exchange_ground import ExchangeGround
+from dynacache.repair.anti_entropy import decisions as exchange_decisions
+from dynacache.repair.anti_entropy.context import ExchangeGround
+from dynacache.repair.anti_entropy.core import Exchange
+from dynacache.repair.anti_entropy.responder import ExchangeAnswers
+from dynacache.repair.hints.replay import HintReplay
 from dynacache.storage.ghosts import Ghosts
 from dynacache.versioning import packed
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -16,8 +16,8 @@ from collections.abc import Iterator, Sequence
 import attrs
 
 from ..checkers import CHECKERS
-from ..garbage import collected_after
-from ..run import Result, draw_scenario, run_scenario
+from ..runner.garbage import collected_after
+from ..runner.run import Result, draw_scenario, run_scenario
 from .bug import Bug, active
 
 __all__ = ["CHUNK_SEEDS", "Caught", "Chunk", "Hunts", "Searched", "catches", "search"]

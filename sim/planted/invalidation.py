@@ -1,7 +1,7 @@
 """Planted bugs in invalidation: epochs, their way through the cluster, tags, and fills that come too late.
 
-What: each lets a rule of ``storage.epochs``, ``storage.invalidation``, ``coordination.invalidate``,
-``coordination.fills`` or ``node.catalogue_sync`` go unkept.
+What: each lets a rule of ``storage.epochs``, ``storage.invalidation``, ``coordinator.invalidate``,
+``coordinator.update.fills`` or ``node.catalogue_sync`` go unkept.
 
 Invariant: as in ``bug``.
 """
@@ -11,9 +11,9 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordination import conditional, minting
-from dynacache.coordination.fills import parse_fill
-from dynacache.coordination.invalidate import Invalidator
+from dynacache.coordinator.invalidate import Invalidator
+from dynacache.coordinator.update import conditional, minting
+from dynacache.coordinator.update.fills import parse_fill
 from dynacache.node.catalogue_change import Levels
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.storage.engine import Engine
@@ -25,8 +25,8 @@ from dynacache.versioning.context import reaches
 from dynacache.versioning.packed import TAGGED
 
 from ..faults.draw import node_names
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -1,6 +1,6 @@
 """Planted bugs in membership and placement.
 
-What: each breaks one rule of ``dynacache.membership`` or ``dynacache.placement``.
+What: each breaks one rule of ``dynacache.cluster.swim`` or ``dynacache.cluster.placement``.
 
 Invariant: as in ``bug``. The scenarios are long and nearly empty: what they wait for is the protocol.
 """
@@ -10,13 +10,13 @@ from typing import Any
 
 import attrs
 
-from dynacache.membership import suspicion
-from dynacache.membership.evidence import Evidence
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberTable
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberTable
+from dynacache.cluster.swim import suspicion
+from dynacache.cluster.swim.evidence import Evidence
 
 from ..checkers.i08_membership import DETECTION_S
-from ..run import Scenario
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -1,7 +1,7 @@
 """Planted bugs in what namespaces and their entries are promised: events, shares, tags, sliding lives, a fresh start.
 
-What: each lets a rule of ``coordination.key_events``, ``storage.eviction``, ``coordination.sliding`` or of what an
-invalidation leaves behind go unkept.
+What: each lets a rule of ``coordinator.key_events``, ``storage.eviction``, ``coordinator.read.sliding_ttl`` or of what
+an invalidation leaves behind go unkept.
 
 Invariant: as in ``bug``.
 """
@@ -9,9 +9,9 @@ Invariant: as in ``bug``.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination.key_events import KeyEvents, Subscription
-from dynacache.coordination.sliding import Slider, life_of
-from dynacache.coordination.write import Writer
+from dynacache.coordinator.key_events import KeyEvents, Subscription
+from dynacache.coordinator.read.sliding_ttl import Slider, life_of
+from dynacache.coordinator.write.writer import Writer
 from dynacache.namespaces.names import qualify
 from dynacache.storage.engine import Engine
 from dynacache.storage.invalidation import Invalidation
@@ -20,8 +20,8 @@ from dynacache.versioning.attachments import value_start
 from dynacache.versioning.packed import SLIDING, TAGGED
 from dynacache.wire.messages import DONE
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

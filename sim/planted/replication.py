@@ -1,6 +1,6 @@
 """Planted bugs in replication: quorums, hints, repair, memory that is not complete.
 
-What: each lets a promise of ``dynacache.coordination`` or ``dynacache.repair`` go unkept while the answer to the client
+What: each lets a promise of ``dynacache.coordinator`` or ``dynacache.repair`` go unkept while the answer to the client
 stays the same.
 
 Invariant: as in ``bug``. Most scenarios end with the loss of one memory, which is what the acknowledgement was for.
@@ -9,17 +9,18 @@ Invariant: as in ``bug``. Most scenarios end with the loss of one memory, which 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination import read_operation, routes
-from dynacache.coordination.hint_replay import HintReplay
-from dynacache.coordination.replica import Replica
-from dynacache.coordination.tally import Tally
-from dynacache.coordination.write_group import WriteGroup
+from dynacache.coordinator.quorum import routes
+from dynacache.coordinator.quorum.tally import Tally
+from dynacache.coordinator.read import operation as read_operation
+from dynacache.coordinator.replica import Replica
+from dynacache.coordinator.write.group import WriteGroup
 from dynacache.node import Node
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.replay import HintReplay
+from dynacache.repair.hints.store import HintStore
 from dynacache.types import Level
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 

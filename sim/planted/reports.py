@@ -11,7 +11,7 @@ from typing import Any
 from dynacache.observability.miss_counts import MissCounts
 from dynacache.observability.space_saving import SpaceSaving
 
-from ..run import Scenario
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -15,17 +15,17 @@ from typing import Any
 
 from pyroaring import BitMap
 
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberState
+from dynacache.cluster.rebalance.change import RingChange
 from dynacache.node.peer_messages import PeerMessages
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberState
-from dynacache.repair import warming
-from dynacache.repair.exchange import Exchange
-from dynacache.repair.ring_change import RingChange
-from dynacache.repair.warming import Ending
-from dynacache.repair.warming_plan import WarmingPlan
+from dynacache.repair.anti_entropy.core import Exchange
+from dynacache.repair.transfer import warming
+from dynacache.repair.transfer.warming import Ending
+from dynacache.repair.transfer.warming_plan import WarmingPlan
 
 from ..faults.draw import node_names
-from ..run import Scenario
+from ..runner.run import Scenario
 from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 

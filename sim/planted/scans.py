@@ -1,6 +1,6 @@
 """Planted bugs in scans.
 
-What: each breaks a rule of ``coordination.scan``, ``storage.key_orders`` or ``client.scanning``.
+What: each breaks a rule of ``coordinator.read.scan``, ``storage.key_orders`` or ``client.scanning``.
 
 Invariant: every scenario holds without its bug, and violates I16 with it.
 """
@@ -9,12 +9,12 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.client.scanning import ScanWalk
-from dynacache.coordination import scan
+from dynacache.coordinator.read import scan
 from dynacache.storage.key_orders import KeyOrders
 from dynacache.types import Level
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -1,6 +1,6 @@
 """Planted bugs in sessions: what one copy may answer alone, and what a session's time is for.
 
-What: each lets a coordinator take less account of a session's mark than ``dynacache.coordination.sessions`` does.
+What: each lets a coordinator take less account of a session's mark than ``dynacache.coordinator.read.sessions`` does.
 
 Invariant: as in ``bug``. In the scenarios one client reaches an owner that is behind, the other one the owners that are
 not, and one session is at both.
@@ -8,14 +8,14 @@ not, and one session is at both.
 
 from collections.abc import Callable
 
-from dynacache.coordination import gate
-from dynacache.coordination.routes import Route
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.dispatch import gate
+from dynacache.coordinator.quorum.routes import Route
+from dynacache.coordinator.shared import Shared
 from dynacache.types import Level
 from dynacache.versioning.marks import parse_mark
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 

@@ -1,7 +1,7 @@
 """Planted bugs in what settings of namespaces say: of concurrent writes, of levels, of compression.
 
-What: each lets a rule of ``versioning.newest``, ``storage.engine``, ``coordination.gate`` or of what is kept of a
-payload go unkept.
+What: each lets a rule of ``versioning.newest``, ``storage.engine``, ``coordinator.dispatch.gate`` or of what is kept of
+a payload go unkept.
 
 Invariant: as in ``bug``.
 """
@@ -9,15 +9,15 @@ Invariant: as in ``bug``.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination.read_operation import ReadOperation
-from dynacache.coordination.write import Writer
+from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.write.writer import Writer
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.storage import engine
 from dynacache.versioning import newest, packed
 from dynacache.versioning.kernel import FILL, Version
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -8,7 +8,7 @@ Invariant: as in ``bug``.
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.store import HintStore
 from dynacache.storage.accounting import object_bytes
 from dynacache.storage.engine import Engine
 from dynacache.storage.holdings import Holdings
@@ -16,8 +16,8 @@ from dynacache.storage.reaper import Reaper
 from dynacache.storage.tables import TableSet
 from dynacache.versioning import packed
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]

@@ -14,8 +14,8 @@ from dynacache.versioning import collecting, collection_writes, fates
 from dynacache.versioning.cells import cell_time, make_cell
 from dynacache.versioning.kernel import Version
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 from .collections import Calls, cut_off
 

@@ -12,14 +12,14 @@ from zlib import crc32
 
 import attrs
 
-from dynacache.coordination.read_operation import ReadOperation
+from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.node import Node
 from dynacache.versioning import kernel, packed, writing
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.kernel import State, Version
 
-from ..history import OperationKind
-from ..run import Scenario
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS", "Merge"]

@@ -3,13 +3,13 @@
 What: what a node does by itself from time to time: gossip, fill and hand over (``copies``), go on with its own change,
 and bring the removal of others to an end.
 
-Invariant: as ``repair.ring_rules``, ``ring_change`` and ``ring_removal`` have it; each ``mutation`` named here breaks
-one rule.
+Invariant: as ``cluster.placement.ring_rules``, ``ring_change`` and ``ring_removal`` have it; each ``mutation`` named
+here breaks one rule.
 
 Why the rules are written a second time: the product's must follow the model's, and the model was there first.
 """
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 
 from .copies import Copies
 from .table import (

@@ -3,7 +3,8 @@
 What: the part of a node that keeps data where the member table wants them. A request carries its sender's table; two
 nodes serve each other only when both hold the same, so a copy is taken behind a fence.
 
-Invariant: as ``placement.continuity`` and ``repair.warming`` have it; each ``mutation`` named here breaks one rule.
+Invariant: as ``cluster.placement.continuity`` and ``repair.transfer.warming`` have it; each ``mutation`` named here
+breaks one rule.
 
 Why apart from the changes themselves: these rules hold whatever changes, and the product has them in other modules too.
 """
@@ -12,7 +13,7 @@ from collections.abc import Callable, Iterable
 
 import attrs
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 
 from .table import NODES, Entry, View, held_throughout, merge, new_owners, old_owners, overlap, put, quorum_key
 from .world import FAULT_END, Node, World, owners_of

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 
 import attrs
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 
 from .clients import Clients
 from .table import BEING_REMOVED, CONDEMNED, GONE, NODES, TRANSITIONS, Entry, put, read_owners

@@ -7,13 +7,14 @@ Invariant: ``merge`` is a join: an entry of a later place wins; within a place w
 removal: condemned, being removed, removed) and what it wrote itself rise apart from each other, so that a table always
 tells how far a member had come when it was removed.
 
-Why not ``placement.table`` itself: ten thousand runs have millions of messages. ``tests/sim/ring`` compares the two.
+Why not ``cluster.placement.table`` itself: ten thousand runs have millions of messages. ``tests/sim/ring`` compares the
+two.
 """
 
 from functools import lru_cache
 from typing import NamedTuple
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 
 __all__ = [
     "BEING_REMOVED",

@@ -15,7 +15,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 
 from .table import NODES, Entry, View, first_view, write_sets
 

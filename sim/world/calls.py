@@ -22,9 +22,9 @@ from dynacache.types import WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import CALL, INVALIDATE, MISS, RESULT, SET
 
-from ..batches import Write, writes_of
-from ..history import OperationKind
-from ..workload import Operation
+from ..recording.history import OperationKind
+from ..workload.batches import Write, writes_of
+from ..workload.operations import Operation
 
 __all__ = ["LEVELS", "first_call", "following"]
 

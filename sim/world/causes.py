@@ -7,7 +7,7 @@ Why a class and no generator: stores are cleaned and merged into all the time, a
 
 from typing import Protocol
 
-from ..history import StoreCause
+from ..recording.history import StoreCause
 
 __all__ = ["During"]
 

@@ -34,11 +34,11 @@ from dynacache.types import Role
 from dynacache.wire.handshake import NONCE_BYTES, Initiator
 from dynacache.wire.messages import ERROR, GET, MISS
 
-from ..batches import records_of
-from ..draws import Draws
-from ..history import OperationKind, OperationRecord, Outcome
-from ..pipelines import steps_of
-from ..workload import Operation
+from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..scenario.draws import Draws
+from ..workload.batches import records_of
+from ..workload.operations import Operation
+from ..workload.pipelines import steps_of
 from .calls import first_call, following
 from .clocks import WallClock
 from .counts import reads_collection

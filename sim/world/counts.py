@@ -15,7 +15,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordination.misses import Miss, MissMemory
+from dynacache.coordinator.read.misses import Miss, MissMemory
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
@@ -24,7 +24,7 @@ from dynacache.node.observed import Observed
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.wire.messages import CALL, GET
 
-from ..evidence import NodeReport
+from ..recording.evidence import NodeReport
 
 __all__ = ["Counts", "follow", "reads_collection"]
 

@@ -10,7 +10,7 @@ Why now, though no node writes files yet: persistence is to meet its simulator o
 
 import attrs
 
-from ..draws import Stream
+from ..scenario.draws import Stream
 
 __all__ = ["Disk"]
 

@@ -11,13 +11,13 @@ Why a recount only now and then: it visits every entry.
 from collections.abc import Iterable
 from itertools import chain
 
-from dynacache.coordination.catalogue import ENTRIES_LIMIT
-from dynacache.coordination.key_events import SUBSCRIPTIONS_LIMIT
-from dynacache.coordination.namespaces import SETTINGS_KIND
+from dynacache.cluster.metadata.catalogue import ENTRIES_LIMIT
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.key_events import SUBSCRIPTIONS_LIMIT
 from dynacache.namespaces.names import namespace_of, with_factor, without_factor
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node import Node
-from dynacache.placement.partitions import partition_of_key
 from dynacache.storage.accounting import object_bytes
 from dynacache.storage.engine import Engine
 from dynacache.storage.records import is_tombstone
@@ -25,8 +25,8 @@ from dynacache.storage.replica import ADMIT_SHARE
 from dynacache.storage.statistics import StorageStatistics
 from dynacache.versioning.layout import decode
 
-from ..evidence import Gauge, NodeSnapshot
-from ..ledger import is_spent
+from ..recording.evidence import Gauge, NodeSnapshot
+from ..recording.ledger import is_spent
 from .machine import Machine
 
 __all__ = ["gauge", "inside_of", "refused", "repair_spent", "snapshot"]

@@ -16,6 +16,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.bootstrap.core import Failed
 from dynacache.config import Config
 from dynacache.events import (
     Close,
@@ -29,12 +30,11 @@ from dynacache.events import (
     Stopped,
     StopRequested,
 )
-from dynacache.membership.birth import Failed
 from dynacache.node import Node
 from dynacache.types import Instant
 
-from ..draws import Draws
-from .before_birth import answer_before_birth
+from ..scenario.draws import Draws
+from .before_bootstrap import answer_before_birth
 from .clocks import WallClock
 from .connections import Connection, Connections
 from .heap import Heap

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 import attrs
 
-from ..draws import Draws, Stream
+from ..scenario.draws import Draws, Stream
 from .heap import Heap
 
 __all__ = ["CONNECT_TIMEOUT_S", "UNACKNOWLEDGED_LIMIT_S", "Address", "End", "Host", "Network"]

@@ -14,12 +14,12 @@ after every turn would cost more than the turn.
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from dynacache.coordination.key_events import KeyEvents
-from dynacache.coordination.replica import Replica
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.replica import Replica
+from dynacache.coordinator.shared import Shared
 from dynacache.node import Node
 from dynacache.node.clock_watch import ClockWatch
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import REFUSED, TAKEN, WITNESSED, Engine
 from dynacache.storage.eviction.policy import Victim
 from dynacache.storage.listing import NEAR_MS
@@ -27,7 +27,7 @@ from dynacache.storage.records import deleted_s, is_tombstone, read_times
 from dynacache.types import Instant, NodeId
 from dynacache.versioning import packed
 
-from ..history import HINT, StoreCause
+from ..recording.history import HINT, StoreCause
 from .observer import Observer
 from .recorder import Recorder
 

@@ -17,8 +17,8 @@ from dynacache.node import Node
 from dynacache.versioning import packed
 from dynacache.versioning.layout import decode
 
-from ..evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
-from ..history import StoreCause, StoreEvent
+from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
+from ..recording.history import StoreCause, StoreEvent
 from .causes import During
 from .counts import Counts
 from .recorder import Recorder

@@ -14,14 +14,14 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S
 from dynacache.events import Disconnected
-from dynacache.membership.birth import ASK_TIMEOUT_S
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH
 
-from ..draws import Draws
+from ..scenario.draws import Draws
 from .connections import Connection, Connections
 from .heap import Heap
 from .network import Address, End, Host, Network

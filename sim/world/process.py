@@ -12,13 +12,13 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.membership.birth import REJOIN_WAIT_S, Birth
-from dynacache.membership.rejoin import NodeAcceptor
+from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Birth
+from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.node import Node
 from dynacache.types import Role
 from dynacache.wire.handshake import NONCE_BYTES, Acceptor, Initiator
 
-from ..draws import Draws
+from ..scenario.draws import Draws
 from .connections import Connections
 from .counts import follow
 from .network import Address

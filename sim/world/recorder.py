@@ -21,7 +21,7 @@ import attrs
 from dynacache.events import Note
 from dynacache.versioning.actors import Dot
 
-from ..evidence import (
+from ..recording.evidence import (
     BatchTaken,
     CatalogueEvent,
     Discarded,
@@ -33,7 +33,7 @@ from ..evidence import (
     Told,
     Traffic,
 )
-from ..history import StoreEvent
+from ..recording.history import StoreEvent
 from .heap import Heap
 
 __all__ = ["Recorder"]

@@ -15,11 +15,11 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from pyroaring import BitMap
 
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cluster.placement.ring_rules import TRANSITIONS
+from dynacache.cluster.placement.table import MemberState
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
-from dynacache.placement.partitions import partition_of_key
-from dynacache.placement.table import MemberState
-from dynacache.repair.ring_rules import TRANSITIONS
 from dynacache.storage.records import is_tombstone
 from dynacache.wire.epoch_names import EPOCH_PREFIX
 

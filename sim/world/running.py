@@ -15,8 +15,8 @@ from dynacache.client.calls import Call
 from dynacache.client.results import Fetched, Written
 from dynacache.types import Level
 
-from ..history import OperationKind, OperationRecord, Outcome
-from ..workload import Operation
+from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..workload.operations import Operation
 from .scans import SimScan
 from .sessions import SimSession
 

@@ -19,7 +19,7 @@ from dynacache.namespaces.names import qualify
 from dynacache.types import Level
 
 from ..checkers.invalidations import namespace_of
-from ..workload import Operation
+from ..workload.operations import Operation
 
 __all__ = ["PAGE_KEYS", "SimScan", "walk_of"]
 

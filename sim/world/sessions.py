@@ -17,8 +17,8 @@ from dynacache.client.calls import Call
 from dynacache.client.sessions import Opened, SessionMemory, parse_token
 from dynacache.types import Level
 
-from ..history import OperationKind
-from ..workload import Operation
+from ..recording.history import OperationKind
+from ..workload.operations import Operation
 from .recorder import Recorder
 
 __all__ = ["SimSession", "SimSessions"]

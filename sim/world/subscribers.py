@@ -22,9 +22,9 @@ from dynacache.namespaces.names import prefix as prefix_of
 from dynacache.types import KeyChange
 from dynacache.wire.messages import HAPPENED, SUBSCRIBED, UNSUBSCRIBE
 
-from ..evidence import Subscriber, Told
-from ..history import OperationKind
-from ..workload import Operation
+from ..recording.evidence import Subscriber, Told
+from ..recording.history import OperationKind
+from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 

@@ -15,19 +15,19 @@ from typing import Any, TypeVar
 
 import attrs
 
+from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.node import Node
-from dynacache.placement.partitions import partition_of_key
 from dynacache.types import Level
 
-from ..draws import Draws
-from ..evidence import Evidence, Gauge, NodeSnapshot, TableEvent
 from ..faults.apply import Trouble
 from ..faults.draw import STARTUP_S, client_names, node_names, subscriber_names
 from ..faults.schedule import Fault
-from ..history import OperationKind, OperationRecord, StoreCause
-from ..node_config import config, prepare
 from ..options import FIRST_NAMESPACE, Options, factor_of
-from ..workload import Operation
+from ..recording.evidence import Evidence, Gauge, NodeSnapshot, TableEvent
+from ..recording.history import OperationKind, OperationRecord, StoreCause
+from ..scenario.draws import Draws
+from ..scenario.node_config import config, prepare
+from ..workload.operations import Operation
 from .clients import SimClient
 from .clocks import WallClock
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot

@@ -16,7 +16,7 @@ from dynacache.cli.serving import Flags, overrides_of
 from dynacache.cli.session import read_secret
 from dynacache.cli.traces import read_sized_trace
 from dynacache.errors import InvalidOption
-from dynacache.runtime.settings import load_config
+from dynacache.server.settings import load_config
 
 
 def parsed(*words):

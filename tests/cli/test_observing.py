@@ -15,8 +15,8 @@ from dynacache.wire.messages import EVENTS, GET, UNSUBSCRIBE
 from tests.cli.conftest import Ran
 from tests.cli.core_client import CoreClient
 from tests.cli.fakes import FakeClient
+from tests.client.io.fake_node import FakeCluster, FakeNode
 from tests.processes.nodes import until
-from tests.runtime.clients.fake_node import FakeCluster, FakeNode
 
 Command = Callable[..., Ran]
 

@@ -9,7 +9,7 @@ import pytest
 
 from dynacache.cli.serving import Flags, overrides_of
 from dynacache.errors import InvalidOption
-from dynacache.runtime.settings import load_config
+from dynacache.server.settings import load_config
 from tests.cli.conftest import Ran
 
 

@@ -14,11 +14,11 @@ from dynacache.client.routing import (
     Endpoint,
     Router,
 )
+from dynacache.cluster.placement.partitions import key_hash, partition_of, partition_of_key
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.errors import ClusterMismatch, ProtocolError
 from dynacache.namespaces.names import prefix, qualify, with_factor
-from dynacache.placement.partitions import key_hash, partition_of, partition_of_key
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import MEMBER_STOPPING
 
 CLUSTER = b"0123456789abcdef"

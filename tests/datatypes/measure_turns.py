@@ -17,7 +17,7 @@ from dynacache.config import Config
 from dynacache.config.storage import StorageSettings
 from dynacache.datatypes.bit_chunks import CHUNK_BITS
 from dynacache.events import Input
-from dynacache.runtime.collector import calm
+from dynacache.server.collector import calm
 from dynacache.wire.messages import CALL
 from tests.datatypes.replicas import BY_NAME
 from tests.fake_cluster import FakeCluster

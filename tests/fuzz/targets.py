@@ -14,15 +14,15 @@ from typing import Any
 import msgpack
 from pyroaring import BitMap
 
+from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.swim.datagram import DatagramCodec
+from dynacache.cluster.swim.messages import encode_claim, exchange_payload
+from dynacache.cluster.swim.state import Member
 from dynacache.config import Config, MembershipConfig
 from dynacache.errors import DynacacheError
 from dynacache.events import Connected, DatagramReceived, Effects, Input, Message, Received
-from dynacache.membership.birth import Birth
-from dynacache.membership.datagram import DatagramCodec
-from dynacache.membership.messages import encode_claim, exchange_payload
-from dynacache.membership.state import Member
 from dynacache.node import Node
-from dynacache.placement.birth_record import BirthRecord, Candidate
 from dynacache.types import Instant, Role
 from dynacache.wire import messages as wire
 from dynacache.wire.codec import frame_of_messages, pack_message

@@ -4,8 +4,8 @@ from itertools import combinations
 
 import pytest
 
+from dynacache.cluster.placement.table import MemberState
 from dynacache.node.catalogue_change import Change, Levels
-from dynacache.placement.table import MemberState
 from dynacache.types import Level
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import CATALOGUE_TAKEN

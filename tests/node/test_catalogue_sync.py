@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
+from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, TimedOut
 from dynacache.node.catalogue_sync import CatalogueSync
-from dynacache.placement.table import MemberState
 from dynacache.types import Level
 from dynacache.versioning.packed import strip_local, write
 from dynacache.wire.messages import (
@@ -373,7 +373,7 @@ def test_a_page_is_asked_for_again_where_the_catalogue_cannot_be_pulled() -> Non
 
 def test_a_full_catalogue_leaves_out_and_counts_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
-    monkeypatch.setattr("dynacache.coordination.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
     cluster.nodes["n1"].shared.catalogue.merge(b"Na", 1, b"\x80")
     cluster.nodes["n1"].shared.catalogue.merge(b"Nb", 1, b"\x80")
     cluster.nodes["n2"].shared.catalogue.merge(b"Nc", 1, b"\x80")
@@ -387,7 +387,7 @@ def test_who_has_no_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyP
     cluster = cluster_of(2)
     for name in (b"Na", b"Nb"):
         cluster.nodes["n2"].shared.catalogue.merge(name, 1, b"\x80")
-    monkeypatch.setattr("dynacache.coordination.catalogue.ENTRIES_LIMIT", 1)
+    monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
     (error,) = change(cluster, "n1", b"Nc", level=Level.ALL, wait_s=2.0)
     assert isinstance(error, TimedOut)
 

@@ -5,7 +5,7 @@ import pytest
 from dynacache.errors import NotReady
 from dynacache.types import MEMBER_STOPPING, Level
 from dynacache.wire.messages import CALL, COMMAND, DONE, ERROR, GET, REPORT, SET, TOPOLOGY, VALUE, WRITE_ACK
-from tests.coordination.test_calls import NUMBERS
+from tests.coordinator.update.test_collection_calls import NUMBERS
 from tests.fake_cluster import FakeCluster
 
 RAW = 1

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
+from dynacache.cluster.placement.table import MemberState
 from dynacache.namespaces.names import prefix, qualify, with_factor
-from dynacache.placement.table import MemberState
 from dynacache.types import Level
 from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, MISS, REPORT, REPORTED, SCAN, SCANNED, SET, VALUE
 from tests.fake_cluster import FakeCluster

@@ -2,13 +2,13 @@
 
 import attrs
 
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.events import DatagramReceived, Note
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberTable
 from dynacache.types import Level
 from dynacache.wire.messages import GET, MISS, TABLE, TOPOLOGY
+from tests.cluster.placement.strategies import entry, table_of
 from tests.fake_cluster import FakeCluster
-from tests.placement.strategies import entry, table_of
 
 
 def _states(cluster: FakeCluster, name: str) -> dict[str, str]:

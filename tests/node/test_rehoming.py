@@ -10,7 +10,7 @@ from dynacache.namespaces.names import qualify, with_factor
 from dynacache.node import rehoming
 from dynacache.node.catalogue_change import Levels
 from dynacache.node.rehoming import Rehoming
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.store import HintStore
 from dynacache.types import Level, NodeId
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from dynacache.wire.messages import COMMAND, DELETE, DONE, ERROR, GET, MISS, REPORTED, SCAN, SCANNED, SET, VALUE

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 import attrs
 
+from dynacache.cluster.placement.placement import Placement
 from dynacache.events import ConnectionId, Message
 from dynacache.node.repair_port import BUSY_PENDING_COUNT
-from dynacache.placement.placement import Placement
 from dynacache.repair.ports import Handler, RepairPort
 from dynacache.wire.messages import FENCE, FENCED
 from tests.fake_cluster import FakeCluster

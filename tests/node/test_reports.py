@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import qualify, with_factor
-from dynacache.placement.table import MemberTable
 from dynacache.wire.messages import ERROR, REPORT, REPORTED, SET
 from tests.fake_cluster import FakeCluster
 

@@ -4,8 +4,8 @@ from collections.abc import Mapping
 
 import attrs
 
+from dynacache.cluster.placement.placement import Placement
 from dynacache.events import ConnectionId, Message
-from dynacache.placement.placement import Placement
 from dynacache.repair.ports import Handler
 from dynacache.wire.messages import PULL
 from tests.fake_cluster import FakeCluster

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from dynacache.cli.demo.read_back import read_back
 from dynacache.cli.demo.workload import Shape, Worker
-from dynacache.runtime.clients import Client
+from dynacache.client.io.blocking.client import Client
 
 __all__ = ["key_of"]
 

@@ -6,9 +6,9 @@ import pytest
 
 import dynacache
 from dynacache.errors import ConditionFailed, InvalidRequest
+from tests.client.io.shells import SHELLS, run
 from tests.processes.nodes import HOST, Nodes, free_ports
 from tests.processes.test_namespaces import command
-from tests.runtime.clients.shells import SHELLS, run
 
 pytestmark = pytest.mark.processes
 

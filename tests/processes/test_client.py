@@ -12,8 +12,8 @@ import pytest
 import dynacache
 from dynacache.errors import LevelNotAvailable, TimedOut, UncertainError, WrongType
 from dynacache.types import Level, MissReason
+from tests.client.io.shells import SHELLS, run
 from tests.processes.nodes import HOST, Nodes, filled, free_ports
-from tests.runtime.clients.shells import SHELLS, run
 
 pytestmark = pytest.mark.processes
 

@@ -7,8 +7,8 @@ import pytest
 
 import dynacache
 from dynacache.errors import WrongType
+from tests.client.io.shells import SHELLS, run
 from tests.processes.nodes import HOST, Nodes, free_ports
-from tests.runtime.clients.shells import SHELLS, run
 
 pytestmark = pytest.mark.processes
 

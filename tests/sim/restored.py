@@ -7,13 +7,13 @@ of a judge that was too strict. When something newer makes an old bug harmless, 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordination.read_operation import ReadOperation
+from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.storage.engine import Engine
 from sim.checkers import i14_dots
 from sim.checkers.case import Case
-from sim.history import OperationRecord
-from sim.ledger import Mint, Seen
 from sim.planted.bug import Bug, Patch, Script
+from sim.recording.history import OperationRecord
+from sim.recording.ledger import Mint, Seen
 
 __all__ = ["RESTORED"]
 

@@ -19,9 +19,9 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.context import make_context, parse_context
-from sim.evidence import Evidence, NodeSnapshot
-from sim.history import HINT, OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 from sim.options import Options
+from sim.recording.evidence import Evidence, NodeSnapshot
+from sim.recording.history import HINT, OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 
 START_MS = 1_700_000_000_000
 KEY = b"k0"

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.placement import partitions
+from dynacache.cluster.placement import partitions
 from dynacache.storage.contributions import (
     CONTRIBUTION_MASK,
     DELETED,

@@ -2,9 +2,9 @@
 
 import pytest
 
+from dynacache.cluster.placement.partitions import MAX_FACTOR
+from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT
 from dynacache.namespaces.names import prefix, qualify, with_factor
-from dynacache.placement.partitions import MAX_FACTOR
-from dynacache.placement.table import FACTORS_PARTITION_LIMIT
 from dynacache.storage.engine import TAKEN, WITNESSED
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.records import is_tombstone

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.placement.partitions import leaf_of
+from dynacache.cluster.placement.partitions import leaf_of
 from dynacache.storage.contributions import PREFIX_BITS, key_hash
 from dynacache.storage.trees import (
     KEYS_A_LEAF,

@@ -19,7 +19,7 @@ from dynacache.cli.bench_options import BenchOptions
 from dynacache.cli.local_cluster import LocalCluster
 from dynacache.cli.output import Answer, Rows
 from dynacache.cli.processes import ProcessGroup, StartFailed
-from dynacache.runtime.clients.synchronous import Client
+from dynacache.client.io.blocking.client import Client
 
 __all__ = ["Period", "churn", "churn_answer"]
 

@@ -10,9 +10,9 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.io.blocking.client import Client
+from dynacache.client.io.pipelines import Pipeline
 from dynacache.errors import DynacacheError
-from dynacache.runtime.clients.pipelines import Pipeline
-from dynacache.runtime.clients.synchronous import Client
 
 __all__ = ["Counts", "Workload"]
 

@@ -20,11 +20,11 @@ from random import Random
 import attrs
 import msgpack
 
+from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config, StorageSettings
 from dynacache.events import Connected, Message
-from dynacache.membership.birth import Birth, Born, Joined
 from dynacache.node import Node
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import Instant, Role
 
 __all__ = ["START_MS", "CoreNode", "still"]

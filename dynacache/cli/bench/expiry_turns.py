@@ -22,9 +22,9 @@ from dynacache.cli.bench.core_node import CoreNode, still
 from dynacache.cli.bench.cpu import resident_bytes
 from dynacache.cli.bench.job import percentile
 from dynacache.cli.processes import StartFailed
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.events import Message
 from dynacache.node import Node
-from dynacache.placement.partitions import key_hash
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.messages import GET, PAYLOAD_RAW, SET

@@ -26,8 +26,8 @@ import attrs
 
 from dynacache.cli.bench.cache_libraries import LIBRARIES, Library
 from dynacache.cli.traces import read_sized_trace
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.config.storage import StorageSettings
-from dynacache.placement.partitions import key_hash, partition_of
 from dynacache.storage.engine import Engine
 from dynacache.storage.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES
 from dynacache.versioning import packed

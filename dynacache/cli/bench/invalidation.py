@@ -21,8 +21,8 @@ import attrs
 
 from dynacache.cli.bench.core_node import START_MS, CoreNode, still
 from dynacache.cli.processes import StartFailed
+from dynacache.cluster.placement.partitions import key_hash
 from dynacache.node import Node
-from dynacache.placement.partitions import key_hash
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.attachments import pack_tags

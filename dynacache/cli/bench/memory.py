@@ -23,9 +23,9 @@ import attrs
 
 from dynacache.cli.bench.cpu import resident_bytes
 from dynacache.cli.processes import StartFailed
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.config import StorageSettings
-from dynacache.placement.partitions import key_hash, partition_of
-from dynacache.runtime.collector import calm
+from dynacache.server.collector import calm
 from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer

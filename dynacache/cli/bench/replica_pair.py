@@ -18,12 +18,12 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.placement.partitions import key_hash, partition_of
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import RepairConfig, StorageSettings
 from dynacache.events import ConnectionId, Message
-from dynacache.placement.partitions import key_hash, partition_of
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.repair.exchange import Exchange
+from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.ports import Waiter
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId

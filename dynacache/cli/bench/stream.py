@@ -17,7 +17,7 @@ import attrs
 from dynacache.cli.bench.job import Job
 from dynacache.cli.traces import read_trace
 from dynacache.cli.zipf import KeySampler
-from dynacache.placement.partitions import key_hash, partition_of
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 
 __all__ = ["STREAM_LIMIT_BYTES", "STREAM_LIMIT_COUNT", "Request", "key_text", "payload_of", "requests_for"]
 

@@ -15,10 +15,10 @@ import contextlib
 import attrs
 
 from dynacache.cli.bench.connect import greeted
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import UnavailableError
 from dynacache.parsing import parse_address
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberTable
 
 __all__ = ["Topology", "topology_from_wire", "topology_of"]
 

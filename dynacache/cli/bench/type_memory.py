@@ -23,7 +23,7 @@ from dynacache.cli.bench.cpu import resident_bytes
 from dynacache.cli.bench.type_requests import MEMBER_BYTES, fill, removal
 from dynacache.cli.bench.type_systems import RedisClient
 from dynacache.cli.processes import StartFailed
-from dynacache.runtime.collector import calm
+from dynacache.server.collector import calm
 from dynacache.wire.messages import CALL, DELETE, DONE, RESULT
 
 __all__ = ["PAYLOAD_BYTES", "MemberFigures", "main", "measure", "measure_redis", "run_here"]

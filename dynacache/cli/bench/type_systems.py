@@ -22,7 +22,7 @@ from dynacache.cli.bench.redis_servers import RedisLink
 from dynacache.cli.bench.topology import Topology
 from dynacache.cli.bench.type_requests import Asked
 from dynacache.cli.processes import StartFailed
-from dynacache.placement.partitions import key_hash, partition_of
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.types import Level
 from dynacache.wire.codec import Message, frame_of_messages
 from dynacache.wire.framing import FrameReader

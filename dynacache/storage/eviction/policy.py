@@ -46,8 +46,8 @@ PATIENCE_COUNT = 256
 """Entries that the search for the victims of one step looks at and leaves: a quarter of a millisecond."""
 
 READ_SAMPLE_SPAN = 15
-"""The next read that is remembered for other replicas (``coordination.touch_digests``) is one of so many, by chance:
-one in eight on average. Those that a policy calls ``news`` are remembered anyway."""
+"""The next read that is remembered for other replicas (``coordinator.read.touch_digests``) is one of so many, by
+chance: one in eight on average. Those that a policy calls ``news`` are remembered anyway."""
 
 READS_LIMIT = 32_768
 """Reads remembered, the latest; while there are so many they take a megabyte."""

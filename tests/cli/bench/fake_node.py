@@ -9,7 +9,7 @@ import socket
 import threading
 from typing import Any
 
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.wire.codec import Message, frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor

@@ -9,7 +9,7 @@ import pytest
 
 from dynacache.cli.bench.job import Job
 from dynacache.cli.bench.stream import STREAM_LIMIT_BYTES, Request, key_text, payload_of, requests_for
-from dynacache.placement.partitions import key_hash, partition_of
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 
 TARGETS = (("127.0.0.1", 1), ("127.0.0.1", 2), ("127.0.0.1", 3))
 JOB = Job("dynacache", TARGETS, key_count=500, read_share=0.8)

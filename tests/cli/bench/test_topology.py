@@ -3,8 +3,8 @@
 import pytest
 
 from dynacache.cli.bench.topology import topology_from_wire, topology_of
+from dynacache.cluster.placement.placement import Placement
 from dynacache.errors import DynacacheError, InvalidOption
-from dynacache.placement.placement import Placement
 from tests.cli.bench.fake_node import FakeNode, table_of
 
 

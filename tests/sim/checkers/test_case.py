@@ -6,7 +6,7 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 from sim.checkers.case import Case, value_of
-from sim.history import OperationKind, StoreCause
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
 
 

@@ -3,8 +3,8 @@
 import msgpack
 
 from sim.checkers.held_settings import held_between, settings_of
-from sim.evidence import CatalogueEvent, Evidence, MachineEvent
 from sim.options import Options
+from sim.recording.evidence import CatalogueEvent, Evidence, MachineEvent
 
 
 def taken(sequence: int, node_id: str, incarnation: int = 1, **settings: object) -> CatalogueEvent:

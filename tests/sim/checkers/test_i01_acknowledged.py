@@ -5,8 +5,8 @@ from dynacache.datatypes.counter import increment
 from dynacache.types import Level
 from dynacache.versioning import packed
 from sim.checkers.i01_acknowledged import check
-from sim.history import OperationKind, Outcome, StoreCause
 from sim.options import Options
+from sim.recording.history import OperationKind, Outcome, StoreCause
 from tests.sim.story import KEY, Story
 
 

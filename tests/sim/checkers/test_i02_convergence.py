@@ -4,9 +4,9 @@ import attrs
 
 from dynacache.versioning import packed
 from sim.checkers.i02_convergence import check
-from sim.evidence import Evidence
 from sim.faults.schedule import Fault
-from sim.history import StoreCause
+from sim.recording.evidence import Evidence
+from sim.recording.history import StoreCause
 from tests.sim.story import KEY, Story
 
 

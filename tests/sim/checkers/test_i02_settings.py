@@ -5,8 +5,8 @@ from typing import Any
 import attrs
 
 from sim.checkers.i02_settings import check
-from sim.evidence import MachineEvent
-from sim.history import OperationKind, OperationRecord, Outcome
+from sim.recording.evidence import MachineEvent
+from sim.recording.history import OperationKind, OperationRecord, Outcome
 from tests.sim.story import Story
 
 NEW, OLD = (7, b"new"), (5, b"old")

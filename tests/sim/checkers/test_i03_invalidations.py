@@ -7,9 +7,9 @@ import pytest
 from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, TAG, epoch_name
 from sim.checkers.i03_invalidations import check
-from sim.evidence import CatalogueEvent, MachineEvent
 from sim.faults.schedule import Fault
-from sim.history import OperationKind, OperationRecord, Outcome, StoreCause
+from sim.recording.evidence import CatalogueEvent, MachineEvent
+from sim.recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from tests.sim.story import Story
 
 

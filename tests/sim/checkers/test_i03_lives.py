@@ -8,9 +8,9 @@ import pytest
 from dynacache.versioning import packed
 from dynacache.versioning.attachments import attach_life
 from sim.checkers.i03_lives import Settings, check, settings_held
-from sim.evidence import CatalogueEvent
-from sim.history import OperationKind
 from sim.options import Options
+from sim.recording.evidence import CatalogueEvent
+from sim.recording.history import OperationKind
 from tests.sim.story import KEY, Story
 
 

@@ -4,8 +4,8 @@ from dynacache.types import Level
 from dynacache.wire.epoch_names import TAG, epoch_name
 from sim.checkers.case import Case
 from sim.checkers.i03_members import check
-from sim.evidence import CatalogueEvent, Evidence
-from sim.history import OperationKind
+from sim.recording.evidence import CatalogueEvent, Evidence
+from sim.recording.history import OperationKind
 from tests.sim.story import Story
 
 

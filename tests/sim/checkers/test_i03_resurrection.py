@@ -3,9 +3,9 @@ import attrs
 from dynacache.types import Level
 from dynacache.versioning import packed
 from sim.checkers.i03_resurrection import check
-from sim.evidence import MachineEvent
 from sim.faults.schedule import Fault
-from sim.history import StoreCause
+from sim.recording.evidence import MachineEvent
+from sim.recording.history import StoreCause
 from tests.sim.story import KEY, Story
 
 

@@ -7,8 +7,8 @@ from dynacache.versioning.invalidating import invalidate
 from dynacache.versioning.layout import decode, encode
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from sim.checkers.i04_siblings import check
-from sim.evidence import CatalogueEvent
-from sim.history import HINT, OperationKind, OperationRecord, StoreCause
+from sim.recording.evidence import CatalogueEvent
+from sim.recording.history import HINT, OperationKind, OperationRecord, StoreCause
 from tests.sim.checkers.test_i05_collections import give_life
 from tests.sim.story import KEY, Story
 

@@ -3,7 +3,7 @@
 from dynacache.versioning import packed
 from dynacache.versioning.layout import decode
 from sim.checkers.i04_siblings import check
-from sim.history import OperationKind, StoreCause
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.checkers.test_i05_collections import give_life
 from tests.sim.story import KEY, Story
 

@@ -8,8 +8,8 @@ from dynacache.datatypes.orders import Orders
 from dynacache.types import Level
 from dynacache.versioning import packed
 from sim.checkers.i05_types import check
-from sim.evidence import Evidence
-from sim.history import OperationKind, StoreCause
+from sim.recording.evidence import Evidence
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
 
 ALL = ("a", "b", "c")

@@ -7,8 +7,8 @@ import pytest
 from dynacache.types import Level
 from dynacache.wire.epoch_names import TAG, epoch_name
 from sim.checkers.i05_types import check
-from sim.evidence import CatalogueEvent, Evidence
-from sim.history import OperationKind, Outcome, StoreCause
+from sim.recording.evidence import CatalogueEvent, Evidence
+from sim.recording.history import OperationKind, Outcome, StoreCause
 from tests.sim.story import KEY, Story
 
 ALL = ("a", "b", "c")

@@ -2,9 +2,9 @@ from typing import Any
 
 from dynacache.types import Level
 from sim.checkers.i06_linearizable import ANY, Step, Verdict, check, inconclusive, search, steps_of
-from sim.evidence import Evidence
-from sim.history import OperationKind, OperationRecord, Outcome
 from sim.options import Options
+from sim.recording.evidence import Evidence
+from sim.recording.history import OperationKind, OperationRecord, Outcome
 
 INFINITY = float("inf")
 

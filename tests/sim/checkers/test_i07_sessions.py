@@ -8,7 +8,7 @@ import pytest
 from dynacache.types import MissReason
 from dynacache.versioning.context import make_context
 from sim.checkers.i07_sessions import check
-from sim.history import OperationKind, OperationRecord, StoreCause
+from sim.recording.history import OperationKind, OperationRecord, StoreCause
 from tests.sim.story import FINGERPRINT, KEY, Story
 
 

@@ -2,11 +2,11 @@ from typing import Any
 
 import attrs
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from sim.checkers.i08_membership import DETECTION_S, check
-from sim.evidence import Evidence, MachineEvent, MembershipEvent, NodeSnapshot, TableEvent
 from sim.faults.schedule import Fault
 from sim.options import Options
+from sim.recording.evidence import Evidence, MachineEvent, MembershipEvent, NodeSnapshot, TableEvent
 
 QUIET = Options(loss_rate=0.0, corrupt_rate=0.0)
 NAMES = ("a", "b", "c")

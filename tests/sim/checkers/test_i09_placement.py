@@ -1,12 +1,12 @@
 import attrs
 
-from dynacache.placement.placement import Placement
-from dynacache.placement.table import MemberEntry, MemberState, MemberTable
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import Level
 from sim.checkers.i09_placement import check
-from sim.evidence import Evidence, NodeSnapshot, TableEvent
-from sim.history import OperationKind, StoreCause
 from sim.options import Options
+from sim.recording.evidence import Evidence, NodeSnapshot, TableEvent
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import Story
 
 NORMAL = MemberState.NORMAL

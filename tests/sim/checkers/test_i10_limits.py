@@ -3,9 +3,9 @@ from typing import Any
 import pytest
 
 from sim.checkers.i10_limits import check
-from sim.evidence import Evidence, Gauge
 from sim.faults.schedule import Fault
 from sim.options import Options
+from sim.recording.evidence import Evidence, Gauge
 
 FULL: dict[str, Any] = {
     "tombstone_bytes": 10, "tombstone_limit_bytes": 10, "hint_bytes": 10, "hint_limit_bytes": 10,

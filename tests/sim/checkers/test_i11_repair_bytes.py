@@ -15,9 +15,9 @@ from sim.checkers.i11_repair_bytes import (
     FIXED_BYTES,
     check,
 )
-from sim.evidence import Evidence, NodeSnapshot, Traffic
-from sim.history import StoreCause, StoreEvent
 from sim.options import Options
+from sim.recording.evidence import Evidence, NodeSnapshot, Traffic
+from sim.recording.history import StoreCause, StoreEvent
 from tests.versioning.records import collect, put
 
 OPTIONS = Options(value_bytes_maximum=10)

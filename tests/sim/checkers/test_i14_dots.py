@@ -5,7 +5,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.context import make_context
 from dynacache.versioning.layout import decode, encode
 from sim.checkers.i14_dots import check
-from sim.history import OperationKind, StoreCause
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import FINGERPRINT, KEY, Story
 
 

@@ -3,8 +3,8 @@ from typing import Any
 import pytest
 
 from sim.checkers.i15_accounting import check
-from sim.evidence import Evidence, Gauge, NodeSnapshot
 from sim.options import Options
+from sim.recording.evidence import Evidence, Gauge, NodeSnapshot
 
 
 def gauge(**changed: Any) -> Gauge:

@@ -7,8 +7,8 @@ import pytest
 from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 from sim.checkers.i16_scans import check
-from sim.evidence import CatalogueEvent, Evidence, TableEvent
-from sim.history import OperationKind, Outcome, StoreCause
+from sim.recording.evidence import CatalogueEvent, Evidence, TableEvent
+from sim.recording.history import OperationKind, Outcome, StoreCause
 from tests.sim.story import KEY, Story
 
 OTHER = b"k1"

@@ -8,8 +8,8 @@ import pytest
 from dynacache.types import KeyChange
 from dynacache.versioning import packed
 from sim.checkers.i17_events import check
-from sim.evidence import Evidence, KeyHappening, Subscriber, Told
-from sim.history import OperationKind, StoreCause
+from sim.recording.evidence import Evidence, KeyHappening, Subscriber, Told
+from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
 
 SET, DELETE, EXPIRE, EVICT = (int(change) for change in KeyChange)

@@ -6,8 +6,8 @@ import attrs
 
 from dynacache.versioning.layout import decode
 from sim.checkers.i18_batches import check
-from sim.evidence import BatchTaken, Evidence
-from sim.history import OperationKind, Outcome, StoreCause
+from sim.recording.evidence import BatchTaken, Evidence
+from sim.recording.history import OperationKind, Outcome, StoreCause
 from tests.sim.story import Story
 
 KEYS = (b"k0", b"k1")

@@ -5,8 +5,8 @@ import msgpack
 import pytest
 
 from sim.checkers.i19_levels import check
-from sim.evidence import CatalogueEvent
-from sim.history import OperationKind, Outcome
+from sim.recording.evidence import CatalogueEvent
+from sim.recording.history import OperationKind, Outcome
 from tests.sim.story import Story
 
 ONE, QUORUM, STRICT, ALL = 1, 2, 3, 4

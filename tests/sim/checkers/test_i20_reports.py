@@ -7,8 +7,8 @@ import pytest
 
 from dynacache.types import MissReason
 from sim.checkers.i20_reports import check
-from sim.evidence import Evidence, NodeReport
 from sim.options import Options
+from sim.recording.evidence import Evidence, NodeReport
 
 NAMES = [reason.name.lower() for reason in MissReason]
 NONE = dict.fromkeys(NAMES, 0)

@@ -8,10 +8,10 @@ import pytest
 from dynacache.types import Level
 from sim.checkers.exemptions import counting
 from sim.checkers.i21_history import check
-from sim.evidence import Evidence, MachineEvent
 from sim.faults.schedule import Fault
-from sim.history import OperationKind, OperationRecord, Outcome
 from sim.options import Options
+from sim.recording.evidence import Evidence, MachineEvent
+from sim.recording.history import OperationKind, OperationRecord, Outcome
 
 SMALL = Options(storage_limit_bytes=160_000)
 

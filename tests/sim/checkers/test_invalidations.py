@@ -4,8 +4,8 @@ import pytest
 
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG, epoch_name
 from sim.checkers.invalidations import Invalidations, concerns, matches, namespace_of
-from sim.evidence import CatalogueEvent
-from sim.history import OperationKind
+from sim.recording.evidence import CatalogueEvent
+from sim.recording.history import OperationKind
 from tests.sim.story import Story
 
 

@@ -1,7 +1,7 @@
 from dynacache.versioning.collected import Collection
 from sim.checkers.case import Case
 from sim.checkers.item_traces import Trace
-from sim.history import StoreCause
+from sim.recording.history import StoreCause
 from tests.sim.story import KEY, Story
 
 

@@ -10,8 +10,8 @@ from dynacache.versioning.kernel import State
 from dynacache.versioning.layout import MANY, decode, encode
 from dynacache.versioning.newest import keep_newest
 from sim.checkers import i01_acknowledged, i04_siblings, i14_dots
-from sim.evidence import CatalogueEvent, Discarded
-from sim.history import StoreCause
+from sim.recording.evidence import CatalogueEvent, Discarded
+from sim.recording.history import StoreCause
 from tests.sim.story import KEY, Story
 
 

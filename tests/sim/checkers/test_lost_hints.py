@@ -1,8 +1,8 @@
 from sim.checkers.case import Case
 from sim.checkers.lost_hints import lost_hints
 from sim.faults.schedule import Fault
-from sim.history import StoreCause
-from sim.ledger import dots_of
+from sim.recording.history import StoreCause
+from sim.recording.ledger import dots_of
 from tests.sim.story import KEY, Story
 
 

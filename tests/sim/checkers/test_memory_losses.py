@@ -8,9 +8,9 @@ import attrs
 from sim.checkers.case import Case
 from sim.checkers.i01_acknowledged import check
 from sim.checkers.memory_losses import MemoryLosses
-from sim.evidence import Evidence, MachineEvent, TableEvent
-from sim.history import StoreCause
-from sim.ledger import Ledger
+from sim.recording.evidence import Evidence, MachineEvent, TableEvent
+from sim.recording.history import StoreCause
+from sim.recording.ledger import Ledger
 from tests.sim.story import KEY, Story
 
 

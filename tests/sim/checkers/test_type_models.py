@@ -5,7 +5,7 @@ import pytest
 from dynacache.datatypes.registers import pack_registers, register_of
 from dynacache.versioning.collected import opened
 from sim.checkers.type_models import added, cells_of, kept, shown, taken, type_of, written
-from sim.history import OperationKind, OperationRecord, Outcome
+from sim.recording.history import OperationKind, OperationRecord, Outcome
 from tests.sim.story import KEY, Story
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from sim.draws import Draws
 from sim.faults.draw import draw
 from sim.faults.schedule import FAULT_KINDS, Fault
 from sim.options import Options
+from sim.scenario.draws import Draws
 from sim.world.world import World
 
 

@@ -2,10 +2,10 @@
 
 import attrs
 
-from sim.draws import Draws
 from sim.faults.draw import CLOCK_LIMIT_MS, STARTUP_S, client_names, draw, node_names, victims_of
 from sim.faults.schedule import FAULT_KINDS, Fault
 from sim.options import Options
+from sim.scenario.draws import Draws
 
 OPTIONS = Options(
     seed=1, nodes=5, joiners=1, clients=2, duration_s=600.0, faults_per_minute=60.0, fault_kinds=tuple(FAULT_KINDS)

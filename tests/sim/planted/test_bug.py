@@ -2,11 +2,11 @@ from typing import Any
 
 import pytest
 
-from dynacache.placement.partitions import key_hash
-from sim.history import OperationKind
+from dynacache.cluster.placement.partitions import key_hash
 from sim.options import Options
 from sim.planted.bug import Bug, Patch, Script, active
-from sim.run import run_scenario
+from sim.recording.history import OperationKind
+from sim.runner.run import run_scenario
 
 
 class Product:

@@ -7,11 +7,11 @@ from itertools import islice
 import attrs
 import pytest
 
-from sim.evidence import Violation
 from sim.planted import hunting
 from sim.planted.catalogue import BUGS, directed
 from sim.planted.hunting import CHUNK_SEEDS, Caught, Chunk, Hunts, Searched, catches, search
-from sim.run import Result, Scenario, draw_scenario
+from sim.recording.evidence import Violation
+from sim.runner.run import Result, Scenario, draw_scenario
 
 EASY, OTHER = BUGS["growth is not accounted"], BUGS["merge resolves"]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from sim.ring.changes import Changes
 from sim.ring.table import CONDEMNED, NODES, Entry, first_view, put
 

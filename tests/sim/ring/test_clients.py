@@ -1,6 +1,6 @@
 """Reads and writes of the model."""
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from sim.ring.clients import Clients
 from sim.ring.table import Entry, first_view, put
 

@@ -1,6 +1,6 @@
 """Copies in the model: refusal, warming, filling, handing over."""
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from sim.ring.copies import Copies
 from sim.ring.table import Entry, first_view, put
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.placement.table import MemberState
+from dynacache.cluster.placement.table import MemberState
 from sim.ring import table
 from sim.ring.table import NODES, Entry, first_view, merge, put
 

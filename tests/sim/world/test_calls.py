@@ -20,8 +20,8 @@ from dynacache.wire.messages import (
     SET,
     VALUE,
 )
-from sim.history import OperationKind
-from sim.workload import Operation
+from sim.recording.history import OperationKind
+from sim.workload.operations import Operation
 from sim.world.calls import first_call, following
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sim.history import StoreCause
+from sim.recording.history import StoreCause
 from sim.world.causes import During
 
 

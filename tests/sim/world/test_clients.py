@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 
 from dynacache.types import MissReason
-from sim.history import OperationKind, OperationRecord, Outcome
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind, OperationRecord, Outcome
+from sim.workload.operations import Operation
 from sim.world.world import World
 
 

@@ -9,7 +9,7 @@ from dynacache.events import Blocked, Connected, Disconnected
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Acceptor, Initiator
-from sim.draws import Draws
+from sim.scenario.draws import Draws
 from sim.world.connections import FRAME_TIMEOUT_S, HELLO_TIMEOUT_S, Connections
 from sim.world.heap import Heap
 from sim.world.network import End, Network

@@ -1,8 +1,8 @@
 """Counts: what a node was really asked, beside what it tells."""
 
-from sim.history import OperationKind
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind
+from sim.workload.operations import Operation
 from sim.world.world import World
 
 

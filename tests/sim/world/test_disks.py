@@ -2,7 +2,7 @@
 
 import pytest
 
-from sim.draws import Draws
+from sim.scenario.draws import Draws
 from sim.world.disks import Disk
 
 

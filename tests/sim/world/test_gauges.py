@@ -2,9 +2,9 @@
 
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from sim.history import OperationKind
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind
+from sim.workload.operations import Operation
 from sim.world.gauges import gauge, snapshot
 from sim.world.world import World
 

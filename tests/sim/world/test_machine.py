@@ -6,9 +6,9 @@ import pytest
 
 from dynacache.events import LoopLag
 from dynacache.node import Node
-from sim.history import OperationKind, StoreCause
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind, StoreCause
+from sim.workload.operations import Operation
 from sim.world.machine import Machine
 from sim.world.world import World
 

@@ -5,7 +5,7 @@ from typing import Any
 import attrs
 import pytest
 
-from sim.draws import Draws
+from sim.scenario.draws import Draws
 from sim.world.heap import START_S, Heap
 from sim.world.network import CONNECT_TIMEOUT_S, UNACKNOWLEDGED_LIMIT_S, End, Network
 

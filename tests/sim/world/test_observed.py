@@ -6,23 +6,23 @@ from typing import Any, cast
 
 import pytest
 
+from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.config import HintConfig, StorageSettings
-from dynacache.coordination.catalogue import Catalogue
-from dynacache.coordination.key_events import KeyEvents
-from dynacache.coordination.replica import Replica
-from dynacache.coordination.shared import Shared
+from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.replica import Replica
+from dynacache.coordinator.shared import Shared
 from dynacache.datatypes.counter import increment
 from dynacache.errors import OutOfMemory
 from dynacache.node.clock_watch import ClockWatch
-from dynacache.repair.hints import HintStore
+from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import REFUSED, Engine
 from dynacache.types import Instant
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.epoch_names import FLUSH
-from sim.history import HINT, StoreCause, StoreEvent
-from sim.ledger import Ledger
-from sim.run import run
+from sim.recording.history import HINT, StoreCause, StoreEvent
+from sim.recording.ledger import Ledger
+from sim.runner.run import run
 from sim.world.heap import Heap
 from sim.world.observed import observe
 from sim.world.recorder import Recorder

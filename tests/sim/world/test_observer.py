@@ -5,7 +5,7 @@ import pytest
 
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.versioning.actors import ActorIssuer
-from sim.history import HINT, StoreCause
+from sim.recording.history import HINT, StoreCause
 from sim.world.heap import Heap
 from sim.world.observer import Observer
 from sim.world.recorder import Recorder

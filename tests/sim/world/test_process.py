@@ -4,8 +4,8 @@ import attrs
 import pytest
 
 from dynacache.types import Role
-from sim.draws import Draws
 from sim.options import Options
+from sim.scenario.draws import Draws
 from sim.world.process import Hellos, Settings, birth_of
 from sim.world.world import World
 

@@ -4,8 +4,8 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from sim.history import OperationKind, Outcome
-from sim.workload import Operation
+from sim.recording.history import OperationKind, Outcome
+from sim.workload.operations import Operation
 from sim.world.running import Running
 
 

@@ -4,9 +4,9 @@ import pytest
 
 from dynacache.namespaces.names import qualify
 from dynacache.types import Level
-from sim.history import OperationKind, Outcome
 from sim.planted.bug import Script
-from sim.run import run_scenario
+from sim.recording.history import OperationKind, Outcome
+from sim.runner.run import run_scenario
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.ALL])

@@ -2,12 +2,12 @@
 
 from typing import Any
 
-from sim.drawn_options import draw
-from sim.draws import Draws
-from sim.history import OperationKind, Outcome
 from sim.options import Options
-from sim.workload import Operation
-from sim.workload import draw as draw_workload
+from sim.recording.history import OperationKind, Outcome
+from sim.scenario.drawn_options import draw
+from sim.scenario.draws import Draws
+from sim.workload.operations import Operation
+from sim.workload.operations import draw as draw_workload
 from sim.world.world import World
 
 

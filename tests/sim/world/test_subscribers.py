@@ -3,9 +3,9 @@
 import attrs
 
 from dynacache.node.core import Node
-from sim.history import OperationKind
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind
+from sim.workload.operations import Operation
 from sim.world.world import World
 
 SUBSCRIBE = Operation(900_000, 0.0, 0, OperationKind.SUBSCRIBE, b"", {"prefix": b"k", "changes": 15, "level": 1})

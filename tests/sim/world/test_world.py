@@ -2,9 +2,9 @@
 
 import pytest
 
-from sim.history import OperationKind, Outcome
 from sim.options import Options
-from sim.workload import Operation
+from sim.recording.history import OperationKind, Outcome
+from sim.workload.operations import Operation
 from sim.world.world import GAUGE_INTERVAL_S, World
 
 

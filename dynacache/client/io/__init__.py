@@ -1,0 +1,1 @@
+"""The client's I/O shells, and what they share."""

@@ -1,0 +1,1 @@
+"""The asynchronous client, for Trio and asyncio."""

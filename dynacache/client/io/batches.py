@@ -1,0 +1,121 @@
+"""Batches: writes collected first, then done as one, or not at all.
+
+What: inside ``with client.atomic() as batch`` (``async with`` on the asynchronous client) each operation is only noted
+down and returns its place. Leaving the block, or `run`, sends them as one, and `results` has theirs in order.
+
+Invariant: a block that is left by an exception sends nothing. Whatever keeps the batch from being done is raised, once
+for all; where it is a condition, the error is a `ConditionFailed` that names the places.
+
+What is promised, and of what, stands in docs/atomic.md: keys of one hash tag, one coordinator, one step.
+"""
+
+import functools
+from collections.abc import Awaitable, Callable
+from types import TracebackType
+from typing import Any, Concatenate, ParamSpec
+
+import attrs
+
+from dynacache.client.batches import batch_call
+from dynacache.client.calls import Call
+from dynacache.client.options import Duration
+from dynacache.client.requests import LevelName, Requests
+from dynacache.entropy import wall_ms_now
+from dynacache.errors import InvalidRequest
+
+__all__ = ["AsyncBatch", "Batch"]
+
+P = ParamSpec("P")
+
+
+def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Concatenate["_Gathering", P], int]:
+    """The operation of a batch that notes down what `build` builds, and returns its place."""
+
+    def operation(self: "_Gathering", /, *args: P.args, **kwargs: P.kwargs) -> int:
+        for name in ("level", "timeout"):
+            if kwargs.get(name) is not None:
+                raise InvalidRequest(f"{name}: a batch has one for all its operations, atomic({name}=...)")
+        self._calls.append(build(self._requests, *args, **kwargs))
+        return len(self._calls) - 1
+
+    functools.update_wrapper(operation, build)
+    return operation
+
+
+@attrs.define(eq=False)
+class _Gathering:
+    """The operations, noted down."""
+
+    _requests: Requests = attrs.field(repr=False)
+    _level: LevelName | None = None
+    _timeout: Duration | None = None
+    _calls: list[Call[Any]] = attrs.field(factory=list, init=False, repr=False)
+    results: list[Any] = attrs.field(factory=list, init=False)
+    """The result of each operation, once all were done."""
+
+    def __len__(self) -> int:
+        return len(self._calls)
+
+    def _take(self) -> Call[list[Any]]:
+        calls, self._calls, self.results = self._calls, [], []
+        return batch_call(self._requests.options, calls, self._level, self._timeout)
+
+    set = _noted(Requests.set)
+    add = _noted(Requests.add)
+    replace = _noted(Requests.replace)
+    compare_and_set = _noted(Requests.compare_and_set)
+    get_and_set = _noted(Requests.get_and_set)
+    delete = _noted(Requests.delete)
+    get_and_delete = _noted(Requests.get_and_delete)
+    touch = _noted(Requests.touch)
+    persist = _noted(Requests.persist)
+    increment = _noted(Requests.increment)
+    append = _noted(Requests.append)
+
+
+@attrs.define(eq=False)
+class Batch(_Gathering):
+    """Writes of the synchronous client, done as one when the ``with`` block ends."""
+
+    _run: Callable[[tuple[Call[Any]]], None] = attrs.field(repr=False, kw_only=True)
+
+    def run(self) -> list[Any]:
+        """Do what was noted down, all or nothing, and return the results."""
+        if self._calls:
+            call = self._take()
+            self._run((call,))
+            self.results = call.result(wall_ms_now())
+        return self.results
+
+    def __enter__(self) -> "Batch":
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is None:
+            self.run()
+
+
+@attrs.define(eq=False)
+class AsyncBatch(_Gathering):
+    """Writes of the asynchronous client, done as one when the ``async with`` block ends."""
+
+    _run: Callable[[Call[Any]], Awaitable[None]] = attrs.field(repr=False, kw_only=True)
+
+    async def run(self) -> list[Any]:
+        """Do what was noted down, all or nothing, and return the results."""
+        if self._calls:
+            call = self._take()
+            await self._run(call)
+            self.results = call.result(wall_ms_now())
+        return self.results
+
+    async def __aenter__(self) -> "AsyncBatch":
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is None:
+            await self.run()

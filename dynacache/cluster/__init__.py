@@ -1,0 +1,1 @@
+"""The cluster's shared state: membership, bootstrap, placement, rebalancing and metadata."""

@@ -1,0 +1,1 @@
+"""How a starting node finds its cluster, or founds one with others."""

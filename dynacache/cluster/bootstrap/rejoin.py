@@ -1,0 +1,51 @@
+"""Lets a restarted sole founder hear from the cluster that it founded before.
+
+A node started with ``founders=1`` cannot tell a restart from a first start, so it creates a cluster with a new id. The
+ordinary handshake would then refuse its former members. This one authenticates them, passes their first message to
+the bootstrap machine, and only then refuses them. It never completes for them, so no node sees another cluster's
+traffic. Callers need no support for it: they see a node that has no cluster id yet.
+"""
+
+from collections.abc import Callable
+
+from dynacache.cluster.bootstrap.core import Birth
+from dynacache.errors import ClusterMismatch
+from dynacache.types import Role
+from dynacache.wire.codec import Message
+from dynacache.wire.handshake import Acceptor
+from dynacache.wire.messages import BIRTH, TABLE
+
+__all__ = ["NodeAcceptor"]
+
+
+class NodeAcceptor(Acceptor):
+    """A node's side of the handshake on an accepted connection. ``changed`` wakes whoever drives ``birth``."""
+
+    def __init__(self, birth: Birth, secret: str | None, nonce: bytes, changed: Callable[[], None]) -> None:
+        super().__init__(birth.cluster_id, birth.node_id, secret, nonce)
+        self._birth = birth
+        self._changed = changed
+        self._is_foreign = False
+        self.awaits_table = False
+        """The caller is authenticated, and its next frame may be larger than a handshake's."""
+
+    def receive(self, message: Message) -> list[Message]:
+        """As `Acceptor.receive`."""
+        if self.awaits_table:
+            if message[0] == BIRTH and len(message) > 1:
+                self._birth.handle_foreign_request(self.peer_cluster_id, message[1])
+                self._changed()
+            elif message[0] == TABLE and len(message) > 2:
+                self._birth.handle_foreign_table(self.peer_cluster_id, message[2])
+            raise ClusterMismatch(
+                f"this end was started as a new cluster, the other end belongs to cluster {self.peer_cluster_id.hex()}"
+            )
+        match message:
+            case [_, _, _, _, role, bytes(cluster_id), *_] if role != Role.CLIENT and self._birth.may_rejoin(
+                cluster_id
+            ):
+                self._is_foreign, self.cluster_id = True, b""
+        replies = super().receive(message)
+        if self._is_foreign and self.done:
+            self.done, self.awaits_table = False, True
+        return replies

@@ -1,0 +1,1 @@
+"""Replicated metadata that every node holds: namespace settings and invalidations."""

@@ -1,0 +1,455 @@
+"""The gate through which every client request enters, from a client's connection or forwarded by a peer.
+
+What: plain gets and sets are checked inline and go straight to the reader and the writer; everything else is parsed
+into a ``Request`` first. A request for a partition this node may not coordinate is forwarded, and so is one that
+needs the key's first owner (``forward``). A request waits for earlier ones on its key (``key_order``).
+
+Invariant: every message gets exactly one answer, now or later; a malformed one gets an error that names what was
+wrong, and nothing is changed. A message whose request id cannot be read gets none: the connection is closed. What a
+stamp says to have been sent too long ago is refused unread: a write when its own timeout is over, since its sender may
+have sent it again elsewhere by then, and anything after ``max_message_age_ms``.
+
+Why one loop: the batch is the unit of the hot path, and two branches per message are all that the common case pays.
+"""
+
+from collections.abc import Callable, Iterator
+
+import attrs
+
+from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, partition_of_key
+from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, needs_first_owner
+from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, Queued, only_reads
+from dynacache.coordinator.dispatch.requests import (
+    NOTHING_SLIDES,
+    OPERATION_ID_LIMIT_BYTES,
+    TTL_LIMIT_MS,
+    Request,
+    parse,
+    timeout_of_write_ms,
+)
+from dynacache.coordinator.quorum.routes import Route
+from dynacache.coordinator.read.ranges import Part
+from dynacache.coordinator.read.reader import Reader
+from dynacache.coordinator.read.scan import Scanner
+from dynacache.coordinator.read.sessions import FLAG_MARK, follow, level_for
+from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.update.collection_calls import Caller
+from dynacache.coordinator.update.conditional import Conditional
+from dynacache.coordinator.write.batch import Batcher
+from dynacache.coordinator.write.group import BULK_BYTES
+from dynacache.coordinator.write.writer import Writer
+from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded
+from dynacache.events import Close, ConnectionId, Message
+from dynacache.namespaces.names import with_factor
+from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
+from dynacache.types import Level
+from dynacache.versioning.attachments import attach_life, pack_tags
+from dynacache.versioning.context import Context, parse_context
+from dynacache.versioning.packed import COMPRESSED, RAW, SLIDING, TAGGED
+from dynacache.wire.messages import (
+    BATCH,
+    CALL,
+    COMMAND,
+    DELETE,
+    GET,
+    INCREMENT,
+    PING,
+    PONG,
+    SCAN,
+    SET,
+    STAMP,
+    TIME,
+    TOUCH,
+    USER_KEY_LIMIT_BYTES,
+    VALUE_LIMIT_BYTES,
+)
+
+__all__ = ["Gate"]
+
+_HIGHEST_LEVEL = int(Level.ALL)
+"""Above it is `strong`, which is refused."""
+_QUORUM = int(Level.QUORUM)
+_PLAIN_FLAGS = frozenset(
+    raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
+)
+"""Payload flags that say nothing to a node."""
+_AGE_SLACK_MS = 250
+"""Nothing younger is late, however short its timeout: a client knows this node's time only so well."""
+
+
+def _no_commands(connection: ConnectionId, message: Message) -> None:
+    raise InvalidRequest("this node takes no commands")
+
+
+@attrs.define(eq=False)
+class Gate:
+    """Checks and dispatches client requests."""
+
+    shared: Shared
+    reader: Reader
+    writer: Writer
+    conditional: Conditional
+    forwarder: Forwarder
+    stopping: bool = False
+    closed: bool = False
+    """Nothing is served: the node is stopping or drained, or distrusts its clock."""
+    served: dict[int, Callable[[ConnectionId, Message, int], None]] = attrs.field(factory=dict)
+    """What serves the kinds of requests that are about more than one key: (connection, message, hops)."""
+    caller: Caller = attrs.field(init=False)
+    batcher: Batcher = attrs.field(init=False)
+    command: Callable[[ConnectionId, Message], None] = _no_commands
+    """Carries an operator's order out; raises an error of the tree."""
+
+    def __attrs_post_init__(self) -> None:
+        """Serve scans and batches, and operations on collections."""
+        self.caller = Caller(self.shared, self.reader)
+        self.served[SCAN] = Scanner(self.shared, self.forwarder).serve
+        self.batcher = Batcher(self.conditional, self.forwarder, self._read_one)
+
+    def stop(self) -> None:
+        """Serve nothing any more, until told otherwise."""
+        self.stopping = self.closed = True
+
+    def resume(self) -> None:
+        """Serve again after ``stop``, as far as the clock is trusted."""
+        self.stopping, self.closed = False, not self.shared.clock_safe
+
+    def distrust_clock(self, distrusted: bool) -> None:
+        """Serve nothing while this machine's clock is in doubt (``Shared.clock_safe``)."""
+        self.closed = self.stopping or distrusted
+
+    def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
+        """Serve a batch of requests from one connection."""
+        reads = writes = 0
+        order = self.shared.key_order
+        lanes = order.lanes
+        left = iter(messages)
+        for message in left:
+            try:
+                kind = message[0]
+                if (
+                    connection in lanes
+                    and (kind != GET or message[2] in lanes[connection])
+                    and order.enqueue(connection, message, hops, self.shared.now_s)
+                ):
+                    reads += kind == GET
+                    writes += kind == SET
+                elif kind == GET:
+                    reads += 1
+                    self._get(connection, message, hops)
+                elif kind == SET:
+                    writes += 1
+                    self._set(connection, message, hops)
+                elif kind == STAMP:
+                    age_ms = self._age_ms(connection, message)
+                    if age_ms > _AGE_SLACK_MS:
+                        self.serve(connection, self._in_time(connection, age_ms, left), hops)
+                else:
+                    self._other(connection, message, hops)
+            except DynacacheError as error:
+                self.shared.fail(connection, message[1], error)
+            except (IndexError, TypeError, ValueError):
+                self._malformed(connection, message)
+        counters = self.shared.counters
+        counters.reads += reads
+        counters.writes += writes
+        self.reader.asker.earn(reads)
+
+    def advance(self) -> bool:
+        """Serve the requests that this turn has unblocked; return whether there were any."""
+        shared, forwarder = self.shared, self.forwarder
+        progressed = bool(shared.key_order.lanes) and shared.key_order.advance(shared.effects.sends, self._dequeued)
+        if forwarder.local:
+            messages, forwarder.local = forwarder.local, []
+            self.serve(LOOPBACK, messages, shared.settings.forward_hops)
+            return True
+        if LOOPBACK in shared.effects.sends and not progressed:
+            forwarder.take_replies(LOOPBACK, shared.effects.sends.pop(LOOPBACK))
+            return True
+        return progressed
+
+    def _dequeued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
+        message, hops = queued.message, queued.hops
+        try:
+            if (self.shared.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
+                raise Overloaded("the request timed out behind earlier requests on its key and was not run")
+            if follows or message[0] not in (GET, SET):
+                self._other(connection, message, hops, follows)
+            elif message[0] == GET:
+                self._get(connection, message, hops)
+            else:
+                self._set(connection, message, hops)
+        except DynacacheError as error:
+            self.shared.fail(connection, message[1], error)
+        except (IndexError, TypeError, ValueError):
+            self._malformed(connection, message)
+
+    def _get(self, connection: ConnectionId, message: Message, hops: int) -> None:
+        shared = self.shared
+        count = len(message)
+        rid, key = message[1], message[2]
+        level = (message[3] if count > 3 else 0) or shared.settings.default_read_level
+        timeout_ms = (message[4] if count > 4 else 0) or shared.settings.read_timeout_ms
+        if (
+            type(key) is not bytes
+            or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
+            or type(rid) is not int
+            or type(level) is not int
+            or not 0 < level <= _HIGHEST_LEVEL
+            or type(timeout_ms) is not int
+            or not 0 < timeout_ms <= shared.settings.longest_timeout_ms
+            or (count > 5 and message[5])
+            or count > 6
+            or self.closed
+        ):
+            self._other(connection, message, hops)
+            return
+        partition = key_hash(key) >> shared.partition_shift
+        if not key[0] or shared.namespaces.default is not None:
+            namespace = shared.namespaces.of(key)
+            if namespace.read_level and not (count > 3 and message[3]):
+                level = namespace.read_level
+            if not key[0]:
+                if namespace.replication_factor:
+                    key = self._placed(message, namespace, hops)[2]
+                partition = partition_of_key(key, shared.partition_shift)
+        route = shared.routes.table[partition] or shared.routes.route(partition)
+        if shared.is_lagging and level == Level.ONE:
+            level = Level.QUORUM
+        if not route.coordinates:
+            self._forward(connection, message, key, timeout_ms, hops)
+        elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
+            shared.key_order.begin(connection, rid, (message[2],), READING)
+
+    def _set(self, connection: ConnectionId, message: Message, hops: int) -> None:
+        shared = self.shared
+        count = len(message)
+        rid, key, payload_flags, payload = message[1], message[2], message[3], message[4]
+        level = (message[5] if count > 5 else 0) or shared.settings.default_write_level
+        timeout_ms = (message[6] if count > 6 else 0) or shared.settings.write_timeout_ms
+        ttl_ms = message[7] if count > 7 else 0
+        operation_id = message[11] if count > 11 else None
+        if (
+            type(key) is not bytes
+            or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
+            or type(rid) is not int
+            or type(payload) is not bytes
+            or len(payload) > VALUE_LIMIT_BYTES
+            or payload_flags not in _PLAIN_FLAGS
+            or type(level) is not int
+            or not 0 < level <= _HIGHEST_LEVEL
+            or type(timeout_ms) is not int
+            or not 0 < timeout_ms <= shared.settings.longest_timeout_ms
+            or type(ttl_ms) is not int
+            or not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS
+            or (
+                operation_id is not None
+                and (type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES)
+            )
+            or (count > 8 and (message[8] or (count > 9 and message[9]) or (count > 10 and message[10] is not None)))
+            or count > 13
+            or self.closed
+        ):
+            self._other(connection, message, hops)
+            return
+        partition = key_hash(key) >> shared.partition_shift
+        if ttl_ms < 0 or not key[0] or shared.namespaces.default is not None:
+            namespace = shared.namespaces.of(key)
+            ttl_ms = namespace.lifetime_ms(ttl_ms)
+            if namespace.sliding:
+                payload_flags |= SLIDING
+            if namespace.write_level and not (count > 5 and message[5]):
+                level = namespace.write_level
+            if not key[0]:
+                if namespace.replication_factor:
+                    key = self._placed(message, namespace, hops)[2]
+                partition = partition_of_key(key, shared.partition_shift)
+        route = shared.routes.table[partition] or shared.routes.route(partition)
+        if level > _QUORUM:  # reads first
+            self._other(connection, message, hops)
+        elif route.coordinates:
+            if count > 12 and message[12]:
+                payload_flags, payload = payload_flags | TAGGED, pack_tags(message[12]) + payload
+            if payload_flags & SLIDING:
+                if not ttl_ms and message[3] & SLIDING:
+                    raise InvalidRequest(NOTHING_SLIDES)
+                payload_flags, payload = attach_life(payload_flags, payload, ttl_ms)
+            self.writer.set(
+                connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id
+            )
+            if len(key) + len(payload) > BULK_BYTES // 2:  # later requests could overtake it on the other connection
+                shared.key_order.begin(connection, rid, (message[2],), WRITING)
+        else:
+            self._forward(connection, message, key, timeout_ms, hops)
+
+    def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
+        """Forward a request under the key that nodes use."""
+        self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
+        self.shared.key_order.begin(connection, message[1], (message[2],), FORWARDED)
+
+    def _other(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
+        """Serve any request. ``follows``: the one before it on its key was forwarded, so it takes the same way."""
+        kind, rid = message[0], message[1]
+        if type(rid) is not int:
+            raise TypeError("request id")
+        if kind == PING:
+            self.shared.effects.send(connection, (PONG, rid))
+            return
+        if kind == COMMAND and connection > 0:  # a client's own: orders are never forwarded
+            self.command(connection, message)
+            return
+        serve = self.served.get(kind)
+        if serve is None and kind not in (GET, SET, DELETE, TOUCH, INCREMENT, CALL, BATCH):
+            raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
+        if self.stopping:
+            raise NotReady("this node is stopping or drained; ask another one")
+        if self.closed:
+            self.shared.counters.clock_refusals += 1
+            raise ClockUnsafe(
+                "this node's clock differs from its peers'; it serves nothing until that is known or over"
+            )
+        if serve is not None:
+            serve(connection, message, hops)
+            return
+        if kind == BATCH:
+            self.batcher.serve(connection, message, hops, follows)
+            return
+        reading = only_reads(message)
+        namespace = self._namespace_of(message)
+        placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
+        request = self._parsed(placed, reading, namespace)
+        partition = partition_of_key(request.key, self.shared.partition_shift)
+        route = self.shared.routes.route(partition)
+        is_exclusive = not reading and needs_first_owner(request)
+        if follows or not route.coordinates or (is_exclusive and self.forwarder.earlier_owners(partition, hops)):
+            self._forward(connection, message, request.key, request.timeout_ms, hops)
+            return
+        self.shared.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
+        if reading and self.shared.is_lagging and request.level == Level.ONE:
+            request = attrs.evolve(request, level=Level.QUORUM)
+        if kind == CALL and reading:
+            self.caller.read(connection, request, partition, route)
+        elif reading:
+            self._read(connection, request, partition, route)
+        else:
+            self.shared.counters.writes += int(kind != SET)
+            if request.seen is not None:
+                follow(self.shared, request.seen)
+            self.conditional.start(connection, request)
+
+    def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
+        """Return a write that is part of a batch with its key as nodes know it, and checked."""
+        if only_reads(message) or message[0] not in self.conditional.minter.operations:
+            raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
+        namespace = self._namespace_of(message)
+        if namespace.replication_factor:
+            message = self._placed(message, namespace, hops)
+        return message, self._parsed(message, False, namespace)
+
+    def _namespace_of(self, message: Message) -> NamespaceSettings:
+        key = message[2] if len(message) > 2 else None
+        return self.shared.namespaces.of(key) if type(key) is bytes and key else DEFAULTS
+
+    def _placed(self, message: Message, namespace: NamespaceSettings, hops: int) -> Message:
+        """Return a request of a namespace with a replication factor of its own with that factor in its key, by which
+        its partition is found. One that a peer has sent on has it, by what that peer knows. Raises ``InvalidRequest``
+        for a client that puts one in itself."""
+        key = message[2]
+        if not factor_in(key):
+            key = with_factor(key, namespace.replication_factor)
+            message = (*message[:2], key, *message[3:])
+        elif not hops:
+            raise InvalidRequest(f"key: got {key!r:.80}, expected the name of a namespace without a factor")
+        if not self.shared.routes.placement.has(partition_of_key(key, self.shared.partition_shift)):
+            raise NotReady(f"key: no partitions of replication factor {factor_in(key)} are known here yet")
+        return message
+
+    def _parsed(self, message: Message, reading: bool, namespace: NamespaceSettings) -> Request:
+        """Return the request with what its namespace says where it says nothing itself."""
+        settings = self.shared.settings
+        request = parse(
+            message,
+            namespace.read_level or settings.default_read_level
+            if reading
+            else namespace.write_level or settings.default_write_level,
+            settings.read_timeout_ms if reading else settings.write_timeout_ms,
+            settings.longest_timeout_ms,
+        )
+        if request.operation == CALL:
+            ttl_ms = namespace.lifetime_ms(request.ttl_ms)
+            if not ttl_ms:
+                return request
+            return attrs.evolve(request, first_ttl_ms=ttl_ms, payload_flags=SLIDING if namespace.sliding else 0)
+        asks_to_slide = request.payload_flags & SLIDING
+        if request.ttl_ms < 0 or (namespace.touches_writes and request.operation in (SET, TOUCH, INCREMENT)):
+            flags = request.payload_flags | (SLIDING if namespace.sliding and request.operation == SET else 0)
+            ttl_ms = namespace.lifetime_ms(request.ttl_ms)
+            request = attrs.evolve(request, ttl_ms=ttl_ms, payload_flags=flags)
+        if asks_to_slide and not request.ttl_ms:
+            raise InvalidRequest(NOTHING_SLIDES)
+        return request
+
+    def _read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
+        minimum: Context | None = None
+        if request.context is not None:
+            minimum = parse_context(request.context, fingerprint(request.key))
+        waiter = Part(self.shared, connection, request) if request.wants_part else None
+        level, flags = request.level, request.flags
+        if request.seen is not None:
+            digest = follow(self.shared, request.seen)
+            level, flags = level_for(self.shared, route, partition, request.key, digest, level), flags | FLAG_MARK
+        self.reader.start(
+            connection,
+            request.rid,
+            request.key,
+            partition,
+            route,
+            level,
+            request.timeout_ms,
+            flags=flags,
+            waiter=waiter,
+            minimum_context=minimum,
+        )
+
+    def _age_ms(self, connection: ConnectionId, stamp: Message) -> int:
+        """Return how long ago the requests after a stamp were sent, 0 where it does not say."""
+        now_ms = int(self.shared.now_s * 1000)
+        if len(stamp) > 3 and stamp[3]:
+            self.shared.effects.send(connection, (TIME, 0, now_ms))
+        sent_ms = stamp[2] if len(stamp) > 2 else None
+        return now_ms - sent_ms if type(sent_ms) is int else 0
+
+    def _in_time(self, connection: ConnectionId, age_ms: int, left: Iterator[Message]) -> list[Message]:
+        """Return what follows an old stamp, but for what its sender has given up: done now, it would undo what came
+        after it. That is refused, and the time told, lest a sender who is wrong about it be refused again."""
+        shared = self.shared
+        served: list[Message] = []
+        refused = 0
+        for message in left:
+            if message and message[0] == STAMP:
+                age_ms = self._age_ms(connection, message)
+            elif age_ms <= self._patience_ms(message):
+                served.append(message)
+            else:
+                refused += 1
+                if len(message) > 1 and type(message[1]) is int:
+                    shared.fail(connection, message[1], NotReady("the request came too late to be served"))
+        if refused:
+            shared.counters.late_requests += refused
+            shared.effects.send(connection, (TIME, 0, int(shared.now_s * 1000)))
+        return served
+
+    def _patience_ms(self, message: Message) -> int:
+        """Return the age at which a request is too old to be served."""
+        longest_ms = self.shared.settings.max_message_age_ms
+        timeout_ms = timeout_of_write_ms(message)
+        return min(max(timeout_ms, _AGE_SLACK_MS), longest_ms) if timeout_ms > 0 else longest_ms
+
+    def _malformed(self, connection: ConnectionId, message: Message) -> None:
+        """Answer what cannot be read; without a request id there is nobody to answer."""
+        self.shared.counters.malformed_messages += 1
+        if len(message) > 1 and type(message[1]) is int:
+            error = InvalidRequest(f"message {message[0]!r}: got {len(message)} fields of the wrong number or type")
+            self.shared.fail(connection, message[1], error)
+        else:
+            self.shared.effects.others.append(Close(connection, "a message without a request id"))

@@ -1,0 +1,1 @@
+"""Quorum bookkeeping: routes, links, tallies and deadlines."""

@@ -1,0 +1,1 @@
+"""Reads: quorum reads, read repair, sessions and scans."""

@@ -1,0 +1,436 @@
+"""One read that needs more than a plain comparison: several answers, differences, repair, metadata.
+
+What: collects answers (found or tombstone record, same, absent, evicted, unknown) from this node and others until the
+level has enough that count, widens to every reachable owner when someone has evicted the key, merges what was found,
+repairs those who were older, and concludes.
+
+Invariant: UNKNOWN never counts toward a miss; EVICTED counts, and a version older than an evicted one is not returned.
+What an incomplete copy found is data, but its answer does not count; of a stale copy, once a complete one has answered,
+only what is too young to have been deleted and forgotten meanwhile. At the quorum levels the answer leaves only when a
+write quorum holds the merged version (or marked ``unrepaired``), at the strict ones in every set of owners: that makes
+them monotonic, also while owners change. Merging never resolves; only the reply picks a winner.
+
+A replica that holds nothing abstains on a record below its watermark. The read then asks all owners, and is a miss
+unless a majority of them remains.
+
+Why an object here and not on the hot path: almost every read finds equal versions; those that do not are worth a
+microsecond. (Dynamo section 5; blocking repair as in Cassandra.)
+"""
+
+from typing import TYPE_CHECKING, Any, Protocol
+
+import attrs
+
+from dynacache.coordinator.quorum.routes import Route, Target
+from dynacache.coordinator.quorum.tally import required_answers
+from dynacache.coordinator.read.repair import RepairGroup, holders, repair_targets
+from dynacache.coordinator.read.reply import Concluded, absence_reason, reply_to_read
+from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.watermarks import absence
+from dynacache.errors import ConnectionLost, DynacacheError, NotEnoughReplicas, Overloaded
+from dynacache.events import ConnectionId
+from dynacache.types import Level, MissReason, NodeId
+from dynacache.versioning import packed
+from dynacache.versioning.context import Context, reaches
+from dynacache.versioning.sketches import is_large, sketch, told_by_difference
+
+if TYPE_CHECKING:
+    from dynacache.coordinator.read.batch import Asker
+
+__all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "ReadOperation", "Waiter"]
+
+RESTARTS_LIMIT = 3
+"""Times a read begins again because the owners have changed under it; then it ends with what it knows."""
+
+STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL})
+"""Levels that count owners only."""
+
+
+class Waiter(Protocol):
+    """Someone who reads first in order to write (conditionals, deletes of keys not held)."""
+
+    def prepared(self, operation: "ReadOperation", outcome: Concluded) -> None:
+        """Take the read's outcome instead of a client."""
+        ...
+
+
+@attrs.define(eq=False)
+class ReadOperation:
+    """The state of one read."""
+
+    shared: Shared
+    asker: "Asker"
+    connection: ConnectionId
+    rid: int
+    key: bytes
+    partition: int
+    route: Route
+    level: int
+    deadline_s: float
+    flags: int = 0
+    waiter: Waiter | None = None
+    minimum_context: Context | None = None
+    merged: bytes | None = None
+    done: bool = False
+    widened: bool = False
+    ended: bytes | None = None  # what was found and has been invalidated
+    rejected: bool = False  # what was found may have been superseded
+    repairing: bool = False
+    records: dict[NodeId, bytes] = attrs.field(factory=dict)
+    absent: list[NodeId] = attrs.field(factory=list)
+    evicted: dict[NodeId, int] = attrs.field(factory=dict)
+    watermarks: dict[NodeId, int] = attrs.field(factory=dict)
+    """Of the replicas that hold nothing and may have forgotten the key."""
+    unknown: list[NodeId] = attrs.field(factory=list)
+    incomplete: dict[NodeId, bytes] = attrs.field(factory=dict)
+    """What copies that are warming or stale found: data, but no answers that count."""
+    trusted: bool = True
+    """What was merged may be brought to others: not so while only stale copies have answered."""
+    asked: dict[NodeId, Target] = attrs.field(factory=dict)
+    outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
+    _restarts: int = 0
+    _began: int = attrs.field(init=False, default=attrs.Factory(lambda self: self.shared.clock.last, takes_self=True))
+    _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
+
+    def begin(self) -> None:
+        """Answer from this node's own copy, then ask as many others as the level needs."""
+        self._take(self.shared.node_id, self.own_answer())
+        self._step()
+
+    def resume(self, own_answer: Any, target: Target) -> None:
+        """Continue what began as a plain item: this node answered, ``target`` was asked."""
+        self._take(self.shared.node_id, own_answer)
+        self.asked[target.node_id] = self.outstanding[target.node_id] = target
+
+    def answered(self, target: Target, answer: Any) -> None:
+        """Take one machine's answer."""
+        if self.outstanding.pop(target.node_id, None) is None or self.done or self.repairing:
+            return
+        own = self._own_record()
+        if own is not None and answer == []:
+            self.outstanding[target.node_id] = target
+            prefix = sketch(own) if is_large(own) else None
+            self.asker.ask(target, max(1, self.remaining_ms()), self.key, prefix, self)
+            return
+        if own is not None and (told := told_by_difference(own, answer)) is not None:
+            if self._join(told):
+                self.records[target.node_id] = told
+        else:
+            self._take(target.node_id, answer)
+        self._step()
+
+    def unanswered(self, target: Target) -> None:
+        """A machine's answer will not come: ask another."""
+        if self.outstanding.pop(target.node_id, None) is not None and not self.done and not self.repairing:
+            self._step()
+
+    def restart(self) -> bool:
+        """Begin again as another operation: the owners changed, and answers under two member tables make no quorum of
+        either. False when that has happened too often, or it is too late for it."""
+        if self.done or self.repairing or self._restarts >= RESTARTS_LIMIT:
+            return False
+        self.done = True
+        again = ReadOperation(
+            self.shared,
+            self.asker,
+            self.connection,
+            self.rid,
+            self.key,
+            self.partition,
+            self.shared.routes.route(self.partition),
+            self.level,
+            self.deadline_s,
+            self.flags,
+            self.waiter,
+            self.minimum_context,
+        )
+        again._restarts = self._restarts + 1
+        again.begin()
+        return True
+
+    def hedge(self) -> None:
+        """Ask one more machine while another is silent."""
+        if not self.done and not self.repairing:
+            self._ask(1)
+
+    def expired(self, target: Target) -> None:
+        """The deadline has passed for one machine; conclude unless others may still answer."""
+        if self.outstanding.pop(target.node_id, None) is None or self.done or self.repairing:
+            return
+        if not self.outstanding:
+            self._conclude()
+
+    def repaired(self, reached: bool) -> None:
+        """Blocking repair ended: answer, or refuse where the level promises it."""
+        if not self.done:
+            self._finish(unrepaired=not reached)
+
+    def remaining_ms(self) -> int:
+        """Return the time left before the deadline, at most 0 when it has passed."""
+        return int((self.deadline_s - self.shared.now_s) * 1000)
+
+    def own_answer(self) -> Any:
+        """Return what this node's own copy, or the hint it keeps, answers."""
+        shared, route = self.shared, self.route
+        if not route.is_owner:
+            hinted = shared.hints.find(self.key, shared.now_ms)
+            if hinted is not None and (self.level in STRICT_LEVELS or packed.is_partial(hinted)):
+                return [packed.strip_local(hinted)]  # a stand-in's, so it helps and does not count
+            return hinted or False
+        record = shared.store.get(self.partition, self.key, shared.now_ms)
+        if not route.complete:
+            return False if record is None else shared.incomplete_answer(self.partition, record)
+        return record if record is not None else absence(shared.store, self.partition, self.key)
+
+    def _take(self, node_id: NodeId, answer: Any) -> None:
+        if answer is None:
+            self.absent.append(node_id)
+        elif answer is False or answer is True:
+            self._lacks_memory(node_id)
+        elif type(answer) is int and answer < 0:
+            self.absent.append(node_id)
+            self.watermarks[node_id] = -answer
+        elif type(answer) is int:
+            self.evicted[node_id] = answer
+        elif type(answer) is list:
+            self._take_incomplete(node_id, answer)
+        elif node_id == self.shared.node_id or packed.is_well_formed(answer):
+            record = packed.strip_local(answer)
+            if self._join(record):
+                self.records[node_id] = record
+            else:
+                self.unknown.append(node_id)
+        else:
+            self.shared.counters.malformed_messages += 1
+
+    def _take_incomplete(self, node_id: NodeId, answer: list[Any]) -> None:
+        """Take what a copy holds that is warming ([record]) or stale ([record, time before which it may lack
+        deletions])."""
+        stale = len(answer) == 2 and type(answer[1]) is int
+        if not answer or not (len(answer) == 1 or stale) or not packed.is_well_formed(answer[0]):
+            self.shared.counters.malformed_messages += 1
+            return
+        record = packed.strip_local(answer[0])
+        self.incomplete[node_id] = record
+        self._lacks_memory(node_id)
+        if stale:
+            self._stale[node_id] = record, answer[1]
+        else:
+            self._join(record)
+
+    def _lacks_memory(self, node_id: NodeId) -> None:
+        self.unknown.append(node_id)
+        if node_id != self.shared.node_id:
+            self.shared.links.link(node_id).incomplete_until_s = self.shared.now_s + 1.0
+
+    def _join(self, record: bytes) -> bool:
+        """Merge a record into what was found; False when their clocks together are too large."""
+        try:
+            merged = record if self.merged is None else packed.merge(self.merged, record)
+        except Overloaded:
+            return False
+        # What is left out here is gone for good once the others are repaired, who never see both and count nothing.
+        self.merged = self.shared.store.newest_alone(self.key, merged) if merged[1] == packed.MANY else merged
+        return True
+
+    def _counting(self) -> int:
+        return len(self.records) + len(self.absent) + len(self.evicted)
+
+    def _needed(self) -> int:
+        owner_count = len(self.route.readers)
+        if self.level == Level.ONE:
+            return 1 if self.records else min(2, owner_count)
+        return required_answers(self.level, owner_count)
+
+    def _step(self) -> None:
+        """Move on: ask, wait, widen, or conclude."""
+        missing = self._needed() - self._counting()
+        if missing > 0:
+            self._ask(missing - len(self.outstanding))
+            if not self.outstanding:
+                self._conclude()
+            return
+        is_unsure = self.level != Level.ONE and (self.evicted or self._behind_session())
+        if (is_unsure or self._is_unconfirmed()) and not self.widened:
+            self.widened = True
+            self._ask(len(self.route.readers))
+        if self.widened and self.outstanding:
+            return
+        self._evaluate()
+
+    def forgotten_until(self) -> int:
+        """Return the newest timestamp that a replica which answered may have evicted, or 0."""
+        return max((0, *self.evicted.values(), *self.watermarks.values()))
+
+    def _is_unconfirmed(self) -> bool:
+        """Return whether a replica abstains on what was found, and the other owners that answered are no majority."""
+        if not self.watermarks or self.merged is None:
+            return False
+        time, readers = packed.time_of(self.merged), self.route.readers
+        if max(self.watermarks.values()) <= time:
+            return False
+        answered = (*self.records, *self.absent, *self.evicted)
+        votes = sum(node_id in readers and self.watermarks.get(node_id, 0) <= time for node_id in answered)
+        return votes < required_answers(Level.QUORUM, len(readers))
+
+    def _behind_session(self) -> bool:
+        context = self.minimum_context
+        return context is not None and (self.merged is None or not reaches(self.merged, context))
+
+    def _own_record(self) -> bytes | None:
+        own = self.shared.node_id
+        return self.records.get(own) or self.incomplete.get(own)
+
+    def _ask(self, count: int) -> None:
+        """Ask up to ``count`` machines that were not asked yet, complete ones first, fallbacks last."""
+        if count <= 0:
+            return
+        now_s, links = self.shared.now_s, self.shared.links
+        fresh = [each for each in self.route.sources if each.node_id not in self.asked]
+        fresh.sort(key=lambda each: links.link(each.node_id).incomplete_until_s > now_s)
+        if self.level in (Level.ONE, Level.QUORUM):
+            fresh += [each for each in self.route.spares if each.node_id not in self.asked]
+        own = self._own_record()
+        prefix = packed.version_prefix(own) if own is not None else None
+        remaining_ms = self.remaining_ms()
+        if remaining_ms <= 0:
+            return
+        for target in fresh[:count]:
+            current = Target(target.node_id, links.link(target.node_id).connection, target.stands_for)
+            if current.connection:
+                self.asked[target.node_id] = self.outstanding[target.node_id] = current
+                self.asker.ask(current, remaining_ms, self.key, prefix, self)
+
+    def _evaluate(self) -> None:
+        """Enough answers: repair what is older, blocking where the level asks for it, then answer."""
+        self._settle()
+        if self.merged is None or not self.trusted:
+            self._finish(unrepaired=False)
+            return
+        self._repair_self()
+        older, unfilled = repair_targets(self)
+        self._fill(unfilled)
+        tally = holders(self)
+        if self.level in STRICT_LEVELS and len(self.route.owner_sets) > 1 and not tally.won():
+            known = {each.node_id for each in older} | set(tally.machines)
+            older += [each for each in self.route.others if each.node_id not in known]
+        if not older:
+            self._finish(unrepaired=False)
+            return
+        self.shared.counters.read_repairs += len(older)
+        group = RepairGroup(self.shared, self.partition, self.key, self.merged, older, max(1, self.remaining_ms()))
+        group.held = self.records
+        if self.level == Level.ONE or tally.won():
+            group.start()
+            self._finish(unrepaired=False)
+            return
+        self.repairing = True
+        group.operation, group.tally = self, tally
+        group.start()
+
+    def _fill(self, unfilled: list[Target]) -> None:
+        """Give what was found to owners whose memory is incomplete, so that they can answer the next time."""
+        if unfilled and self.merged is not None:
+            RepairGroup(
+                self.shared, self.partition, self.key, self.merged, unfilled, max(1, self.remaining_ms())
+            ).start()
+
+    def _settle(self) -> None:
+        """Add what stale copies found, then leave out what is known to have been superseded.
+
+        Where a complete copy has answered, a stale one is believed only as far as it would keep its versions on
+        meeting it. Where none has, what it holds is better than nothing for the reader, and for nobody else.
+        """
+        stale, self._stale = self._stale, {}
+        met_complete = self._counting() > 0
+        for record, cutoff in stale.values():
+            kept = packed.since(record, cutoff) if met_complete else record
+            if kept is not None:
+                self._join(kept)
+        self.trusted = met_complete or not stale
+        if self.merged is None:
+            return
+        own, time = self.shared.node_id, packed.time_of(self.merged)
+        if time < max(self.evicted.values(), default=0) or self._is_unconfirmed() or self._is_overtaken():
+            self._reject(time)
+        elif own in self.absent:
+            self.merged = self.shared.not_superseded(self.partition, self.key, self.merged)
+        for node_id in [node_id for node_id in self.absent if self.watermarks.get(node_id, 0) >= time]:
+            self.absent.remove(node_id)  # it may have evicted the key, so it gets no read repair
+            self.evicted[node_id] = 0
+        if self.merged is not None:
+            found, self.merged = self.merged, self.shared.store.left(self.key, self.merged)
+            self.ended = None if found is self.merged else found
+
+    def _is_overtaken(self) -> bool:
+        """Return whether this replica may have received and forgotten a newer version while the read was waiting."""
+        store, merged = self.shared.store, self.merged
+        if merged is None or not store.doubts(self.partition, self.key, merged):
+            return False
+        return store.watermark_of(self.partition, self.key) > self._began
+
+    def _reject(self, time: int) -> None:
+        """Turn the read into a miss. This node's own value goes too, so that no write builds on it."""
+        self.merged, self.rejected = None, True
+        held = self.shared.store.peek(self.partition, self.key)
+        if held is not None and packed.time_of(held) <= time:
+            self.shared.store.evict(self.partition, self.key)
+
+    def _repair_self(self) -> None:
+        """Bring this node's own copy up to date; what it evicted stays evicted."""
+        shared, merged = self.shared, self.merged
+        own = shared.node_id
+        # It may have handed the partition over while it waited: nothing would ever replace or drop the record then.
+        is_owner = self.route.is_owner and shared.routes.route(self.partition).is_owner
+        if merged is None or not is_owner or own in self.evicted or packed.same(self.records.get(own), merged):
+            return
+        if not self.route.complete and shared.store.doubts(self.partition, self.key, merged):
+            return
+        try:
+            shared.merge(self.partition, self.key, merged)
+        except DynacacheError:
+            return
+        if self.route.complete:
+            self.records[own] = merged
+
+    def _conclude(self) -> None:
+        """No more answers will come: say what is known, or fail where the level promises more."""
+        if self._counting() >= self._needed():
+            self._evaluate()
+            return
+        self._repair_in_passing()
+        if self.level in STRICT_LEVELS:
+            text = f"{self._counting()} of {self._needed()} complete replicas answered"
+            self._error(NotEnoughReplicas(f"level {Level(self.level).name.lower()}: {text}"))
+            return
+        self._finish(unrepaired=False, degraded=True)
+
+    def _repair_in_passing(self) -> None:
+        """Too few answered, but what was found helps those that lack it: the next read may then reach its level."""
+        self._settle()
+        if self.merged is None or not self.trusted:
+            return
+        self._repair_self()
+        older, unfilled = repair_targets(self)
+        self._fill(older + unfilled)
+
+    def _error(self, error: NotEnoughReplicas | ConnectionLost) -> None:
+        self.done = True
+        if self.waiter is not None:
+            self.waiter.prepared(self, Concluded(None, MissReason.UNKNOWN, error=error))
+        else:
+            self.shared.fail(self.connection, self.rid, error)
+
+    def _finish(self, *, unrepaired: bool, degraded: bool = False) -> None:
+        if unrepaired:
+            self.shared.counters.unrepaired_reads += 1
+            if self.level in STRICT_LEVELS:
+                self._error(NotEnoughReplicas("the newest version could not be brought to enough replicas in time"))
+                return
+        self.done = True
+        reason = absence_reason(self, degraded)
+        outcome = Concluded(self.merged, reason, unrepaired=unrepaired, degraded=degraded)
+        if self.waiter is not None:
+            self.waiter.prepared(self, outcome)
+        else:
+            reply_to_read(self, outcome)

@@ -1,0 +1,73 @@
+"""Reads of all owners on behalf of anti-entropy.
+
+``reconcile`` merges a large collection by sending each owner only what it lacks (``versioning.sketches``). ``verify``
+settles a value that is below another replica's watermark. A read that fails is repeated by the next exchange.
+"""
+
+from contextlib import suppress
+
+import attrs
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.read.reader import Reader
+from dynacache.coordinator.read.reply import Concluded
+from dynacache.coordinator.shared import Shared
+from dynacache.errors import DynacacheError
+from dynacache.types import Level
+
+__all__ = ["LIMIT", "VERIFY_LIMIT", "Reconciler"]
+
+LIMIT = 8
+"""Collections that a node brings together at a time."""
+
+VERIFY_LIMIT = 256
+"""Values that a node verifies at a time."""
+
+_NOBODY = 0
+_TIMEOUT_MS = 5_000
+
+
+@attrs.define(eq=False)
+class Reconciler:
+    """Runs at most one read per key."""
+
+    shared: Shared
+    reader: Reader
+    _under_way: set[bytes] = attrs.field(factory=set)
+
+    def reconcile(self, key: bytes) -> None:
+        """Bring the replicas of a large collection together, unless enough reads are under way."""
+        if len(self._under_way) < LIMIT:
+            self._read(key)
+
+    def verify(self, key: bytes) -> bool:
+        """Fetch a value if a quorum confirms it, and evict it otherwise. Return False if too busy to try."""
+        if len(self._under_way) >= VERIFY_LIMIT:
+            return False
+        self._read(key)
+        return True
+
+    def _read(self, key: bytes) -> None:
+        if key in self._under_way:
+            return
+        shared = self.shared
+        partition = partition_of_key(key, shared.partition_shift)
+        route = shared.routes.route(partition)
+        if not route.is_owner:
+            return
+        self._under_way.add(key)
+        try:
+            self.reader.start(_NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, waiter=self)
+        except DynacacheError:
+            self._under_way.discard(key)
+
+    def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
+        """Store a confirmed record on which this replica abstained, if there is room."""
+        self._under_way.discard(operation.key)
+        shared, partition = self.shared, operation.partition
+        if outcome.record and shared.node_id in operation.watermarks and shared.routes.route(partition).is_owner:
+            record = shared.not_superseded(partition, operation.key, outcome.record)
+            if record is not None:
+                with suppress(DynacacheError):
+                    shared.store.merge_cold(partition, operation.key, record, shared.now_ms)

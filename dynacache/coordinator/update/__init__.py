@@ -1,0 +1,1 @@
+"""Read-modify-write operations: conditional writes, counters and collections."""

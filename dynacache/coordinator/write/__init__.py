@@ -1,0 +1,1 @@
+"""Writes: versioning, replication in groups, and atomic batches."""

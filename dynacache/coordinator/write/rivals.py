@@ -1,0 +1,69 @@
+"""Keeps a set or delete at ``quorum`` from losing to a version that its coordinator missed.
+
+Such a write does not read first. A missed version is a *rival* if readers would see it instead of the write: it has a
+later timestamp (clock skew), it outlives the write's TTL or tags, or it is a counter or collection that merges with it.
+A replica reports a rival with its acknowledgement, and the coordinator writes again above it before it answers.
+"""
+
+from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.coordinator.shared import Shared
+from dynacache.versioning import kernel, packed
+from dynacache.versioning.context import Context, make_context, parse_context
+from dynacache.versioning.layout import decode
+
+__all__ = ["find_rival", "write_above"]
+
+
+def find_rival(shared: Shared, partition: int, key: bytes, record: bytes) -> bytes | None:
+    """Return the context that an arriving write must cover to win at this replica, or None if it wins already."""
+    if record[1] == packed.MANY:
+        return None
+    store, time = shared.store, packed.time_of(record)
+    latest = time + (shared.clock.max_skew_ms << 16)  # anything later was written afterwards, and wins rightly
+    held = store.peek(partition, key)
+    if held is None:
+        loses = time < (store.superseded_before(partition, key) or 0) <= latest
+    elif held[1] != packed.MANY and _has_seen(record, held):
+        loses = False
+    else:
+        ours, theirs = decode(held), decode(record)
+        ((dot, write),) = theirs.dots.items()
+        missed = [version for each, version in ours.dots.items() if not kernel.covers(theirs, each)]
+        if kernel.covers(ours, dot) or any(version.time > latest for version in missed):
+            return None
+        loses = any(_beats(version, write) for version in missed)
+    if loses or (store.left(key, record) is not record and shared.clock.last <= latest):
+        return make_context(held, fingerprint(key))
+    return None
+
+
+def write_above(
+    shared: Shared, key: bytes, held: bytes, written: bytes, rival: bytes, time: int
+) -> tuple[bytes, bytes] | None:
+    """Repeat a write so that it supersedes ``rival``; return the records to keep and to replicate.
+
+    Returns None if a later write has replaced it in ``held``.
+    """
+    version = decode(held).dots.get(packed.live_dot(written))
+    if version is None or version.flags & kernel.EXPIRED:
+        return None
+    seen = Context(kernel.join_context(decode(written).context, parse_context(rival, fingerprint(key)).clock), b"")
+    if version.kind == kernel.TOMBSTONE:
+        return packed.delete(held, shared.issuer, time, shared.now_ms, seen, blind=True)
+    fields = (version.expire_ms, version.flags, version.payload)
+    return packed.write(held, shared.issuer, time, *fields, shared.now_ms, seen, history_unknown=True)
+
+
+def _has_seen(record: bytes, held: bytes) -> bool:
+    """Recognise the common case cheaply: the same actor wrote both, and ``record`` later."""
+    (actor, number), (held_actor, held_number) = packed.live_dot(record), packed.live_dot(held)
+    return actor == held_actor and number > held_number
+
+
+def _beats(missed: kernel.Version, write: kernel.Version) -> bool:
+    if missed.time >= write.time:
+        return True
+    if kernel.TOMBSTONE in (missed.kind, write.kind):
+        return False
+    leaves_no_trace = (write.expire_ms or write.flags & kernel.TAGGED) and not write.flags & kernel.MAY_BE_OUTLIVED
+    return missed.kind != kernel.REGISTER or bool(leaves_no_trace)

@@ -1,0 +1,1 @@
+"""Merkle anti-entropy: owners compare their replicas and repair the differences."""

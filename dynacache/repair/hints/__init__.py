@@ -1,0 +1,1 @@
+"""Hinted handoff: writes kept for unreachable owners, and their delivery."""

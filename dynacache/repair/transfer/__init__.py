@@ -1,0 +1,1 @@
+"""State transfer: a node fetches the partitions that it lacks."""

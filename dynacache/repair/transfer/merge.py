@@ -1,0 +1,68 @@
+"""Merge one part of a state transfer's page into the store.
+
+The sources vote as replicas do in a read: an entry stays only if no source may have forgotten a newer one. Everything
+is taken from the first source, and then its watermark, which guards against the later sources. Each complete source
+in turn evicts the entries below its own watermark that it did not send.
+
+A record that a write could not store either (too large, or its clock is full) is skipped, counted and logged.
+"""
+
+import attrs
+
+from dynacache.errors import DynacacheError, OutOfMemory
+from dynacache.repair.ports import RepairPort
+from dynacache.repair.transfer.messages import Outcome, Part
+from dynacache.repair.transfer.source import Begun
+from dynacache.repair.transfer.store_port import REFUSED, Fresh, TransferStore
+
+__all__ = ["Merger"]
+
+_ASSUMED_AGE_MS = 6_000
+"""Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
+
+
+@attrs.define(eq=False)
+class Merger:
+    """The way of what a transfer brings into the store."""
+
+    port: RepairPort
+    store: TransferStore
+    fresh: Fresh
+    did_not_fit: int = 0
+    left_out: int = 0
+    refused: int = 0
+    """Values for which there was no room, not even for their ghosts."""
+
+    def merge(self, part: Part, begun: Begun, *, is_first: bool = True) -> bool:
+        """Merge a part; False when memory is too full even for the memory of a delete: then it must come again."""
+        partition, records, now_ms = part.partition, part.records, self.port.now_ms
+        fresh, merge = self.fresh, self.store.merge_cold
+        if part.ghosts:
+            self.store.take_ghosts(partition, part.ghosts, is_first)
+        begun.keys.update(records[::2])
+        begun.ghosts.extend(part.ghosts)
+        for place in range(0, len(records), 2):
+            key = records[place]
+            if not is_first and self.store.doubts(partition, key, records[place + 1]):
+                continue
+            try:
+                record = fresh(partition, key, records[place + 1])
+                if record is not None and merge(partition, key, record, now_ms) == REFUSED:
+                    self.refused += 1
+            except OutOfMemory:
+                self.did_not_fit += 1
+                return False
+            except DynacacheError as error:
+                self.left_out += 1
+                self.port.note("transfer.left_out", "warning", partition=partition, reason=str(error))
+        if part.outcome is Outcome.LAST:
+            self._take_watermark(part, begun)
+        return True
+
+    def _take_watermark(self, part: Part, begun: Begun) -> None:
+        if part.watermark is None:
+            self.store.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
+        elif part.watermark:
+            if begun.complete and not part.equal:
+                self.store.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
+            self.store.inherit_watermark(part.partition, part.watermark)

@@ -1,0 +1,1 @@
+"""The Trio shell of a node: sockets, signals, settings, logs and process memory."""

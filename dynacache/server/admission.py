@@ -1,0 +1,292 @@
+"""Admission control: client requests reach the core only when there is buffer memory for them.
+
+Small batches pass at once. Anything else joins its connection's backlog and is admitted in arrival order, one slice
+each time the socket is writable. A slice reserves its estimated size until its replies have left the process. A
+connection with a backlog is not read, so TCP slows its client down.
+
+Reservations come from separate pools, so that one kind of traffic cannot starve another. A pool admits while it is
+below its size, so even the largest value gets its turn. Clients that hold an exhausted pool without making progress
+are disconnected. Peers are never held back: their messages complete the requests that hold the reservations.
+"""
+
+import math
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from dynacache.entropy import monotonic_now
+from dynacache.events import ConnectionId, Message, Note, Received
+from dynacache.node.reply_sizes import MESSAGE_BYTES, Estimate
+from dynacache.server.connections import Connection
+from dynacache.server.transport import STALL_S, Transport
+from dynacache.wire.messages import ERROR, GET, STAMP
+
+__all__ = ["SMALL_BYTES", "Admission"]
+
+SMALL_BYTES: Final = 48 * 1024
+"""What a connection may use without waiting for a pool."""
+
+_CHECK_INTERVAL_S: Final = 0.1
+_SHORT_READ_BYTES: Final = 4 * 1024
+_FIRST_GUESS_BYTES: Final = 128 * 1024
+_LEAST_GUESS_BYTES: Final = 4 * 1024
+
+
+@attrs.define(eq=False)
+class _Pool:
+    used_bytes: int = 0
+    waiting: dict["_Flow", None] = attrs.field(factory=dict)
+
+
+@attrs.define(eq=False)
+class _Flow:
+    """The requests of one connection that wait or are in flight."""
+
+    connection: Connection
+    pool: _Pool
+    backlog: list[Message] = attrs.field(factory=list)
+    request_bytes: int = 0
+    """Mean encoded size in the backlog."""
+    partial_bytes: int = 0
+    stamp: Message | None = None
+    reserved: dict[int, int] = attrs.field(factory=dict)
+    """Bytes by request id."""
+    guessed: set[int] = attrs.field(factory=set)
+    charged_bytes: int = 0
+    """Reservations and unsent output, as counted in ``pool``."""
+    input_bytes: int = 0
+    queue: _Pool | None = None
+    """The pool that it waits for."""
+
+
+def _free_of_charge(messages: list[Message], *_: int) -> Estimate:
+    return [0] * len(messages), [], 0
+
+
+@attrs.define(eq=False)
+class Admission:
+    """Shares ``budget_bytes`` among the clients of one transport."""
+
+    transport: Transport
+    budget_bytes: int
+    estimate: Callable[[list[Message], int, int, int], Estimate] = _free_of_charge
+    flows: dict[ConnectionId, _Flow] = attrs.field(factory=dict, init=False)
+    """Only the connections that hold something."""
+    is_input_full: bool = attrs.field(default=False, init=False)
+    disconnected: int = attrs.field(default=0, init=False)
+    _reads: _Pool = attrs.field(factory=_Pool, init=False)
+    _large_reads: _Pool = attrs.field(factory=_Pool, init=False)
+    _writes: _Pool = attrs.field(factory=_Pool, init=False)
+    _input: _Pool = attrs.field(factory=_Pool, init=False)
+    _uploader: _Flow | None = attrs.field(default=None, init=False)
+    """The one client that may complete a large request while the input pool is full."""
+    _pool_bytes: int = attrs.field(init=False)
+    _window_bytes: int = attrs.field(init=False)
+    _holds_all: bool = attrs.field(default=False, init=False)
+    _check_s: float = attrs.field(default=0.0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._pool_bytes = max(SMALL_BYTES, self.budget_bytes // 4)
+        self._window_bytes = max(
+            SMALL_BYTES, min(self._pool_bytes // 2, self.transport.network.client_high_water_bytes)
+        )
+        self.transport.lost = self._forget
+        self.transport.link_limit_bytes = self._pool_bytes
+
+    def hold_all(self, hold: bool) -> None:
+        """Keep every request waiting, or stop doing so."""
+        self._holds_all = hold
+        for flow in list(self.flows.values()):
+            self._update(flow)
+
+    def read_limit(self, connection: Connection) -> int:
+        """Return how much to read from a client while the input pool is full."""
+        is_uploader = self._uploader is not None and self._uploader.connection is connection
+        return SMALL_BYTES if is_uploader else _SHORT_READ_BYTES
+
+    def offer(self, connection: Connection, messages: list[Message], read_bytes: int) -> list[Message]:
+        """Take the messages that a read from a client completed; return those to serve now."""
+        reader = connection.reader
+        if connection.number not in self.flows and not reader.pending_bytes and not self._holds_all:
+            count = len(messages)
+            if not count:
+                return messages
+            if count * MESSAGE_BYTES < SMALL_BYTES:
+                guess_bytes = connection.guess_bytes or _FIRST_GUESS_BYTES
+                sizes, guessed, _ = self.estimate(messages, SMALL_BYTES, guess_bytes, read_bytes // count)
+                if len(sizes) == count and sizes[0] <= SMALL_BYTES and not guessed:
+                    return messages
+        flow = self._flow(connection)
+        if messages:
+            flow.request_bytes = max(0, flow.partial_bytes + read_bytes - reader.pending_bytes) // len(messages)
+            flow.backlog += messages
+        flow.partial_bytes = reader.pending_bytes
+        return self._admit(flow)
+
+    def writable(self, connection: Connection) -> list[Message]:
+        """Return the next slice of a connection whose socket has room again."""
+        flow = self.flows.get(connection.number)
+        return [] if flow is None else self._admit(flow)
+
+    def sent(self, connection: Connection, replies: list[Message], frame_bytes: int) -> None:
+        """Release the reservations of requests that were answered, and charge what the socket did not take."""
+        if not connection.is_client or not connection.open:
+            return
+        flow = self._flow(connection)
+        guesses = 0
+        for reply in replies if flow.reserved else ():
+            if type(rid := reply[1]) is not int:
+                continue
+            size = flow.reserved.pop(rid, MESSAGE_BYTES)
+            if rid in flow.guessed:
+                flow.guessed.remove(rid)
+                guesses += reply[0] != ERROR
+            else:
+                frame_bytes -= size - MESSAGE_BYTES
+        if guesses:
+            before = connection.guess_bytes or _FIRST_GUESS_BYTES
+            connection.guess_bytes = max(frame_bytes // guesses, before // 2, _LEAST_GUESS_BYTES)
+        self._update(flow)
+
+    def resume(self, now_s: float) -> list[Received]:
+        """Return the slices of connections that waited for a pool. Call it last in a turn."""
+        if now_s >= self._check_s:
+            self._check_s = now_s + _CHECK_INTERVAL_S
+            self._disconnect_stalled(now_s)
+        received = []
+        # Large reads come last: the core refuses further reads in a turn that has built too many bytes.
+        for pool in (self._writes, self._reads, self._large_reads, self._input):
+            while pool.waiting and self._has_room(pool):
+                flow = next(iter(pool.waiting))
+                del pool.waiting[flow]
+                flow.queue = None
+                if messages := self._admit(flow, pool):
+                    received.append((flow.connection.number, messages))
+        return received
+
+    def next_deadline(self, now_s: float) -> float:
+        """Return when `resume` is due."""
+        due_s = self._check_s if self.is_input_full else math.inf
+        for pool in (self._writes, self._reads, self._large_reads, self._input):
+            if pool.waiting:
+                due_s = min(due_s, now_s if self._has_room(pool) else self._check_s)
+        return due_s
+
+    def _flow(self, connection: Connection) -> _Flow:
+        flow = self.flows.get(connection.number)
+        if flow is None:
+            flow = self.flows[connection.number] = _Flow(connection, self._reads)
+        return flow
+
+    def _has_room(self, pool: _Pool) -> bool:
+        if pool is self._input:
+            return self._uploader is None or not self.is_input_full
+        if pool is self._writes and self.transport.is_replication_behind():
+            return False
+        return pool.used_bytes < self._pool_bytes
+
+    def _admit(self, flow: _Flow, granted: _Pool | None = None) -> list[Message]:
+        """Return the next slice, or queue the flow for its pool. ``granted`` is the pool whose turn it has."""
+        connection, messages = flow.connection, []
+        reserved_bytes = sum(flow.reserved.values())
+        if self._is_ready(flow, reserved_bytes) and not connection.output_bytes:
+            guess_bytes = connection.guess_bytes or _FIRST_GUESS_BYTES
+            room_bytes = self._window_bytes - reserved_bytes
+            sizes, guessed, written = self.estimate(flow.backlog, room_bytes, guess_bytes, flow.request_bytes)
+            total = sum(sizes)
+            pool = self._large_reads if total > self._window_bytes else self._reads
+            if 2 * written > total:
+                pool = self._writes
+            is_free = pool is not self._large_reads and not pool.waiting and self._has_room(pool)
+            if is_free or pool is granted or reserved_bytes + total <= SMALL_BYTES:
+                flow.pool.used_bytes -= flow.charged_bytes
+                flow.pool, flow.charged_bytes = pool, 0
+                messages = _take(flow, sizes, guessed)
+                if self._uploader is flow:
+                    self._uploader = None
+            else:
+                flow.queue, pool.waiting[flow] = pool, None
+        self._update(flow, granted)
+        return messages
+
+    def _is_ready(self, flow: _Flow, reserved_bytes: int) -> bool:
+        has_turn = flow.connection.open and flow.queue is None and not self._holds_all
+        return has_turn and bool(flow.backlog) and reserved_bytes < self._window_bytes
+
+    def _update(self, flow: _Flow, granted: _Pool | None = None) -> None:
+        """Bring the pools and the watched events in line with what a flow holds."""
+        connection, reserved_bytes = flow.connection, sum(flow.reserved.values())
+        input_bytes = flow.partial_bytes + len(flow.backlog) * (flow.request_bytes + MESSAGE_BYTES)
+        self._charge(flow, reserved_bytes + connection.output_bytes, input_bytes)
+        is_uploading = flow.partial_bytes > SMALL_BYTES and not flow.backlog
+        if is_uploading and self.is_input_full and flow.queue is None and self._uploader is not flow:
+            if self._uploader is None and (granted is self._input or not self._input.waiting):
+                self._uploader = flow
+            else:
+                flow.queue, self._input.waiting[flow] = self._input, None
+        connection.progress_s = monotonic_now()
+        connection.paused = bool(flow.backlog) or flow.queue is not None
+        connection.wants_room = self._is_ready(flow, reserved_bytes)
+        self.transport.watch(connection)
+        if not flow.charged_bytes and not input_bytes:
+            self._forget(connection)
+
+    def _charge(self, flow: _Flow, charged_bytes: int, input_bytes: int) -> None:
+        flow.pool.used_bytes += charged_bytes - flow.charged_bytes
+        self._input.used_bytes += input_bytes - flow.input_bytes
+        flow.charged_bytes, flow.input_bytes = charged_bytes, input_bytes
+        self.is_input_full = self._input.used_bytes >= self._pool_bytes
+
+    def _forget(self, connection: Connection) -> None:
+        flow = self.flows.pop(connection.number, None)
+        if flow is not None:
+            self._charge(flow, 0, 0)
+            if flow.queue is not None:
+                del flow.queue.waiting[flow]
+            if self._uploader is flow:
+                self._uploader = None
+
+    def _disconnect_stalled(self, now_s: float) -> None:
+        """Disconnect the stalled clients of each pool that is needed, if they hold half of it or more."""
+        pools = [pool for pool in (self._writes, self._reads, self._large_reads) if pool.waiting]
+        if not pools and not self.is_input_full:
+            return
+        stalled = [flow for flow in self.flows.values() if _is_stalled(flow, now_s)]
+        holdings = [{flow: flow.connection.output_bytes for flow in stalled if flow.pool is pool} for pool in pools]
+        if self.is_input_full:
+            holdings.append({flow: flow.input_bytes for flow in stalled if flow.backlog or self._input.waiting})
+        victims = {
+            flow for held in holdings if 2 * sum(held.values()) >= self._pool_bytes for flow in held if held[flow]
+        }
+        if self._input.waiting and self._uploader is not None and self._uploader in stalled:
+            victims.add(self._uploader)
+        for flow in victims:
+            self.transport.lose(flow.connection)
+        if victims:
+            self.disconnected += len(victims)
+            fields = {"clients": len(victims), "reason": "they held buffer memory without reading or sending"}
+            self.transport.note(Note("client.disconnected", fields, "warning"))
+
+
+def _is_stalled(flow: _Flow, now_s: float) -> bool:
+    connection = flow.connection
+    is_its_move = connection.output_bytes or connection.wants_room or (flow.partial_bytes and not connection.paused)
+    return bool(is_its_move) and now_s - connection.progress_s > STALL_S
+
+
+def _take(flow: _Flow, sizes: list[int], guessed: list[int]) -> list[Message]:
+    """Move the head of the backlog into flight. Writes cut off from the STAMP that dates them get a copy of it."""
+    messages, stamp, reserved = flow.backlog[: len(sizes)], flow.stamp, flow.reserved
+    del flow.backlog[: len(sizes)]
+    for message, size in zip(messages, sizes, strict=True):
+        if message[0] == STAMP:
+            flow.stamp = message[:3]
+        elif len(message) > 1 and type(rid := message[1]) is int:
+            reserved[rid] = reserved.get(rid, 0) + size
+    flow.guessed.update(rid for at in guessed if at < len(sizes) for rid in messages[at][1:2] if type(rid) is int)
+    if stamp is not None and messages[0][0] != STAMP and any(message[0] != GET for message in messages):
+        messages.insert(0, stamp)
+    if not flow.backlog and not flow.partial_bytes:
+        flow.stamp = None
+    return messages

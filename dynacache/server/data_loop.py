@@ -1,0 +1,390 @@
+"""The hot path: every data socket of a node in one selector, and one Trio task that serves them all in turns.
+
+What: a turn takes what every ready socket has (up to a bound), decodes it, hands all of it to the core in one call, and
+writes once to each connection that gained output. Listening socket, gossip socket, clients and peers stand in the same
+selector; the task sleeps on the selector's own descriptor until something is ready or a deadline has come.
+
+Invariant: a turn never waits, and takes a bounded number of bytes, so gossip and deadlines are never starved. In one
+call of the core inputs come before messages: a connection is reported before its first message. Trio is given the
+chance to run other tasks after each turn, or at least every `linger_s` where that is set.
+
+Why: many clients with one request each become one batch, and a turn costs one wake-up however many requests it carries.
+There is no task, timer, closure or exception per request. All sockets are read into one buffer: a new one for each read
+would be cut, again and again, out of a heap that a full store has left in pieces. The sleep ends by the deadline of one
+cancel scope, which stands only while the loop sleeps: a scope per turn would cost as much as receiving several
+requests, and a deadline that passes in a busy time would end it for nothing. A wait through Trio costs some 15 µs more
+than a wait in the selector itself, three times on the way of a replicated write; so a process that is a node and
+nothing else sets `linger_s`, and the loop then blocks in its own selector for that long before it hands the wait to
+Trio. An idle loop sleeps in Trio either way.
+"""
+
+import math
+from collections.abc import Callable, Sequence
+from typing import Final, Protocol
+
+import attrs
+import trio
+
+from dynacache.config import NetworkConfig
+from dynacache.entropy import instant_now, monotonic_now
+from dynacache.errors import DynacacheError, ProtocolError
+from dynacache.events import (
+    Close,
+    Connect,
+    Connected,
+    ConnectionId,
+    Disconnect,
+    Effects,
+    Halt,
+    Input,
+    LoopLag,
+    Message,
+    Note,
+    Received,
+    Stopped,
+    TrimMemory,
+)
+from dynacache.server.admission import Admission
+from dynacache.server.connections import Connection
+from dynacache.server.gossip import GossipSocket
+from dynacache.server.listener import Listener
+from dynacache.server.memory import BUFFERS_LIMIT_BYTES
+from dynacache.server.pauses import PauseWatch
+from dynacache.server.poller import WRITABLE
+from dynacache.server.transport import Transport
+from dynacache.types import Instant
+from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_message
+
+__all__ = [
+    "EVENT_LIMIT",
+    "LAG_NOTICE_S",
+    "SWEEP_INTERVAL_S",
+    "THROTTLED_BYTES",
+    "Core",
+    "DataLoop",
+    "LoopStatistics",
+    "Other",
+]
+
+EVENT_LIMIT: Final = 256
+"""Sockets served in one turn."""
+THROTTLED_BYTES: Final = 16 * 1024
+"""What all clients together bring in one turn of a loop that is throttled; each has an even part."""
+SWEEP_INTERVAL_S: Final = 1.0
+LAG_NOTICE_S: Final = 0.05
+"""A wake-up later than this is reported to the core."""
+
+Other = Connect | Disconnect | Note | Stopped | TrimMemory | Halt
+"""The effects that concern neither messages nor one connection."""
+
+
+class Core(Protocol):
+    """What the loop drives: the node, or whoever answers before there is one."""
+
+    def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
+        """Take everything that arrived in one turn; say what to do."""
+        ...
+
+    def next_deadline(self) -> float:
+        """The monotonic second at which `handle` must be called even if nothing arrives."""
+        ...
+
+
+@attrs.frozen
+class LoopStatistics:
+    """Counts since the start, and what is open now."""
+
+    turns: int
+    received_bytes: int
+    sent_bytes: int
+    connections: int
+    clients: int
+    accepted: int
+    refused: int
+    lag_s_max: float
+
+
+@attrs.define(eq=False)
+class DataLoop:
+    """All sockets of one node. `run` it in a task; call everything else from the same thread."""
+
+    network: NetworkConfig
+    core: Core
+    transport: Transport
+    perform: Callable[[Other], None]
+    listener: Listener | None = None
+    gossip: GossipSocket | None = None
+    linger_s: float = 0.0
+    """How long the loop itself blocks for more before it lets Trio wait; only for a process that does nothing else."""
+    buffer_bytes: int = BUFFERS_LIMIT_BYTES
+
+    admission: Admission = attrs.field(init=False)
+    throttled: bool = attrs.field(default=False, init=False)
+    """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
+    as ever: one link carries the replicas and acknowledgements of all clients."""
+
+    _buffer: memoryview = attrs.field(init=False)
+    """What the socket that is served now has brought."""
+    _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
+    _due_s: float = attrs.field(factory=monotonic_now, init=False)
+    _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
+    _sweep_interval_s: float = attrs.field(init=False)
+    _finish_by_s: float = attrs.field(default=math.inf, init=False)
+    _pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
+    _turns: int = attrs.field(default=0, init=False)
+    _received_bytes: int = attrs.field(default=0, init=False)
+    _lag_s_max: float = attrs.field(default=0.0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Watch the listening and the gossip socket, and sweep at least twice within the shortest deadline."""
+        network = self.network
+        self.admission = Admission(self.transport, self.buffer_bytes)
+        self._buffer = memoryview(bytearray(network.receive_bytes))
+        shortest_s = min(network.hello_timeout_s, network.frame_timeout_s, network.idle_timeout_s)
+        self._sweep_interval_s = max(0.02, min(SWEEP_INTERVAL_S, shortest_s / 2))
+        for special in (self.listener, self.gossip):
+            if special is not None:
+                self.transport.poller.register(special.descriptor)
+
+    # What others in the runtime call.
+
+    def statistics(self) -> LoopStatistics:
+        """What the loop has done and holds."""
+        transport = self.transport
+        return LoopStatistics(
+            turns=self._turns,
+            received_bytes=self._received_bytes,
+            sent_bytes=transport.sent_bytes,
+            connections=len(transport.by_number),
+            clients=transport.clients,
+            accepted=transport.accepted,
+            refused=transport.refused,
+            lag_s_max=self._lag_s_max,
+        )
+
+    def figures(self) -> dict[str, float]:
+        """What an operator is told: bytes over all TCP connections since the start, and pauses (see `PauseWatch`)."""
+        return {
+            "network_received_bytes": self._received_bytes,
+            "network_sent_bytes": self.transport.sent_bytes,
+            "clients_disconnected_stalled": self.admission.disconnected,
+            "pause_recent_ms": round(self._pauses.recent_s(monotonic_now()) * 1000, 3),
+            "pauses_long": self._pauses.long,
+        }
+
+    def add_input(self, item: Input) -> None:
+        """Tell the core something in the next turn, and have that turn soon."""
+        self.transport.inputs.append(item)
+        self._sleep.cancel()
+
+    def replace_core(self, core: Core) -> None:
+        """Hand the loop to another core, and report to it every connection that is open."""
+        self.core = core
+        self.transport.inputs[:] = [
+            Connected(each.number, each.role, each.node_id, each.outbound)
+            for each in self.transport.by_number.values()
+            if each.hello is None and each.closing_s is None
+        ]
+        self._due_s = monotonic_now()
+        self._sleep.cancel()
+
+    def stop_listening(self) -> None:
+        """Refuse new connections from now on."""
+        if self.listener is not None:
+            if not self.listener.paused:
+                self.transport.poller.unregister(self.listener.descriptor)
+            self.listener.close()
+            self.listener = None
+
+    def finish(self, deadline_s: float) -> None:
+        """Let `run` return once all output has left, or at ``deadline_s`` (monotonic seconds) with what has not."""
+        self._finish_by_s = deadline_s
+        self._sleep.cancel()
+
+    async def run(self) -> None:
+        """Serve until `finish` is called and output has left; every socket is closed at the end, however it comes."""
+        poller, inputs = self.transport.poller, self.transport.inputs
+        poll, descriptor, linger_s = poller.poll, poller.fileno(), self.linger_s
+        wait_readable, checkpoint = trio.lowlevel.wait_readable, trio.lowlevel.checkpoint
+        self._due_s = monotonic_now()
+        yield_due_s = math.inf
+        try:
+            while self._finish_by_s == math.inf or not self._drained():
+                with trio.CancelScope() as self._sleep:
+                    while self._finish_by_s == math.inf or not self._drained():
+                        patience_s = 0.0 if inputs else min(linger_s, self._due_s - monotonic_now())
+                        events = poll(EVENT_LIMIT, max(0.0, patience_s))
+                        now_s = monotonic_now()
+                        if not events and not inputs and now_s < self._due_s:
+                            # Set before each wait: one that is cut short counts as one.
+                            yield_due_s = math.inf
+                            wait_s = min(self._due_s, self._finish_by_s) - now_s
+                            self._sleep.deadline = trio.current_time() + wait_s
+                            await wait_readable(descriptor)
+                            self._sleep.deadline = math.inf
+                            events = poll(EVENT_LIMIT)
+                        elif now_s >= yield_due_s:
+                            yield_due_s = math.inf
+                            await checkpoint()
+                        self.turn(events)
+                        if yield_due_s == math.inf:
+                            yield_due_s = now_s + linger_s
+        finally:
+            self._close_everything()
+
+    def _drained(self) -> bool:
+        waiting = any(each.output_bytes for each in self.transport.by_number.values())
+        return not waiting or monotonic_now() >= self._finish_by_s
+
+    # One turn.
+
+    def turn(self, events: Sequence[tuple[int, int]]) -> None:
+        """Serve the sockets that are ready, call the core once, and send what it answers."""
+        now = instant_now()
+        now_s = now.monotonic_s
+        self._turns += 1
+        if now_s >= self._pauses.due_s:
+            self._pauses.look(now_s)
+        if now_s - self._due_s > LAG_NOTICE_S:
+            self._note_lag(now_s - self._due_s)
+        received = self._receive_all(events, now_s) if events else []
+        admission = self.admission
+        if admission.flows:
+            received += admission.resume(now_s)
+        pending = self.transport.inputs
+        inputs = pending.copy()
+        pending.clear()
+        self._send_all(self.core.handle(now, received, inputs))
+        if now_s >= self._sweep_due_s:
+            self._sweep(now_s)
+        due_s = self.core.next_deadline()
+        if admission.flows:
+            ended_s = monotonic_now()
+            due_s = min(due_s, max(ended_s, admission.next_deadline(ended_s)))
+        self._due_s = min(self._sweep_due_s, due_s)
+
+    def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
+        received: list[tuple[ConnectionId, list[Message]]] = []
+        transport, admission = self.transport, self.admission
+        by_descriptor, buffer = transport.by_descriptor, self._buffer
+        portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else buffer
+        limit_bytes = budget_bytes = self.network.turn_limit_bytes
+        for descriptor, mask in events:
+            connection = by_descriptor.get(descriptor)
+            if connection is None:
+                self._serve_special(descriptor)
+                continue
+            if mask & WRITABLE:
+                self._serve_writable(connection, received)
+            if mask == WRITABLE or budget_bytes <= 0:
+                continue
+            target = buffer
+            if connection.is_client:
+                target = buffer[: admission.read_limit(connection)] if admission.is_input_full else portion
+            try:
+                count = connection.receive_into(target)
+            except BlockingIOError:
+                continue
+            except OSError:
+                count = 0
+            if not count:
+                transport.lose(connection)
+                continue
+            data = buffer[:count]
+            budget_bytes -= count
+            connection.heard_s = now_s
+            try:
+                messages = connection.feed(data) if connection.open else transport.greet(connection, bytes(data))
+            except DynacacheError as error:
+                transport.refuse(connection, error)
+                continue
+            if connection.is_client and connection.open:
+                messages = admission.offer(connection, messages, count)
+            if messages:
+                received.append((connection.number, messages))
+        self._received_bytes += limit_bytes - budget_bytes
+        return received
+
+    def _serve_writable(self, connection: Connection, received: list[Received]) -> None:
+        self.transport.flush(connection)
+        if messages := self.admission.writable(connection):
+            received.append((connection.number, messages))
+
+    def _send_all(self, effects: Effects) -> None:
+        if effects.shared:
+            self._send_shared(effects)
+        send, by_number, flows = self.transport.send, self.transport.by_number, self.admission.flows
+        for number, messages in effects.sends.items():
+            connection = by_number.get(number)
+            if connection is not None:
+                try:
+                    frame = frame_of_messages(messages)
+                except ValueError as error:
+                    self.transport.close(connection, ProtocolError(str(error)))
+                    continue
+                send(connection, frame)
+                if connection.output_bytes or number in flows:
+                    self.admission.sent(connection, messages, len(frame))
+        if effects.datagrams and self.gossip is not None:
+            self.gossip.send(effects.datagrams)
+        for other in effects.others:
+            if isinstance(other, Close):
+                connection = by_number.get(other.connection)
+                if connection is not None:
+                    self.transport.close(connection, ProtocolError(other.reason))
+            else:
+                self.perform(other)
+
+    def _send_shared(self, effects: Effects) -> None:
+        """Encode each shared message once; a connection's own messages stand before them in its frame."""
+        sends = effects.sends
+        chunks_of: dict[ConnectionId, list[bytes]] = {}
+        for numbers, message in effects.shared:
+            packed = pack_message(message)
+            for number in numbers:
+                chunks = chunks_of.get(number)
+                if chunks is None:
+                    own = sends.get(number)
+                    chunks = chunks_of[number] = [pack_message(each) for each in own] if own else []
+                chunks.append(packed)
+        for number, chunks in chunks_of.items():
+            own = sends.pop(number, [])
+            connection = self.transport.by_number.get(number)
+            if connection is not None:
+                try:
+                    frame = frame_of_packed(chunks, len(chunks))
+                except ValueError as error:
+                    self.transport.close(connection, ProtocolError(str(error)))
+                    continue
+                self.transport.send(connection, frame)
+                if connection.is_client:
+                    self.admission.sent(connection, own, len(frame))
+
+    # The rare things.
+
+    def _serve_special(self, descriptor: int) -> None:
+        listener, gossip = self.listener, self.gossip
+        if gossip is not None and descriptor == gossip.descriptor:
+            self.transport.inputs += gossip.receive()
+        elif listener is not None and descriptor == listener.descriptor:
+            for socket in listener.accept():
+                self.transport.accept(socket)
+            if listener.paused:
+                self.transport.poller.unregister(descriptor)
+
+    def _note_lag(self, lag_s: float) -> None:
+        self._lag_s_max = max(self._lag_s_max, lag_s)
+        self.transport.inputs.insert(0, LoopLag(lag_s))
+
+    def _sweep(self, now_s: float) -> None:
+        self._sweep_due_s = now_s + self._sweep_interval_s
+        self.transport.sweep(now_s)
+        if self.listener is not None and self.listener.paused:
+            self.listener.paused = False
+            self.transport.poller.register(self.listener.descriptor)
+
+    def _close_everything(self) -> None:
+        self.stop_listening()
+        if self.gossip is not None:
+            self.gossip.close()
+        self.transport.close_everything()

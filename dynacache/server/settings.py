@@ -1,0 +1,122 @@
+"""Load a node's configuration. Later sources win: defaults, TOML file, environment, flags.
+
+In the file a section is a table, in the environment an option is ``DYNACACHE_SECTION_OPTION``, and flags arrive as a
+map from ``section.option`` to a value. The suffix of an option's name selects its parser, so a new option that ends in
+``_bytes``, ``_s``, ``_ms`` or ``_level`` accepts sizes, durations or level names.
+
+Errors never show the value of an unknown option, because it may be a misplaced secret.
+"""
+
+import contextlib
+import difflib
+import os
+import tomllib
+import typing
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+import attrs
+
+from dynacache.config import Config
+from dynacache.errors import InvalidOption
+from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
+from dynacache.server.text_files import read_text
+
+__all__ = ["ENVIRONMENT_PREFIX", "load_config"]
+
+ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
+_PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
+_PASTED: Final = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
+"""What copying from a web page leaves behind. The parser's own message does not name these."""
+_TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
+
+
+def load_config(
+    path: Path | None = None,
+    overrides: Mapping[str, object] | None = None,
+    environment: Mapping[str, str] | None = None,
+) -> Config:
+    """Merge all sources; raises InvalidOption. ``environment`` is the process's own if left out."""
+    types = _option_types()
+    merged: dict[str, object] = {} if path is None else _of_file(path)
+    merged |= _of_environment(os.environ if environment is None else environment, types)
+    merged |= overrides or {}
+    sections: dict[str, dict[str, Any]] = {}
+    for name, value in merged.items():
+        if name not in types:
+            raise InvalidOption(f"{name}: unknown option{_hint(name, types)}")
+        section, _, option = name.partition(".")
+        sections.setdefault(section, {})[option] = _converted(name, types[name], value)
+    classes = _section_types()
+    return Config(**{name: classes[name](**options) for name, options in sections.items()})
+
+
+def _option_types() -> dict[str, Any]:
+    """Every option as ``section.option``, with the type of its value."""
+    return {
+        f"{name}.{option.name}": option.type
+        for name, section in _section_types().items()
+        for option in attrs.fields(attrs.resolve_types(section))
+        if option.init
+    }
+
+
+def _section_types() -> dict[str, Any]:
+    return {section.name: section.type for section in attrs.fields(attrs.resolve_types(Config))}
+
+
+def _of_file(path: Path) -> dict[str, object]:
+    context = f"configuration file {path}: expected a readable TOML file"
+    text = read_text(path, context)
+    try:
+        document = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
+        raise InvalidOption(f"{context}: {error}{hints}") from None
+    found: dict[str, object] = {}
+    for section, options in document.items():
+        if not isinstance(options, dict):
+            raise InvalidOption(
+                f"{section} in {path}: expected an option inside a [section]{_hint(section, _option_types())}"
+            )
+        found |= {f"{section}.{option}": value for option, value in options.items()}
+    return found
+
+
+def _of_environment(environment: Mapping[str, str], types: Mapping[str, Any]) -> dict[str, object]:
+    """Variables with our prefix that name no option are left alone: other tools of ours read some of them."""
+    names = {name: ENVIRONMENT_PREFIX + name.upper().replace(".", "_") for name in types}
+    return {name: environment[variable] for name, variable in names.items() if variable in environment}
+
+
+def _converted(name: str, wanted: Any, value: object) -> Any:
+    if wanted is bool:
+        return parse_bool(value, name)
+    if wanted == tuple[str, ...]:
+        items = value if isinstance(value, list | tuple) else () if value is None else (value,)
+        if not all(isinstance(item, str) for item in items):
+            raise InvalidOption(f"{name}: got {_shown(name, value)}, expected a list of strings")
+        return tuple(items)
+    kinds = typing.get_args(wanted) or (wanted,)
+    if type(value) in kinds:
+        return value
+    if name.endswith("_level") and wanted is int and not str(value).strip().isdecimal():
+        return int(parse_level(value, name))
+    for suffix, parse in _PARSERS.items():
+        if name.endswith(suffix):
+            return parse(value, name)
+    if isinstance(value, str) or (type(value) is int and float in kinds):
+        with contextlib.suppress(ValueError, OverflowError):
+            return kinds[0](value)
+    raise InvalidOption(f"{name}: got {_shown(name, value)}, expected {_TYPE_NAMES[kinds[0]]}")
+
+
+def _shown(name: str, value: object) -> str:
+    return f"a value of type {type(value).__name__}" if "secret" in f"{name}{value}" else redact(repr(value))
+
+
+def _hint(name: str, types: Mapping[str, Any]) -> str:
+    misplaced = [known for known in types if known.partition(".")[2] == name.rpartition(".")[2]]
+    close = difflib.get_close_matches(name, misplaced or types, n=1, cutoff=0 if misplaced else 0.6)
+    return f"; did you mean {close[0]}?" if close else ""

@@ -1,0 +1,1 @@
+"""Runs seeds, shrinks failures and explains them."""

@@ -1,0 +1,1 @@
+"""What a seed draws: options, namespace settings and node configuration."""

@@ -1,0 +1,111 @@
+"""What a flush includes is forgotten in slices, and nothing that is younger with it."""
+
+from dynacache.cluster.metadata.included_epochs import DROPPED_COUNT, IncludedEpochs
+from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
+from dynacache.wire.messages import DONE
+from tests.coordinator.test_invalidate import invalidate
+from tests.fake_cluster import FakeCluster
+
+
+def test_a_slice_takes_from_several_kinds_and_leaves_out_what_has_risen() -> None:
+    tags = {b"t%d" % number: 5 for number in range(DROPPED_COUNT - 1)}
+    patterns = {b"a*b": 4, b"c*d": 5, b"younger*": 9}
+    held = {TAG: tags, PATTERN: patterns}
+    included = IncludedEpochs(lambda kind, _, argument: held[kind].get(argument, 0))
+    included.add(TAG, b"", tags, 5)
+    included.add(PATTERN, b"", patterns, 5)
+    included.add(PATTERN, b"other", {b"younger*": 9}, 5)
+    tags[b"t7"] = 6
+    first, second = included.take(), included.take()
+    assert len(first) == DROPPED_COUNT - 1, "one of them has risen"
+    assert {*first, *second} == {
+        *((TAG, b"", tag) for tag in tags if tag != b"t7"),
+        (PATTERN, b"", b"a*b"),
+        (PATTERN, b"", b"c*d"),
+    }
+    assert not included
+    assert included.take() == []
+
+
+def test_flushes_that_come_faster_than_they_are_worked_off_name_nothing_twice() -> None:
+    tags = {b"t%d" % number: 5 for number in range(3 * DROPPED_COUNT)}
+    included = IncludedEpochs(lambda kind, _, argument: tags.get(argument, 0))
+    for until in (7, 8, 6):
+        included.add(TAG, b"", tags, until)
+    taken = [each for _ in range(3) for each in included.take()]
+    assert len(taken) == len(set(taken)) == len(tags)
+    assert not included
+
+
+def test_a_flush_over_many_tags_drops_some_in_each_turn_and_all_nodes_agree_in_the_end() -> None:
+    cluster = FakeCluster(3)
+    now = cluster.nodes["n1"].shared.now_ms
+    for node in cluster.nodes.values():
+        for number in range(3 * DROPPED_COUNT):
+            node.shared.catalogue.merge(epoch_name(TAG, b"", b"t%d" % number), now << 16, b"")
+    cluster.run(1.0)
+    for node in cluster.nodes.values():
+        node.shared.catalogue.merge(epoch_name(FLUSH, b""), now + 1 << 16, b"")
+        assert node.engine.epochs.tag_count == 2 * DROPPED_COUNT, "the rest waits"
+    assert invalidate(cluster, "n2", TAG, b"t1")
+    cluster.run(2.0)
+    for node in cluster.nodes.values():
+        assert not node.invalidator.is_forgetting
+        assert node.engine.epochs.tags(b"").keys() == {b"t1"}
+        assert node.shared.catalogue.digest == cluster.nodes["n1"].shared.catalogue.digest
+
+
+def test_what_waits_to_be_dropped_makes_nobody_fold_more() -> None:
+    """It counts towards the limit still; folding the oldest quarter again would end what nobody called for."""
+    cluster = FakeCluster(1, copies=1)
+    node = cluster.nodes["n1"]
+    limit = node.shared.settings.prefix_epochs_limit
+    start = node.shared.now_ms - 30_000
+    for number in range(limit + 50):
+        node.shared.catalogue.merge(epoch_name(PATTERN, b"", b"p%d*" % number), start + number << 16, b"")
+    assert node.invalidator.folded == 1
+    assert node.engine.epochs.get(FLUSH, b"") == start + limit // 4 << 16
+
+
+def forgetting() -> FakeCluster:
+    """One node, just after a flush over many tags and as many patterns as it takes."""
+    cluster = FakeCluster(1, copies=1)
+    shared = cluster.nodes["n1"].shared
+    for kind, count in ((TAG, 20 * DROPPED_COUNT), (PATTERN, shared.settings.pattern_epochs_limit)):
+        for number in range(count):
+            shared.catalogue.merge(epoch_name(kind, b"", b"*%d" % number), shared.now_ms - 2 << 16, b"")
+    shared.catalogue.merge(epoch_name(FLUSH, b""), shared.now_ms - 1 << 16, b"")
+    return cluster
+
+
+def test_a_flush_makes_room_for_patterns_at_once() -> None:
+    assert invalidate(forgetting(), "n1", PATTERN, b"a*b")[0] == DONE
+
+
+def test_what_went_beyond_a_limit_meanwhile_is_folded_afterwards() -> None:
+    cluster = forgetting()
+    node = cluster.nodes["n1"]
+    limit, start = node.shared.settings.prefix_epochs_limit, node.shared.now_ms - 30_000
+    for number in range(2 * limit):
+        node.shared.catalogue.merge(epoch_name(PATTERN, b"other", b"p%d*" % number), start + number << 16, b"")
+    cluster.run(10.0)
+    assert len(node.engine.epochs.prefixes(b"other")) == limit
+
+
+def test_epochs_whose_time_is_over_make_room_however_many_came_meanwhile() -> None:
+    cluster = FakeCluster(1, copies=1)
+    node = cluster.nodes["n1"]
+    node.invalidator.retention_ms = 60_000
+
+    def learn(kind: int, namespace: bytes, form: bytes, count: int) -> None:
+        for number in range(count):
+            node.shared.catalogue.merge(epoch_name(kind, namespace, form % number), node.shared.now_ms << 16, b"")
+
+    learn(PATTERN, b"", b"old%d*", 5 * DROPPED_COUNT)
+    cluster.run(62.0)
+    learn(PATTERN, b"", b"new%d*", node.shared.settings.prefix_epochs_limit - 5 * DROPPED_COUNT)
+    learn(TAG, b"other", b"%d", 3 * DROPPED_COUNT)
+    node.shared.catalogue.merge(epoch_name(FLUSH, b"other"), node.shared.now_ms + 1 << 16, b"")
+    learn(PATTERN, b"", b"meanwhile%d*", 2 * DROPPED_COUNT)
+    cluster.run(15.0)
+    assert node.invalidator.folded == 0

@@ -1,0 +1,107 @@
+"""Read repair brings the merged version to those who have less, and to nobody else."""
+
+import pytest
+
+from dynacache.cluster.placement.table import MemberState
+from dynacache.coordinator.quorum.routes import Target
+from dynacache.coordinator.read.repair import RepairGroup
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.types import Level, MissReason
+from dynacache.versioning import packed
+from dynacache.wire.messages import CALL, DELETE, GET, MISS, REPORT, SET, WRITE
+from tests.fake_cluster import FakeCluster
+
+RAW = 1
+
+
+def _n3_missed(cluster: FakeCluster) -> None:
+    """n3 misses a write, and its hint is thrown away."""
+    for name in ("n1", "n2"):
+        cluster.cut_link(name, "n3")
+    cluster.ask("n1", [SET, b"key", RAW, b"value", Level.QUORUM, 100], 0.3)
+    cluster.nodes["n1"].hints.remove("n3", b"key")
+    cluster.heal()
+    cluster.run(0.05)
+    assert cluster.record("n3", b"key") is None
+
+
+def test_a_replica_that_missed_a_write_gets_it_from_a_read_at_all() -> None:
+    cluster = FakeCluster(3)
+    _n3_missed(cluster)
+    cluster.ask("n1", [GET, b"key", Level.ALL])
+    assert cluster.record("n3", b"key") is not None
+    assert cluster.nodes["n1"].counters.read_repairs == 1
+
+
+def test_a_read_at_the_replica_that_missed_it_repairs_its_own_copy() -> None:
+    cluster = FakeCluster(3)
+    _n3_missed(cluster)
+    assert cluster.ask("n3", [GET, b"key", Level.QUORUM])[3] == b"value"
+    assert cluster.record("n3", b"key") is not None
+
+
+def test_repair_that_cannot_finish_leaves_a_marked_answer_at_quorum() -> None:
+    cluster = FakeCluster(3)
+    _n3_missed(cluster)
+    full = cluster.nodes["n3"].engine
+    full.set_limit(1)
+    cluster.kill("n2")
+    reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 300, 2], 0.6)
+    assert reply[3] == b"value"
+    assert reply[4]["r"]["unrepaired"] is True
+    assert cluster.nodes["n1"].counters.unrepaired_reads == 1
+
+
+def test_a_delete_that_cannot_be_brought_to_a_quorum_is_a_miss_that_may_not_last() -> None:
+    cluster = FakeCluster(3)
+    cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
+    for name in ("n1", "n2"):
+        cluster.cut_link(name, "n3")
+    cluster.ask("n1", [DELETE, b"key", Level.QUORUM, 100], 0.3)
+    cluster.nodes["n1"].hints.remove("n3", b"key")
+    cluster.heal()
+    cluster.run(0.05)
+    cluster.nodes["n3"].engine.remove(cluster.partition(b"key"), b"key")
+    cluster.nodes["n3"].engine.set_groups([], "noeviction")
+    cluster.nodes["n3"].engine.set_limit(1)
+    cluster.kill("n2")
+    assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], 0.6)[::2] == [MISS, MissReason.UNREPAIRED]
+    told = cluster.ask("n1", [REPORT, "misses"], 0.0)[2]["by_reason"]
+    assert told["unrepaired"] == sum(told.values()) == 1
+
+
+def test_equal_copies_cause_no_repair() -> None:
+    cluster = FakeCluster(3)
+    cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
+    cluster.seen.clear()
+    cluster.ask("n2", [GET, b"key", Level.ALL])
+    assert not [content for *_, content in cluster.seen if content[0] == WRITE]
+
+
+@pytest.mark.parametrize("stands_for", ["n2", "n3"])
+def test_of_a_large_collection_an_owner_gets_what_it_lacks_and_a_stand_in_all(stands_for: str) -> None:
+    cluster = FakeCluster(3)
+    add = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
+    cluster.ask("n1", [CALL, b"key", add, [[b"%d" % number for number in range(2_000)]]])
+    before = cluster.record("n1", b"key")
+    cluster.ask("n1", [CALL, b"key", add, [[b"more"]]])
+    after = cluster.record("n1", b"key")
+    assert before is not None
+    assert after is not None
+    shared = cluster.nodes["n1"].shared
+    RepairGroup(shared, 0, b"key", after, [Target("n2", 0, stands_for)], 500, held={"n2": before}).start()
+    (sent,) = [each for messages in shared.effects.sends.values() for each in messages if each[0] == WRITE]
+    assert packed.is_partial(sent[6][1]) is (stands_for == "n2")
+
+
+def test_a_read_that_ends_after_its_node_gave_the_partition_away_leaves_nothing_there() -> None:
+    """Seed 358: no later delete came to that copy."""
+    cluster = FakeCluster(4)
+    asked, _, silent = cluster.owners(b"key")
+    cluster.ask(asked, [SET, b"key", 1, b"old", Level.ALL])
+    cluster.nodes[asked].engine.remove(cluster.partition(b"key"), b"key")
+    cluster.paused.add(silent)
+    assert cluster.ask(asked, [GET, b"key", Level.ALL, 2_000], 0.05) is None
+    cluster.set_state(asked, MemberState.LEFT)
+    cluster.run(2.5)
+    assert cluster.record(asked, b"key") is None

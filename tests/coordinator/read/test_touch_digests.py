@@ -1,0 +1,204 @@
+"""Touch digests: what one owner reads counts as used at the others, within limits, and nowhere else."""
+
+import struct
+from collections import deque
+from itertools import count
+from math import inf
+from typing import Any
+
+import attrs
+import pytest
+
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.config import Config
+from dynacache.config.storage import StorageSettings
+from dynacache.coordinator.read.touch_digests import DIGEST_LIMIT_COUNT, HASH_BYTES, INTERVAL_S, TouchDigests
+from dynacache.types import Level
+from dynacache.wire.messages import DONE, GET, SET, TOUCHED, VALUE
+from tests.fake_cluster import FakeCluster
+
+RAW = 1
+
+
+@attrs.define
+class FakeStore:
+    """Reads to be told of, and what was told."""
+
+    reads: list[tuple[bytes, deque[int]]] = attrs.field(factory=list)
+    touched: list[tuple[bytes, list[int]]] = attrs.field(factory=list)
+    turnovers: float = 0.0
+
+    def take_touched(self) -> list[tuple[bytes, deque[int]]]:
+        reads, self.reads = self.reads, []
+        return reads
+
+    def take_turnovers(self) -> float:
+        turnovers, self.turnovers = self.turnovers, 0.0
+        return turnovers
+
+    def touch(self, prefix: bytes, hashes: Any) -> None:
+        self.touched.append((prefix, list(hashes)))
+
+
+def uses(cluster: FakeCluster, name: str, key: bytes) -> int:
+    policy = cluster.nodes[name].engine._policy
+    return policy.cells[key_hash(key) & policy.mask] & 0x7F
+
+
+def test_what_one_replica_reads_is_used_at_the_others() -> None:
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    keys = [b"key:%d" % number for number in range(40)]
+    for key in keys:
+        assert cluster.ask("n1", [SET, key, RAW, b"value", Level.ALL])[0] == DONE
+    for node in cluster.nodes.values():
+        node.engine.take_touched()
+    before = {name: sum(uses(cluster, name, key) for key in keys) for name in cluster.nodes}
+    for _ in range(8):
+        for key in keys:
+            partition = key_hash(key) >> cluster.nodes["n1"].shared.partition_shift
+            assert cluster.nodes["n1"].engine.get(partition, key, 0) is not None
+    cluster.run(INTERVAL_S + 1.0)
+    for name in ("n2", "n3"):
+        assert sum(uses(cluster, name, key) for key in keys) >= before[name] + 10
+        assert cluster.nodes[name].statistics()["touch_digests_received"] == 1
+    sent = cluster.nodes["n1"].statistics()
+    assert sent["touch_digests_sent"] == 2
+    cluster.run(3 * INTERVAL_S)
+    assert cluster.nodes["n1"].statistics()["touch_digests_sent"] == 2, "nothing is sent while nothing is read"
+    assert cluster.nodes["n2"].statistics()["touch_digests_sent"] == 0, "what others told of is not passed on"
+    assert cluster.ask("n1", [GET, keys[0], Level.ONE])[0] == VALUE
+
+
+@pytest.mark.parametrize(("policy", "is_busy"), [("s3fifo", False), ("s3fifo", True), ("lru", True)])
+def test_replicas_that_are_not_read_keep_hot_keys_however_fast_others_come(policy: str, is_busy: bool) -> None:
+    """What nobody reads goes after less than a second, or four seconds with ``lru``. If all that comes is read
+    (``is_busy``), the rest of the cache turns over as well."""
+    cluster = FakeCluster(3, config=Config(storage=StorageSettings(limit_bytes=4_000_000, eviction=policy)))
+    cluster.run(3.0)
+    numbers, hot = count(), [b"hot:%d" % number for number in range(10)]
+
+    def write(keys: list[bytes], wait_s: float) -> None:
+        replies = cluster.ask_many("n1", [[SET, key, RAW, bytes(8_000), Level.ALL] for key in keys], wait_s)
+        assert {reply[0] for reply in replies} == {DONE}
+
+    def newcomers(how_many: int) -> list[bytes]:
+        return [b"cold:%d" % next(numbers) for _ in range(how_many)]
+
+    while not cluster.nodes["n1"].engine.evicted:
+        write(newcomers(50), 0.05)
+    write(hot, 0.05)
+    for _ in range(40):
+        cold = newcomers(25)
+        write(cold, 0.1)
+        cluster.ask_many("n1", [[GET, key, Level.ONE] for key in [*hot, *cold][: None if is_busy else len(hot)]], 0.15)
+    assert [cluster.holders(key) for key in hot] == [["n1", "n2", "n3"]] * len(hot)
+
+
+def digests_of(cluster: FakeCluster) -> tuple[TouchDigests, FakeStore]:
+    node, store = cluster.nodes["n1"], FakeStore()
+    digests = TouchDigests(node.shared, store, lambda: node.members.placement)
+    node.shared.effects.sends.clear()
+    return digests, store
+
+
+def hashes_in(packed: bytes) -> list[int]:
+    return list(struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
+
+
+def sent_by(cluster: FakeCluster) -> list[Any]:
+    """Take the digests that the node has sent since the last call."""
+    sends = cluster.nodes["n1"].shared.effects.sends
+    messages = [message for sent in sends.values() for message in sent if message[0] == TOUCHED]
+    sends.clear()
+    return messages
+
+
+def test_a_digest_names_groups_and_goes_to_owners_alone() -> None:
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    digests, store = digests_of(cluster)
+    shared = cluster.nodes["n1"].shared
+    store.reads = [(b"", deque([5, 3, 5])), (b"\x00\x01a", deque([7 << shared.partition_shift]))]
+    digests.tick()
+    assert store.reads, "not before its time"
+    shared.now_s += INTERVAL_S
+    digests.tick()
+    messages = sent_by(cluster)
+    assert len(messages) == 2
+    for message in messages:
+        assert message[1:4] == (0, shared.clock.last, shared.digest)
+        first, hashes, second, others = message[4]
+        assert (first, second) == (b"", b"\x00\x01a")
+        assert hashes_in(hashes) == [5, 3]
+        assert hashes_in(others) == [7 << shared.partition_shift]
+    digests._touched(1, "n2", messages[0])
+    assert store.touched == [(b"", [5, 3]), (b"\x00\x01a", [7 << shared.partition_shift])]
+
+
+def test_digests_follow_the_pace_of_evictions() -> None:
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    digests, store = digests_of(cluster)
+    shared = cluster.nodes["n1"].shared
+
+    def sent_in(seconds: int, turnovers_a_second: float) -> int:
+        """Let reads and evictions go on, and housekeeping run as often as it must; return how many digests left."""
+        sent, end_s = 0, shared.now_s + seconds
+        while shared.now_s < end_s:
+            pause_s = min(0.5, max(0.05, digests.next_due_s() - shared.now_s))
+            shared.now_s += pause_s
+            store.turnovers += turnovers_a_second * pause_s
+            store.reads = [(b"", deque([5]))]
+            digests.tick()
+            sent += len(sent_by(cluster)) // 2
+        return sent
+
+    assert sent_in(100, 0.0) == 10
+    sent_in(10, 0.25)
+    assert sent_in(100, 0.25) == pytest.approx(200, rel=0.15)
+    sent_in(10, 1_000.0)
+    assert sent_in(10, 1_000.0) == pytest.approx(100, rel=0.1), "there is a bound"
+    sent_in(30, 0.0)
+    assert digests.next_due_s() == inf
+    assert sent_in(100, 0.0) == 10
+
+
+def test_what_was_read_much_is_told_in_slices() -> None:
+    """All in one turn took ten milliseconds, at the node that tells it and at each that is told."""
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    digests, store = digests_of(cluster)
+    shared = cluster.nodes["n1"].shared
+    counts = (DIGEST_LIMIT_COUNT + 10, 20, DIGEST_LIMIT_COUNT)
+    store.reads = [(b"%d" % group, deque(range(count))) for group, count in enumerate(counts)]
+    shared.now_s += INTERVAL_S
+    told: dict[bytes, list[int]] = {}
+    for left in (True, True, False):
+        digests.tick()
+        assert (digests.next_due_s() == shared.now_s) is left, "the rest is told as soon as may be"
+        fields = sent_by(cluster)[0][4]
+        hashes = {prefix: hashes_in(packed) for prefix, packed in zip(fields[::2], fields[1::2], strict=True)}
+        assert sum(map(len, hashes.values())) <= DIGEST_LIMIT_COUNT
+        for prefix, some in hashes.items():
+            told.setdefault(prefix, []).extend(some)
+    assert told == {b"%d" % group: list(range(count)) for group, count in enumerate(counts)}
+    digests.tick()
+    assert not sent_by(cluster)
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        None,
+        [b""],
+        [b"", "text"],
+        [b"", bytes(HASH_BYTES + 1)],
+        [b"", bytes(DIGEST_LIMIT_COUNT * HASH_BYTES), b"a", bytes(HASH_BYTES)],
+    ],
+)
+def test_a_malformed_digest_is_refused(fields: object) -> None:
+    digests, store = digests_of(FakeCluster(1))
+    with pytest.raises((ValueError, TypeError)):
+        digests._touched(1, "n2", (TOUCHED, 0, 0, 0, fields))
+    assert not store.touched

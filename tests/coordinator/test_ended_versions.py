@@ -1,0 +1,128 @@
+"""Versions that are demanded or invalidated after their values have ended, or where nobody has seen them."""
+
+from typing import Any
+
+import pytest
+
+from dynacache.coordinator.dispatch.requests import parse
+from dynacache.coordinator.update.conditional import prepare
+from dynacache.types import Level, WriteCondition
+from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
+from dynacache.wire.messages import (
+    DELETE,
+    DONE,
+    FLAG_METADATA,
+    GET,
+    INCREMENT,
+    INVALIDATE,
+    MISS,
+    SET,
+    VALUE,
+)
+from tests.coordinator.update.test_collection_calls import call
+from tests.fake_cluster import FakeCluster
+
+RAW = 1
+ENDS: dict[str, list[Any]] = {
+    "tag": [INVALIDATE, TAG, b"", b"t"],
+    "pattern": [INVALIDATE, PATTERN, b"", b"k*"],
+    "flush": [INVALIDATE, FLUSH, b"", b""],
+    "delete": [DELETE, b"k"],
+    "expiry": [GET, b"none"],
+}
+
+
+def put(cluster: FakeCluster, name: str, value: bytes, *tags: bytes, ttl_ms: int = 0, **options: Any) -> Any:
+    level, condition = options.get("level", Level.ALL), int(options.get("condition", 0))
+    fields = [RAW, value, level, 900, ttl_ms, 0, condition, options.get("version"), None, list(tags) or None]
+    return cluster.ask(name, [SET, b"k", *fields])
+
+
+def get(cluster: FakeCluster, name: str, level: int = Level.QUORUM) -> bytes | None:
+    reply = cluster.ask(name, [GET, b"k", level])
+    return reply[3] if reply[0] == VALUE else None
+
+
+def version_of(cluster: FakeCluster, name: str, level: int = Level.QUORUM, key: bytes = b"k") -> bytes:
+    return bytes(cluster.ask(name, [GET, key, level, 0, FLAG_METADATA])[-1]["c"])
+
+
+@pytest.mark.parametrize("before", [False, True])
+@pytest.mark.parametrize("end", ENDS)
+def test_a_version_that_has_ended_is_no_version_to_write_over(end: str, before: bool) -> None:
+    cluster = FakeCluster(3)
+    if before:
+        put(cluster, "n1", b"untagged")
+    put(cluster, "n1", b"v1", b"t", ttl_ms=400 if end == "expiry" else 0)
+    version = version_of(cluster, "n1")
+    assert cluster.ask("n2", list(ENDS[end]), 0.8)[0] in (DONE, MISS)
+    for name in cluster.nodes:
+        derived = put(cluster, name, b"from v1", version=version, condition=WriteCondition.IF_VERSION)
+        assert derived[:1] == [DONE]
+        assert derived[2] is False
+        assert get(cluster, name) is None
+
+
+def test_who_has_seen_that_a_value_has_ended_may_write_over_that() -> None:
+    cluster = FakeCluster(3)
+    put(cluster, "n1", b"untagged")
+    put(cluster, "n1", b"v1", b"t")
+    assert cluster.ask("n2", list(ENDS["tag"]), 0.8)[0] == DONE
+    version = version_of(cluster, "n1")
+    assert put(cluster, "n3", b"anew", version=version, condition=WriteCondition.IF_VERSION)[2] is True
+    assert put(cluster, "n2", b"late", version=version, condition=WriteCondition.IF_VERSION)[2] is False
+    assert get(cluster, "n1") == b"anew"
+
+
+def test_what_was_read_and_has_ended_before_the_write_is_decided_is_not_there() -> None:
+    cluster = FakeCluster(1, copies=1)
+    put(cluster, "n1", b"v1")
+    node = cluster.nodes["n1"]
+    read = cluster.record("n1", b"k")
+    assert cluster.ask("n1", list(ENDS["flush"]))[0] == DONE
+    prepared = prepare(node.shared, parse([SET, 1, b"k", RAW, b"v2", 0, 0, 0, 0, 2], 2, 500, 60_000))
+    node.gate.conditional.minter.look(prepared, node.shared.routes.route(prepared.partition), read)
+    assert not prepared.found
+
+
+# By version.
+
+
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
+def test_a_version_that_its_coordinator_has_never_seen_ends_all_the_same(level: int) -> None:
+    cluster = FakeCluster(3, repair=False)
+    for other in ("n1", "n2"):
+        cluster.cut_link("n3", other)
+    put(cluster, "n1", b"A", level=Level.QUORUM)
+    put(cluster, "n3", b"B", level=Level.ONE)
+    version = version_of(cluster, "n3", Level.ONE)
+    for node in cluster.nodes.values():
+        for target in node.hints.targets():
+            node.hints.remove(target, b"k")
+    cluster.cut.clear()
+    cluster._dial()
+    cluster.cut_link("n1", "n3")
+    assert cluster.ask("n1", [DELETE, b"k", level, 0, 0, 0, version])[0] == DONE
+    cluster.heal()
+    assert {get(cluster, name, Level.ALL) for name in cluster.nodes} == {b"A"}
+
+
+def test_of_a_collection_a_version_ends_the_members_that_it_covers() -> None:
+    cluster = FakeCluster(3)
+    call(cluster, "n1", "hash.set", [b"old", RAW, b"1", b"changed", RAW, b"1"], key=b"h")
+    version = version_of(cluster, "n2", key=b"h")
+    call(cluster, "n2", "hash.set", [b"changed", RAW, b"2", b"new", RAW, b"2"], key=b"h")
+    for name, ended in (("n3", True), ("n1", False)):
+        assert (cluster.ask(name, [DELETE, b"h", Level.QUORUM, 0, 0, 0, version])[2] is True) is ended
+        for each in cluster.nodes:
+            assert set(call(cluster, each, "hash.fields", key=b"h")) == {b"changed", b"new"}
+
+
+def test_of_a_counter_what_a_node_has_added_since_keeps_all_that_it_has_added() -> None:
+    cluster = FakeCluster(3, pinned=True)
+    for name in ("n1", "n2"):
+        cluster.ask(name, [INCREMENT, b"c", 5, Level.ALL])
+    version = version_of(cluster, "n1", key=b"c")
+    cluster.ask("n1", [INCREMENT, b"c", 1, Level.ALL])
+    assert cluster.ask("n3", [DELETE, b"c", Level.ALL, 0, 0, 0, version])[2] is True
+    assert cluster.ask("n2", [INCREMENT, b"c", 0, Level.ALL])[2] == 6

@@ -1,0 +1,81 @@
+"""The end of epochs: when nodes forget that something was invalidated."""
+
+import attrs
+import pytest
+
+from dynacache.config import Config
+from dynacache.wire.epoch_names import TAG, epoch_name
+from dynacache.wire.messages import DONE
+from tests.coordinator.test_invalidate import invalidate, put
+from tests.fake_cluster import FakeCluster
+
+
+def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
+    config = Config()
+    storage = attrs.evolve(config.storage, gc_grace_max_ms=3_700_000)
+    cluster = FakeCluster(3, attrs.evolve(config, storage=storage))
+    for node in cluster.nodes.values():
+        node.invalidator.retention_ms = 60_000
+    assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
+    cluster.run(50.0)
+    assert all(node.engine.epochs for node in cluster.nodes.values())
+    cluster.run(40.0)
+    for node in cluster.nodes.values():
+        assert not node.engine.epochs
+        assert not node.shared.catalogue.entries
+        assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"t"), 1 << 16, b""), "too old to be taken again"
+
+
+@pytest.mark.parametrize("state", ["stale", "warming"])
+def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> None:
+    """Seed 716: with all nodes apart for longer than the grace limit, only one knew the epoch, and forgot it.
+    Seed 301: a node that two such copies filled took the value from one, and refused the epoch from the other."""
+    cluster = FakeCluster(1, copies=1)
+    assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
+    node = cluster.nodes["n1"]
+    node.invalidator.retention_ms = 60_000
+    getattr(node.engine, state).add(3)
+    node.shared.now_ms += 90_000
+    node.invalidator.tick()
+    assert node.engine.epochs
+    assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"u"), node.shared.now_ms - 70_000 << 16, b"")
+    while not node.engine.is_swept:
+        node.engine.collect(node.shared.now_ms)
+    getattr(node.engine, state).clear()
+    node.invalidator.tick()
+    assert not node.engine.epochs
+    assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"v"), node.shared.now_ms - 70_000 << 16, b"")
+
+
+def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> None:
+    """Seed 4537: what it had ended was alive again, and repair brought it back to those who had let it go."""
+    cluster = FakeCluster(1, copies=1)
+    node = cluster.nodes["n1"]
+    node.invalidator.retention_ms = 60_000
+    put(cluster, "n1", b"k", b"t")
+    cluster.run(90.0)
+    assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
+    cluster.run(1.0)
+    assert node.engine.is_swept, "so the next sweep is some seconds off"
+    node.engine.stale.add(3)
+    assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"t"), node.shared.now_ms - 80_000 << 16, b"")
+    node.engine.stale.clear()
+    cluster.run(1.0)
+    assert node.engine.epochs.tags(b"").keys() == {b"t", b"u"}
+    cluster.run(25.0)
+    assert cluster.holders(b"k") == []
+    assert node.engine.epochs.tags(b"").keys() == {b"u"}
+
+
+def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:
+    cluster = FakeCluster(1, copies=1)
+    node = cluster.nodes["n1"]
+    node.invalidator.retention_ms = 60_000
+    assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
+    cluster.run(30.0)
+    assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
+    cluster.run(20.0)
+    sweeps = node.engine.sweeps
+    cluster.run(35.0)
+    assert [name for name, _ in node.shared.catalogue.entries.items()] == [epoch_name(TAG, b"", b"u")]
+    assert node.engine.sweeps == sweeps

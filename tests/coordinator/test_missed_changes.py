@@ -1,0 +1,142 @@
+"""A node that has missed a change of a collection, and has no member left, does not take the key for a free one."""
+
+from typing import Any
+
+import pytest
+
+from dynacache.errors import NotEnoughReplicas, WrongType
+from dynacache.types import Level
+from dynacache.versioning.collected import Collection, opened
+from dynacache.wire.epoch_names import TAG
+from dynacache.wire.messages import CALL, DELETE, DONE, GET, INCREMENT, NUMBER, SET
+from sim.cluster import SimulatedCluster
+from tests.coordinator.test_invalidate import invalidate
+from tests.coordinator.update.test_collection_calls import KEY, NUMBERS, call, members
+from tests.fake_cluster import FakeCluster
+
+TTL_MS = 30_000
+
+
+@pytest.fixture(params=["n1", "n3"], ids=["a gap shows it", "nothing shows it"])
+def cluster(request: pytest.FixtureRequest) -> FakeCluster:
+    """A set with the tag ``t``, of which n2 has the first and the last member, and has missed the one between."""
+    cluster = FakeCluster(3, pinned=True)
+    assert change(cluster, "n1", "set.add", [b"first"], Level.ALL, 500, TTL_MS, [b"t"]) == 1
+    cluster.cut.add(frozenset(("n1", "n2")))
+    assert change(cluster, "n1", "set.add", [b"missed"]) == 1
+    cluster.cut.clear()
+    assert change(cluster, request.param, "set.add", [b"last"]) == 1
+    assert bool(held(cluster).state.cloud) == (request.param == "n1")
+    return cluster
+
+
+def change(cluster: FakeCluster, name: str, operation: str, named: list[bytes], *fields: Any) -> Any:
+    """Return the result of an operation; no time passes for hints or repair, unless it waits for others in vain."""
+    return cluster.ask(name, [CALL, KEY, NUMBERS[operation], [named], *fields], 0.6 if Level.ONE in fields else 0.02)[2]
+
+
+def held(cluster: FakeCluster) -> Collection:
+    return opened(cluster.record("n2", KEY) or b"")
+
+
+def empty_alone(cluster: FakeCluster) -> None:
+    """Cut n2 off, and let it remove what it knows."""
+    cluster.cut_link("n2", "n1")
+    cluster.cut_link("n2", "n3")
+    assert change(cluster, "n2", "set.remove", [b"first", b"last"], Level.ONE, 500) == 2
+
+
+def healed(cluster: FakeCluster) -> set[bytes]:
+    cluster.heal()
+    cluster.run(20.0)
+    return members(cluster, "n1", level=Level.ALL)
+
+
+def test_it_asks_before_it_takes_the_last_member(cluster: FakeCluster) -> None:
+    assert change(cluster, "n2", "set.remove", [b"first", b"last"]) == 2
+    assert held(cluster).pages.count == 1
+
+
+def test_it_asks_before_it_writes_where_others_took_its_last_member(cluster: FakeCluster) -> None:
+    assert change(cluster, "n3", "set.remove", [b"first", b"last"]) == 2
+    assert held(cluster).pages.count == 0
+    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.02)[2] == WrongType.code
+    assert held(cluster).pages.count == 1
+
+
+@pytest.mark.parametrize("end", ["tag", "life"])
+def test_what_it_has_missed_keeps_its_tags_and_its_life(cluster: FakeCluster, end: str) -> None:
+    empty_alone(cluster)
+    assert change(cluster, "n2", "set.add", [b"new"], Level.ONE, 500) == 1
+    assert healed(cluster) == {b"missed", b"new"}
+    if end == "tag":
+        assert invalidate(cluster, "n1", TAG, b"t", Level.ALL)[0] == DONE
+    else:
+        cluster.run(TTL_MS / 1000)
+    assert members(cluster, "n1", level=Level.ALL) == set()
+
+
+def test_it_gives_the_key_no_other_type(cluster: FakeCluster) -> None:
+    empty_alone(cluster)
+    assert change(cluster, "n2", "list.push_right", [b"a"], Level.ONE, 500) == WrongType.code
+    assert cluster.ask("n2", [INCREMENT, KEY, 1, Level.ONE, 500], 0.6)[2] == NotEnoughReplicas.code
+    assert healed(cluster) == {b"missed"}
+
+
+def test_a_delete_frees_the_key(cluster: FakeCluster) -> None:
+    empty_alone(cluster)
+    assert cluster.ask("n2", [DELETE, KEY, Level.ONE])[0] == DONE
+    assert cluster.ask("n2", [INCREMENT, KEY, 1, Level.ONE])[::2] == [NUMBER, 1]
+
+
+def test_a_quorum_that_has_no_member_frees_the_key(cluster: FakeCluster) -> None:
+    empty_alone(cluster)
+    assert change(cluster, "n1", "set.remove", [b"missed"]) == 1
+    assert healed(cluster) == set()
+    assert change(cluster, "n2", "list.push_right", [b"a"]) == 1
+
+
+def test_an_emptied_collection_hides_nothing_that_others_wrote_meanwhile(cluster: FakeCluster) -> None:
+    cluster.cut_link("n2", "n1")
+    assert cluster.ask("n1", [SET, KEY, 1, b"value"], 0.02)[0] == DONE
+    empty_alone(cluster)
+    cluster.heal()
+    cluster.run(20.0)
+    assert cluster.ask("n2", [GET, KEY, Level.ALL])[3:] == [b"value"]
+
+
+def test_a_sloppy_quorum_adds_to_an_emptied_collection() -> None:
+    cluster = FakeCluster(5)
+    left, *others = cluster.owners(KEY)
+    assert change(cluster, others[0], "set.add", [b"a"], Level.ALL) == 1
+    for name in others:
+        cluster.kill(name)
+    cluster.run(3.0)
+    assert change(cluster, left, "set.remove", [b"a"], Level.ONE, 500) == 1
+    assert call(cluster, left, "set.add", [b"b"]) == 1
+
+
+@pytest.mark.parametrize("cluster", ["n1"], indirect=True)
+def test_no_counter_covers_a_gap_that_a_quorum_cannot_close(cluster: FakeCluster) -> None:
+    cluster.cut_link("n2", "n1")
+    cluster.cut_link("n3", "n1")
+    cluster.nodes["n3"].engine.remove(cluster.partition(KEY), KEY)  # only n1 has the missed member now
+    assert change(cluster, "n2", "set.remove", [b"first", b"last"], Level.ONE, 500) == 2
+    assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.6)[2] == WrongType.code
+    assert healed(cluster) == {b"missed"}
+
+
+@pytest.mark.parametrize("recreated_at", ["quorum", "strict_quorum"])
+def test_a_hint_that_missed_the_ttl_brings_no_expired_members_back(recreated_at) -> None:
+    cluster = SimulatedCluster.start(seed=1, nodes=4, partition_count=16)
+    cache = cluster.client()
+    cluster.fault("stop", node=cache.owners("k")["owners"][0], down_s=15)
+    cluster.advance(4)
+    cache.set_of("k").add("before")
+    cache.touch("k", 2, level="strict_quorum")  # not sent to the fallback node
+    cache.set_of("k").add("after")
+    cluster.advance(5)
+    cache.set_of("k").add("new", level=recreated_at)
+    cache.set_of("k").add("newer")
+    cluster.advance(45)
+    assert cache.set_of("k").members(level="all") == {"new", "newer"}

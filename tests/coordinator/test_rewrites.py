@@ -1,0 +1,60 @@
+"""A key that is written again after its value has ended, and before clean-up has come to it."""
+
+from typing import Any
+
+import pytest
+
+from dynacache.types import KeyChange, Level
+from dynacache.wire.epoch_names import FLUSH, epoch_name
+from dynacache.wire.messages import DELETE, ERROR, FLAG_METADATA, GET, INCREMENT, SET
+from tests.coordinator.test_key_events import told, watched
+from tests.coordinator.update.test_fills import RAW, fill, miss
+from tests.fake_cluster import FakeCluster
+
+
+def created_and_updated_ms(cluster: FakeCluster) -> tuple[int, int]:
+    metadata = cluster.ask("n1", [GET, b"k", Level.QUORUM, 0, FLAG_METADATA])[4]
+    return metadata["b"], metadata["t"]
+
+
+@pytest.mark.parametrize("name", ["n1", "n2", "n3"])
+@pytest.mark.parametrize("message", [[SET, b"k", RAW, b"new"], [DELETE, b"k"], [INCREMENT, b"k", 1]])
+def test_its_expiry_is_told_once(name: str, message: list[Any]) -> None:
+    cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
+    cluster.ask("n1", [SET, b"k", RAW, b"replaced in time", Level.ALL, 500, 50], 0.02)
+    cluster.ask("n1", [SET, b"k", RAW, b"old", Level.ALL, 500, 50], 0.02)
+    cluster.run(0.1)
+    assert told(cluster, numbers) == []
+    assert cluster.ask(name, [*message])[0] != ERROR
+    cluster.run(3.0)
+    assert [key for _, _, key in told(cluster, numbers)] == [b"k"]
+
+
+def test_the_expiry_of_a_counter_is_told_as_well() -> None:
+    cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
+    first = cluster.owners(b"k")[0]
+    cluster.ask(first, [INCREMENT, b"k", 1, Level.ALL, 500, 50], 0.02)
+    cluster.run(0.1)
+    assert told(cluster, numbers) == []
+    cluster.ask(first, [SET, b"k", RAW, b"new"])
+    assert told(cluster, numbers) == [(first, KeyChange.EXPIRE, b"k")]
+
+
+def test_it_is_created_anew_after_a_flush() -> None:
+    cluster = FakeCluster(1)
+    shared = cluster.nodes["n1"].shared
+    cluster.ask("n1", [SET, b"k", RAW, b"old"])
+    cluster.run(2.0)
+    flushed_ms = shared.now_ms - 1
+    shared.catalogue.merge(epoch_name(FLUSH, b""), flushed_ms << 16, b"")
+    cluster.ask("n1", [SET, b"k", RAW, b"new"])
+    assert created_and_updated_ms(cluster)[0] > flushed_ms
+
+
+def test_a_slow_fill_is_not_updated_before_it_is_created() -> None:
+    cluster = FakeCluster(1)
+    token = miss(cluster, "n1", b"k")
+    cluster.run(2.0)
+    fill(cluster, "n1", b"k", token)
+    created_ms, updated_ms = created_and_updated_ms(cluster)
+    assert created_ms == updated_ms

@@ -1,0 +1,44 @@
+"""The writes of a batch on their way: never apart, whatever a replica says, and started again as one."""
+
+from dynacache.cluster.placement.table import MemberState
+from dynacache.coordinator.write.batch_group import BatchGroup
+from dynacache.errors import OutOfMemory
+from dynacache.namespaces.names import qualify
+from dynacache.types import Level
+from dynacache.wire.messages import BATCH, BATCHED, SET, WRITE, WRITE_ACK
+from tests.fake_cluster import FakeCluster
+
+A, B = (qualify("", b"{cart}:" + name) for name in (b"a", b"b"))
+REQUEST = [BATCH, [[SET, A, 1, b"x"], [SET, B, 1, b"x"]], Level.QUORUM]
+
+
+def test_an_exception_to_one_record_is_one_to_all() -> None:
+    """A replica of another release may refuse a single key."""
+    cluster = FakeCluster()
+    cluster.run(3.0)
+    first, second, third = cluster.owners(A)
+    cluster.paused.update((second, third))
+    assert cluster.ask(first, [*REQUEST], 0.05) is None
+    node = cluster.nodes[first]
+    request_id, group = next((each, one) for each, one in node.shared.pending.items() if isinstance(one, BatchGroup))
+    connections = {owner: node.links.by_node[owner].connection for owner in (second, third)}
+    group.replied(connections[second], (WRITE_ACK, request_id, 0, [[1, OutOfMemory.code]]))
+    assert not group.answered, "the first record does not count alone"
+    assert sorted(node.hints.keys(second)) == [A, B]
+    group.replied(connections[third], (WRITE_ACK, request_id, 0, None))
+    assert group.answered
+
+
+def test_a_batch_starts_again_as_one_when_the_owners_change() -> None:
+    cluster = FakeCluster(4)
+    cluster.run(3.0)
+    first = cluster.owners(A)[0]
+    other = next(name for name in cluster.nodes if name != first)
+    cluster.set_state(other, MemberState.LEAVING, known_to=tuple(name for name in cluster.nodes if name != first))
+    cluster.seen.clear()
+    reply = cluster.ask(first, [*REQUEST], 2.0)
+    assert (reply[0], reply[2], len(reply[3])) == (BATCHED, None, 2)
+    writes = [message for _, _, _, message in cluster.seen if message[0] == WRITE and A in message[6]]
+    assert len(writes) > 2
+    assert all(message[7] and B in message[6] for message in writes)
+    assert all(cluster.record(owner, key) for owner in cluster.owners(A) for key in (A, B))

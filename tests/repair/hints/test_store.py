@@ -1,0 +1,332 @@
+"""The hint store: bounded, coalesced, never taken and dropped."""
+
+from random import Random
+
+import attrs
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from dynacache.config import HintConfig
+from dynacache.datatypes import sets
+from dynacache.datatypes.collections import Terms, inspect, perform
+from dynacache.datatypes.counter import increment
+from dynacache.datatypes.members import Call
+from dynacache.datatypes.operations import SET
+from dynacache.datatypes.orders import Orders
+from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES, SCAN_LIMIT, HintStore
+from dynacache.versioning import fates, packed
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.collected import opened, sealed
+from dynacache.versioning.invalidating import invalidate
+from dynacache.versioning.layout import decode
+from dynacache.versioning.sketches import gain
+
+
+def _record(value: bytes, time: int = 1, issuer: ActorIssuer | None = None) -> bytes:
+    return packed.write(None, issuer or ActorIssuer(time), time << 16, 0, 1, value, time)[1]
+
+
+def test_a_hint_is_found_while_it_exists() -> None:
+    store = HintStore(HintConfig())
+    record = _record(b"value")
+    assert store.add("a", 5, b"key", record, 10, counted=True)
+    assert store.find(b"key", 10) == record
+    assert store.delivered("a", b"key", record)
+    assert store.find(b"key", 10) is None
+    assert store.targets() == []
+    assert store.total_bytes == 0
+
+
+def test_hints_of_one_key_are_merged() -> None:
+    store = HintStore(HintConfig())
+    issuer = ActorIssuer(7)
+    first_local, first = packed.write(None, issuer, 1 << 16, 0, 1, b"1", 1)
+    _, second = packed.write(first_local, issuer, 2 << 16, 0, 1, b"2", 2)
+    store.add("a", 5, b"key", second, 10, counted=False)
+    store.add("a", 5, b"key", first, 11, counted=True)
+    ((_, hint),) = store.batch("a", 10, 1_000)
+    assert hint.record == second
+    assert hint.counted, "once counted, always counted"
+    assert hint.stored_ms == 10, "a hint's life starts with its first record"
+
+
+def test_the_budget_refuses_and_drops_nothing() -> None:
+    size = 3 + len(_record(b"x" * 100)) + HINT_OVERHEAD_BYTES
+    store = HintStore(HintConfig(target_limit_bytes=2 * size, limit_bytes=3 * size))
+    assert store.add("a", 1, b"k-1", _record(b"x" * 100), 0, counted=True)
+    assert store.add("a", 1, b"k-2", _record(b"x" * 100), 0, counted=True)
+    assert not store.add("a", 1, b"k-3", _record(b"x" * 100), 0, counted=True)
+    assert store.add("b", 1, b"k-1", _record(b"x" * 100), 0, counted=True)
+    assert not store.add("c", 1, b"k-1", _record(b"x" * 100), 0, counted=True)
+    assert store.counts() == {"a": 2, "b": 1}
+
+
+def test_the_count_limit_holds() -> None:
+    store = HintStore(HintConfig(target_limit_count=2))
+    assert [store.add("a", 1, b"%d" % index, _record(b"v"), 0, counted=False) for index in range(3)] == [
+        True,
+        True,
+        False,
+    ]
+
+
+def test_a_batch_holds_at_least_one_and_the_oldest_first() -> None:
+    store = HintStore(HintConfig())
+    for index in range(5):
+        store.add("a", 1, b"%d" % index, _record(b"x" * 100), index, counted=False)
+    assert [key for key, _ in store.batch("a", 3, 10_000)] == [b"0", b"1", b"2"]
+    assert [key for key, _ in store.batch("a", 3, 1)] == [b"0"]
+
+
+def test_hints_near_their_end_are_named_and_kept_until_removed() -> None:
+    store = HintStore(HintConfig(lifetime_ms=100))
+    store.add("a", 1, b"old", _record(b"v"), 0, counted=False)
+    store.add("a", 1, b"new", _record(b"v"), 50, counted=False)
+    assert store.ending(74, 25, 10) == []
+    ((target, key, hint),) = store.ending(75, 25, 10)
+    assert (target, key) == ("a", b"old")
+    hint.queued = True
+    assert [key for _, key, _ in store.ending(125, 25, 10)] == [b"new"], "what is queued is not named again"
+    assert store.counts() == {"a": 2}
+
+
+def test_one_look_for_ending_hints_is_bounded() -> None:
+    store = HintStore(HintConfig(lifetime_ms=100))
+    for number in range(SCAN_LIMIT + 10):
+        store.add("a", 1, b"%d" % number, _record(b"v"), 0, counted=False)
+    assert len(store.ending(100, 25, 50)) == 50
+    assert len(store.ending(100, 25, 10**6)) == SCAN_LIMIT
+
+
+def test_hints_are_found_by_key_and_summed_up_by_target() -> None:
+    store = HintStore(HintConfig())
+    store.add("a", 1, b"key", _record(b"v"), 1_000, counted=True)
+    store.add("b", 1, b"key", _record(b"v"), 2_000, counted=False)
+    store.add("b", 1, b"other", _record(b"v"), 3_000, counted=False)
+    assert [target for target, _ in store.of_key(b"key")] == ["a", "b"]
+    assert store.keys("b") == [b"key", b"other"]
+    rows = store.summary(4_000)
+    assert [(row["target"], row["hints"], row["oldest_age_ms"]) for row in rows] == [("a", 1, 3_000), ("b", 2, 2_000)]
+    assert sum(row["bytes"] for row in rows) == store.total_bytes
+
+
+_KEYS = st.sampled_from([b"a", b"b", b"c"])
+_TARGETS = st.sampled_from(["n1", "n2"])
+
+
+@given(st.lists(st.tuples(st.booleans(), _TARGETS, _KEYS, st.binary(max_size=300)), max_size=60))
+def test_accounting_equals_a_recount(steps: list[tuple[bool, str, bytes, bytes]]) -> None:
+    store = HintStore(HintConfig(target_limit_bytes=1_500, limit_bytes=2_200))
+    for time, (adding, target, key, value) in enumerate(steps, start=1):
+        if adding:
+            store.add(target, 1, key, _record(value, time), time, counted=False)
+        else:
+            store.remove(target, key)
+        assert store.total_bytes == store.recount_bytes() <= 2_200
+
+
+def test_a_key_kept_for_two_owners_is_found_whole_and_never_mints_a_dot_twice() -> None:
+    store = HintStore(HintConfig())
+    issuer = ActorIssuer(7)
+    dots = set()
+    for time, target in enumerate(["a", "b", "a", "b", "b", "a"], start=1):
+        local, _ = packed.write(store.find(b"key", 10), issuer, time << 16, 0, 1, b"%d" % time, time)
+        assert store.add(target, 5, b"key", local, time, counted=True)
+        dots.add(packed.live_dot(local))
+        if time == 4:
+            store.remove("b", b"key")
+        found = store.find(b"key", 10)
+        assert found is not None
+        assert time == 4 or found == local
+    assert len(dots) == 6
+    assert store.total_bytes == store.recount_bytes()
+
+
+def test_minting_over_a_hint_that_came_by_wire_does_not_make_the_clock_grow() -> None:
+    store = HintStore(HintConfig())
+    issuer = ActorIssuer(7)
+    store.add("a", 5, b"key", _record(b"from a peer"), 10, counted=True)
+    for time in range(2, 50):
+        local, _ = packed.write(store.find(b"key", 10), issuer, time << 16, 0, 1, b"value", time)
+        assert store.add("a", 5, b"key", local, time, counted=True)
+        assert local[3] == 2, "the peer's actor and ours"
+    assert store.total_bytes == store.recount_bytes()
+
+
+def test_a_hint_follows_what_its_holder_learns_of_the_key() -> None:
+    """Found by the simulator (seed 70): a hint outlived its successor, which every owner had evicted meanwhile."""
+    store = HintStore(HintConfig())
+    issuer = ActorIssuer(7)
+    first_local, first = packed.write(None, issuer, 1 << 16, 0, 1, b"1", 1)
+    _, second = packed.write(first_local, issuer, 2 << 16, 0, 1, b"22", 2)
+    store.add("a", 5, b"key", first, 10, counted=True)
+    store.refresh(b"other", second, 10)
+    assert store.find(b"key", 10) == first
+    store.refresh(b"key", second, 10)
+    assert store.find(b"key", 10) == second
+    assert store.total_bytes == store.recount_bytes()
+
+
+def _lives_of_a_set() -> tuple[bytes, bytes]:
+    """Return a set that ends at 10 s, and a change that begins the next at another node, 5 s later."""
+    return _life_of_a_set(5_000, b"old", 10_000), _life_of_a_set(15_000, b"new", 20_000)
+
+
+def _life_of_a_set(now_ms: int, member: bytes, expire_ms: int) -> bytes:
+    performed = perform(
+        None, b"key", SET, sets.add, [[member]], issuer=ActorIssuer(now_ms), time=now_ms << 16, now_ms=now_ms,
+        terms=Terms(first_expire_ms=expire_ms), random=Random(1), orders=Orders(), history_unknown=True,
+    )  # fmt: skip
+    assert performed.replica is not None
+    return performed.replica
+
+
+def _members(record: bytes | None, now_ms: int) -> list[bytes]:
+    call = Call(now_ms << 16, now_ms, 1, None, Random(1))
+    found: list[bytes] = inspect(record, b"key", SET, sets.list_members, [], call, Orders())
+    return found
+
+
+def test_what_a_copy_gains_removes_nothing_by_way_of_a_hint() -> None:
+    """A node was repaired by a delta whose clock covers all that it holds. Its hint for another owner took that clock
+    over without the members, and they were removed wherever it came."""
+    issuer, record, written = ActorIssuer(1), None, []
+    for time, member in enumerate([b"a", b"b", b"c", b"d"], 1):
+        performed = perform(
+            record, b"key", SET, sets.add, [[member]], issuer=issuer, time=time << 16, now_ms=time, terms=Terms(),
+            random=Random(1), orders=Orders(),
+        )  # fmt: skip
+        assert performed.local is not None
+        assert performed.replica is not None
+        record = performed.local
+        written.append((packed.wire(record), performed.replica))
+    (behind, _), _, (held, change), (whole, _) = written
+    store = HintStore(HintConfig())
+    store.add("a", 5, b"key", change, 10, counted=True)
+    store.refresh(b"key", gain(held, whole), 10)
+    hinted = store.find(b"key", 10)
+    assert hinted is not None
+    assert sorted(_members(packed.merge(packed.merge(behind, hinted), whole), 10)) == [b"a", b"b", b"c", b"d"]
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_collection_that_has_ended_does_not_live_on_with_the_next(is_late: bool) -> None:
+    """Found by the simulator (seed 1272): members of a set that had expired were in the next one under its key."""
+    old, new = _lives_of_a_set()
+    first, second = (new, old) if is_late else (old, new)
+    for way in ("add", "refresh", "find"):
+        store = HintStore(HintConfig())
+        store.add("a", 5, b"key", first, 5_000, counted=True)
+        if way == "refresh":
+            store.refresh(b"key", second, 15_000)
+        else:
+            store.add("a" if way == "add" else "b", 5, b"key", second, 15_000, counted=True)
+        assert _members(store.find(b"key", 15_000), 15_000) == [b"new"]
+        assert store.total_bytes == store.recount_bytes()
+
+
+def _writes_of_a_set(*ends_ms: int | None) -> list[tuple[bytes, bytes]]:
+    """Return what a copy holds after each of some writes, a second apart, and the change that it sends. A write gives
+    the set another end, None leaves it."""
+    issuer, record, written = ActorIssuer(1), None, []
+    for number, end_ms in enumerate(ends_ms, 1):
+        performed = perform(
+            record, b"key", SET, sets.add, [[b"%d" % number]], issuer=issuer, time=number * 1_000 << 16,
+            now_ms=number * 1_000, terms=Terms(expire_ms=end_ms), random=Random(1), orders=Orders(),
+        )  # fmt: skip
+        assert performed.local is not None
+        assert performed.replica is not None
+        record = performed.local
+        written.append((packed.wire(record), performed.replica))
+    return written
+
+
+def test_a_late_change_that_was_superseded_keeps_nothing_alive() -> None:
+    """Found by the simulator (seed 3550): a hint had none of the change that gave a set its end, and was then given the
+    one before, which was to live for ever. So what had expired came back with the hint, into the next set."""
+    (_, endless), _, (held, last) = _writes_of_a_set(0, 10_000, None)
+    store = HintStore(HintConfig())
+    store.add("a", 5, b"key", last, 3_000, counted=True)
+    store.refresh(b"key", endless, 4_000, held)
+    assert store.find(b"key", 4_000) == last
+    store.refresh(b"key", _life_of_a_set(15_000, b"new", 20_000), 15_000)
+    assert _members(store.find(b"key", 15_000), 15_000) == [b"new"]
+
+
+def test_a_late_change_ends_what_it_superseded_where_its_successor_is_known() -> None:
+    (_, first), (_, second), (held, last) = _writes_of_a_set(0, 10_000, None)
+    store = HintStore(HintConfig())
+    store.add("a", 5, b"key", first, 1_000, counted=True)
+    store.refresh(b"key", last, 3_000, held)
+    assert len(decode(store.find(b"key", 3_000) or b"").dots) == 2
+    store.refresh(b"key", second, 4_000, held)
+    assert decode(store.find(b"key", 4_000) or b"").dots.keys() == decode(last).dots.keys()
+
+
+def test_a_late_hint_has_ended_though_its_write_is_of_before() -> None:
+    """A write that nobody acknowledged becomes a hint at its deadline, as old as the write is then."""
+    old, new = _lives_of_a_set()
+    store = HintStore(HintConfig())
+    store.add("a", 5, b"key", new, 15_000, counted=True)
+    store.add("a", 5, b"key", old, 15_000, counted=False, age_ms=10_000)
+    store.add("b", 5, b"key", old, 15_000, counted=False, age_ms=10_000)
+    assert _members(store.find(b"key", 15_000), 15_000) == [b"new"]
+    assert [hint.stored_ms for _, hint in store.of_key(b"key")] == [15_000, 5_000]
+
+
+def test_a_collection_that_was_invalidated_does_not_keep_alive_what_ended_after_it() -> None:
+    """Found by the simulator (seed 7256): a set without an end had been invalidated, and the next two under its key had
+    expired; members of both were in the fourth once a hint was delivered."""
+    old, new = _lives_of_a_set()
+    endless = _life_of_a_set(1_000, b"endless", 0)
+
+    def uninvalidated(_: bytes, record: bytes) -> bytes | None:
+        return invalidate(record, lambda version: fates.GUARDED if version.time <= 2_000 << 16 else fates.ALIVE)
+
+    store = HintStore(HintConfig(), uninvalidated)
+    for now_ms, record in ((1_000, endless), (5_000, old), (15_000, new)):
+        store.add("a", 5, b"key", record, now_ms, counted=True)
+    ((_, hint),) = store.of_key(b"key")
+    assert _members(hint.record, 15_000) == [b"new"]
+    assert store.total_bytes == store.recount_bytes()
+
+
+def test_what_was_counted_before_a_counter_ended_is_not_in_the_next() -> None:
+    store = HintStore(HintConfig())
+    for now_ms, delta in ((5_000, 10), (15_000, 1)):
+        _, sent, _ = increment(None, ActorIssuer(now_ms), delta, now_ms << 16, now_ms + 5_000, now_ms, True)
+        store.add("a", 5, b"key", sent, now_ms, counted=True)
+    found = store.find(b"key", 15_000)
+    assert increment(found, ActorIssuer(7), 1, 15_001 << 16, 0, 15_001)[2] == 2
+
+
+def test_a_collection_that_leaves_nothing_makes_way_for_the_next() -> None:
+    old, new = (_never_outlived(record) for record in _lives_of_a_set())
+    for records in ((old, new), (new, old)):
+        store = HintStore(HintConfig())
+        for record in records:
+            assert store.admits("a", [(b"key", record)], 15_000)
+            assert store.add("a", 5, b"key", record, 15_000, counted=True)
+        assert store.find(b"key", 15_000) == new
+        assert store.find(b"key", 20_000) is None
+
+
+@given(st.lists(st.tuples(st.integers(0, 60), st.integers(0, 60)), min_size=1, max_size=4), st.integers(0, 60))
+@example([(10, 50), (50, 10)], 0)
+def test_what_is_admitted_together_is_taken_one_by_one(sizes: list[tuple[int, int]], spare_bytes: int) -> None:
+    """Found by the simulator (seed 2636): a stand-in took a batch without the key that grew before another shrank."""
+    store, issuer, coming = HintStore(HintConfig()), ActorIssuer(7), []
+    for place, (before, after) in enumerate(sizes):
+        local, held = packed.write(None, issuer, 1 << 16, 0, 1, bytes(before), 1)
+        store.add("a", 5, b"%d" % place, held, 10, counted=True)
+        coming.append((b"%d" % place, packed.write(local, issuer, 2 << 16, 0, 1, bytes(after), 2)[1]))
+    store.settings = HintConfig(target_limit_bytes=store.total_bytes + spare_bytes)
+    admitted = store.admits("a", coming, 10)
+    assert admitted == all(store.add("a", 5, key, record, 10, counted=True) for key, record in coming)
+
+
+def _never_outlived(record: bytes) -> bytes:
+    collection = opened(record)
+    dots = {dot: attrs.evolve(version, flags=0) for dot, version in collection.state.dots.items()}
+    return sealed(attrs.evolve(collection, state=attrs.evolve(collection.state, dots=dots)), 0)

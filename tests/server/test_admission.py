@@ -1,0 +1,132 @@
+"""Requests wait for buffer memory, in order, and stalled connections cannot keep it."""
+
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+import trio
+
+from dynacache.config import NetworkConfig
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.node.reply_sizes import ReplySizes
+from dynacache.server.admission import Admission
+from dynacache.server.transport import STALL_S, Transport
+from dynacache.types import Level
+from dynacache.wire.codec import frame_of_messages
+from dynacache.wire.messages import CALL, DONE, FLAG_METADATA, GET, RESULT, SET, STAMP, VALUE
+from tests.fake_cluster import FakeCluster
+from tests.server.harness import ScriptedCore, calling, running_loop
+from tests.server.test_transport import never, pair, quiet
+
+BUDGET, SIZE = 1_000_000, 100_000
+
+
+@asynccontextmanager
+async def limited(nodes=1):
+    """A loop with the estimates of a real node. With two nodes, that one is warming and knows no sizes."""
+    cluster = FakeCluster(nodes)
+    if nodes == 1:
+        cluster.ask("n1", [SET, b"k", 1, bytes(SIZE)])
+    else:
+        cluster.nodes["n1"].begin_warming("test")
+        cluster.nodes["n1"].shared.routes.refresh()
+    replies = {GET: lambda rid: [[VALUE, rid, 1, bytes(SIZE)]], SET: lambda rid: [[DONE, rid]], STAMP: lambda _: []}
+    async with running_loop(core=ScriptedCore(lambda message: replies[message[0]](message[1]))) as bench:
+        bench.loop.admission = Admission(bench.loop.transport, BUDGET, ReplySizes(cluster.nodes["n1"].shared).estimate)
+        yield bench
+
+
+def gets(count):
+    return [[GET, rid, b"k"] for rid in range(1, count + 1)]
+
+
+@pytest.mark.parametrize("nodes", [1, 2])
+async def test_large_reads_are_served_in_slices_and_in_order(nodes):
+    async with limited(nodes) as bench, calling(bench) as caller:
+        await caller.send(*gets(60))
+        await caller.send([SET, 61, b"k", 1, b""])
+        assert [reply[1] for reply in await caller.receive(61, 20)] == list(range(1, 62))
+        assert max(len(messages) for _, messages in bench.core.received) <= 2
+        assert not bench.loop.admission.flows
+
+
+async def test_unanswered_requests_keep_their_reservations():
+    async with limited() as bench, calling(bench) as caller:
+        bench.core.answer = lambda _: []
+        await caller.send(*gets(60))
+        await bench.until(lambda: bench.core.received)
+        await trio.sleep(0.1)
+        assert sum(len(messages) for _, messages in bench.core.received) <= 2
+
+
+async def test_a_delayed_write_keeps_its_stamp():
+    async with limited() as bench, calling(bench) as caller:
+        await caller.send([STAMP, 0, 77, True], *gets(5), [SET, 6, b"k", 1, b""])
+        await caller.receive(6)
+        assert bench.core.received[-1][1][0] == [STAMP, 0, 77]
+
+
+async def test_clients_that_never_read_make_way_for_one_that_does():
+    async with limited() as bench, AsyncExitStack() as stack:
+        stuck = [await stack.enter_async_context(calling(bench)) for _ in range(5)]
+        for connection in bench.loop.transport.by_number.values():
+            connection.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        for caller in stuck:
+            caller.stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            await caller.send(*gets(100))
+        async with calling(bench) as caller:
+            await caller.send(*gets(30))
+            assert len(await caller.receive(30, 20)) == 30
+        assert bench.loop.transport.buffered_bytes() < BUDGET // 2
+
+
+async def test_large_uploads_take_turns_and_an_abandoned_one_is_dropped():
+    request, buffered = [SET, 1, b"k", 1, bytes(BUDGET)], []
+
+    async def upload():
+        async with calling(bench) as caller:
+            await caller.send(request)
+            assert await caller.receive(1, 20) == [[DONE, 1]]
+            buffered.append(bench.loop.transport.buffered_bytes())
+
+    async with limited() as bench, calling(bench) as stuck:
+        await stuck.stream.send_all(frame_of_messages([request])[:-1])
+        await bench.until(lambda: bench.loop.admission.is_input_full)
+        async with trio.open_nursery() as nursery:
+            for _ in range(8):
+                nursery.start_soon(upload)
+        assert await stuck.closed()
+        assert max(buffered) < 2 * BUDGET
+
+
+def test_a_slow_peer_holds_writes_back_and_a_stalled_one_is_disconnected():
+    transport = Transport(NetworkConfig(port=0), never, quiet)
+    Admission(transport, BUDGET)
+    connection, theirs = pair(transport)
+    transport.send(connection, bytes(2 * BUDGET))
+    assert transport.is_replication_behind()
+    connection.progress_s -= 2 * STALL_S
+    assert not transport.is_replication_behind()
+    transport.send(connection, b"more")
+    assert not transport.by_number
+    theirs.close()
+    transport.close_everything()
+
+
+def test_estimates():
+    cluster, numbers = FakeCluster(3), {each.name: number for number, each in OPERATIONS.items()}
+    cluster.ask("n1", [SET, b"k", 1, bytes(SIZE)])
+    members = [b"%01000d" % number for number in range(100)]
+    assert cluster.ask("n1", [CALL, b"s", numbers["set.add"], [members]])[0] == RESULT
+    expected = [
+        ([GET, 1, b"k", Level.QUORUM], 1),
+        ([GET, 1, b"k", Level.ALL, 0, FLAG_METADATA], 1),
+        ([CALL, 1, b"s", numbers["set.members"], []], 1),
+        ([CALL, 1, b"s", numbers["set.size"], []], 0),
+        ([GET, 1, b"new"], 0),
+        *[(malformed, 0) for malformed in ([GET], [GET, 1, b""], [GET, 1, "text"], [GET, 1, b"\0"], [SET, 1], [CALL])],
+        ([SET, 1, b"new", 1, bytes(SIZE)], 1),
+        ([GET, 1, b"new"], 1),
+    ]
+    sizes, _, _ = ReplySizes(cluster.nodes["n1"].shared).estimate([each for each, _ in expected], BUDGET, 4096, 0)
+    assert [size // SIZE for size in sizes] == [count for _, count in expected]
