@@ -30,7 +30,7 @@ types:
     {{python}} -m mypy
 
 # What opens sockets and starts processes, and so waits more than it computes.
-outside := "tests/cli tests/processes tests/server tests/client/io"
+outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/client/io"
 
 # Run the tests that the arguments name to pytest, one after the other; or all, see below.
 test *arguments:

@@ -34,11 +34,13 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("node", "cluster"), 6),
     "entropy": 7,
     **dict.fromkeys(("server", "client.io"), 7.5),
+    "harness": 7.7,
     "cli": 8,
+    "bench": 9,
 }
 """A module has the rank of the longest prefix of its name."""
 SHELLS = ("server", "client.io")
-WORLDLY = ("entropy", *SHELLS, "cli")
+WORLDLY = ("entropy", *SHELLS, "harness", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATOR_STAND_IN = "dynacache.simulator"
@@ -130,7 +132,7 @@ def import_ranks(module: Module) -> list[str]:
     own = module.package
     if own and own not in RANKS and own != "__main__" and module.name != SIMULATOR_STAND_IN:
         breaches.append(f"package {own!r} has no rank")
-    own_rank = RANKS.get(own, 9)
+    own_rank = RANKS.get(own, 10)
     for line, name in imported_names(module):
         if name.startswith("."):
             breaches.append(f"line {line}: relative import {name}")
@@ -172,7 +174,7 @@ def schedulers_only_in_shells(module: Module) -> list[str]:
 
 
 def no_ambient_world(module: Module) -> list[str]:
-    """Outside the shells and `cli/`: no clock, randomness, socket, file, thread, process, log, or `await`."""
+    """Outside the shells and tools: no clock, randomness, socket, file, thread, process, log, or `await`."""
     if module.name in SIMULATOR_WORLDLY or (module.package in WORLDLY and module.path.parts[0] == "dynacache"):
         return []
     breaches = []

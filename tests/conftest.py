@@ -12,7 +12,7 @@ import shutil
 import pytest
 from hypothesis import HealthCheck, settings
 
-from dynacache.cli import processes
+from dynacache.harness import processes
 
 pytest_plugins = ["pytester"]
 

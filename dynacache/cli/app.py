@@ -18,7 +18,6 @@ from typing import Annotated
 from cyclopts import App, CycloptsError, Parameter
 
 from dynacache.cli.atomic_commands import append, atomic, length, range_command
-from dynacache.cli.bench_options import BenchOptions
 from dynacache.cli.commands import (
     DEFAULT_CONNECTION,
     OutputOption,
@@ -34,7 +33,7 @@ from dynacache.cli.commands import (
     ttl,
     with_client,
 )
-from dynacache.cli.demo_options import DemoOptions
+from dynacache.cli.demo.options import DemoOptions
 from dynacache.cli.invalidation_commands import flush, invalidate
 from dynacache.cli.namespace_commands import namespaces
 from dynacache.cli.observing_commands import hot, misses, scan, watch
@@ -44,10 +43,9 @@ from dynacache.cli.session import Connection
 from dynacache.cli.usage import check_global_flags, mistake
 from dynacache.errors import DynacacheError
 
-__all__ = ["app", "bench", "demo", "ping", "ready", "run", "serve"]
+__all__ = ["app", "demo", "ping", "ready", "run", "serve"]
 
 _DEMO = DemoOptions()
-_BENCH = BenchOptions()
 _EXIT_USAGE = 2
 _EXIT_INTERRUPTED = 130
 
@@ -59,6 +57,7 @@ app.command(range_command, name="range")
 app.command(mget, name=("get-many", "mget"))
 # By name: the simulator is imported when it is asked for, from a wheel or from the checkout.
 app.command("dynacache.simulator.cli:app", name="sim", help="Run simulated clusters under faults, and judge them.")
+app.command("dynacache.bench.command:bench", name="bench", help="Run benchmarks.")
 # By name too: these commands are made of the client's methods.
 for _name, _home, _help in (
     ("set-of", "set_of", "Sets: members that are there or not."),
@@ -195,14 +194,6 @@ def ready(
 @app.command
 def demo(*, options: DemoOptions = _DEMO) -> int:
     """Start a cluster, load it, kill a node, start it again, and judge every acknowledged write."""
-    from dynacache.cli.demo import director
+    from dynacache.cli.demo import run as director
 
     return director.run(options)
-
-
-@app.command
-def bench(*, options: BenchOptions = _BENCH, output: OutputOption = "table") -> int:
-    """Load a cluster and measure it, alone or side by side with Redis."""
-    from dynacache.cli.bench import running
-
-    return running.run(options, output)

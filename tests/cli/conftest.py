@@ -8,6 +8,7 @@ import pytest
 from dynacache.cli import main
 from dynacache.cli.session import Connection, client_factory
 from dynacache.cli.waiting import pausing
+from dynacache.harness.local_cluster import LocalCluster
 from tests.cli.core_client import CoreClient
 from tests.cli.fakes import FakeClient
 
@@ -28,7 +29,7 @@ def opened() -> list[Connection]:
 
 
 @pytest.fixture
-def fake_client(opened: list[Connection]) -> Iterator[FakeClient]:
+def fake_client(opened: list[Connection], monkeypatch) -> Iterator[FakeClient]:
     """A fake cluster that every command of the test talks to."""
     client = FakeClient()
 
@@ -36,6 +37,7 @@ def fake_client(opened: list[Connection]) -> Iterator[FakeClient]:
         opened.append(connection)
         return client
 
+    monkeypatch.setattr(LocalCluster, "connect", lambda *_: client)
     token = client_factory.set(open_fake)
     yield client
     client_factory.reset(token)

@@ -14,8 +14,8 @@ from dynacache.cli import atomic
 from dynacache.cli.app import app
 from dynacache.cli.serving import Flags, overrides_of
 from dynacache.cli.session import read_secret
-from dynacache.cli.traces import read_sized_trace
 from dynacache.errors import InvalidOption
+from dynacache.harness.traces import read_sized_trace
 from dynacache.server.settings import load_config
 
 

@@ -18,7 +18,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cli.processes import free_ports
+from dynacache.harness.processes import free_ports
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dynacache.cli import main
-from dynacache.cli.local_cluster import LocalCluster
-from dynacache.cli.processes import ProcessGroup
+from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.processes import ProcessGroup
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("commands")]  # they share a cluster
 Command = Callable[..., tuple[int, str]]

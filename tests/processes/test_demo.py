@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from dynacache.cli import processes
+from dynacache.harness import processes
+from tests.traces import generated_trace
 
 pytestmark = pytest.mark.processes
-EXCERPT = Path(__file__).parent.parent / "data" / "web07-excerpt.txt.xz"
-MAIN = "import sys; from dynacache.cli import main, processes; processes.PORTS = {}; sys.exit(main())"
+MAIN = "from dynacache import cli; from dynacache.harness import processes; processes.PORTS = {}; exit(cli.main())"
 """The command with the ports of this worker."""
 
 
@@ -34,9 +34,10 @@ def demo(tmp_path: Path, *options: str) -> tuple[dict[str, Any], str]:
     return figures, ran.stdout
 
 
-@pytest.mark.parametrize("options", [(), ("--trace", str(EXCERPT))], ids=["zipf", "trace"])
-def test_nothing_fails_and_nothing_is_lost(tmp_path: Path, options: tuple[str, ...]) -> None:
-    figures, shown = demo(tmp_path, *options)
+def test_nothing_fails_and_nothing_is_lost(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    trace = tmp_path_factory.mktemp("trace") / "trace.txt"
+    trace.write_bytes(b"\n".join(generated_trace()))
+    figures, shown = demo(tmp_path, "--trace", str(trace))
     for name in ("failed", "unknown", "lost_acknowledged_writes", "evicted", "wrong_values", "foreign_values"):
         assert figures[name] == 0, (name, shown)
     assert figures["availability"] == 1.0

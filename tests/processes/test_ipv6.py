@@ -8,7 +8,7 @@ import time
 import pytest
 
 from dynacache.cli import main
-from dynacache.cli.processes import ProcessGroup, free_ports
+from dynacache.harness.processes import ProcessGroup, free_ports
 
 pytestmark = pytest.mark.processes
 

@@ -5,10 +5,10 @@ import sys
 import attrs
 import pytest
 
-from dynacache.cli.bench.soak import Watch, run_phase
-from dynacache.cli.bench.soak_load import Phase
-from dynacache.cli.local_cluster import LocalCluster
-from dynacache.cli.processes import ProcessGroup
+from dynacache.bench.load.phases import Phase
+from dynacache.bench.memory.soak import Watch, run_phase
+from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.processes import ProcessGroup
 
 pytestmark = [pytest.mark.processes, pytest.mark.alone]
 LIMIT = 96 * 2**20

@@ -19,9 +19,9 @@ from typing import Any
 import attrs
 import pytest
 
-from dynacache.cli.demo.journal import Journal
-from dynacache.cli.demo.verdict import Verdict, acknowledged_keys, judge
-from dynacache.cli.demo.workload import Counts
+from dynacache.harness.checker import Verdict, acknowledged_keys, judge
+from dynacache.harness.journal import Journal
+from dynacache.harness.workload import Counts
 from tests.processes.namespace_load import key_of
 from tests.processes.namespaces import Lab, NamespacesRefused, lab_of, opened_in
 from tests.processes.nodes import ROOT, Caller, until

@@ -12,11 +12,11 @@ applied; *lost* as in `verdict`; *availability* the share of requests that were 
 from collections.abc import Mapping
 from typing import Any
 
-from dynacache.cli.demo.verdict import Verdict
-from dynacache.cli.demo.workload import Counts
-from dynacache.cli.demo_options import DemoOptions
-from dynacache.cli.local_cluster import LocalCluster
-from dynacache.cli.processes import ProcessGroup
+from dynacache.cli.demo.options import DemoOptions
+from dynacache.harness.checker import Verdict
+from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.processes import ProcessGroup
+from dynacache.harness.workload import Counts
 
 __all__ = ["figures_of", "passed", "print_how_to_use", "print_verdict"]
 

@@ -14,8 +14,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.cli.local_cluster import LocalCluster
-from dynacache.cli.processes import StartFailed
+from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.processes import StartFailed
 
 __all__ = ["OVERTIME_S", "Scaling"]
 

@@ -7,11 +7,11 @@ import attrs
 import pytest
 
 from dynacache.cli.demo import report
-from dynacache.cli.demo.verdict import Verdict
-from dynacache.cli.demo.workload import Counts
-from dynacache.cli.demo_options import DemoOptions
-from dynacache.cli.local_cluster import LocalCluster
-from dynacache.cli.processes import ProcessGroup
+from dynacache.cli.demo.options import DemoOptions
+from dynacache.harness.checker import Verdict
+from dynacache.harness.local_cluster import LocalCluster
+from dynacache.harness.processes import ProcessGroup
+from dynacache.harness.workload import Counts
 
 VERDICT = Verdict(10, 5, 0, 0, 0, 0, ())
 

@@ -1,9 +1,7 @@
 """``lru`` stays close to the exact one, in full shards and in nearly empty ones, and in queues of its own."""
 
-import lzma
 import random
 from collections import OrderedDict
-from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -12,8 +10,7 @@ from hypothesis import strategies as st
 from dynacache.storage.eviction.recency import DRAW_COUNT, POOL_COUNT, BucketLru, SampledLru
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
-
-TRACE = Path(__file__).parent.parent.parent / "data" / "web07-excerpt.txt.xz"
+from tests.traces import generated_trace
 
 
 def exact_hits(keys: list[bytes], capacity: int, moves: bool = True) -> int:
@@ -33,11 +30,10 @@ def exact_hits(keys: list[bytes], capacity: int, moves: bool = True) -> int:
 
 @pytest.mark.parametrize("whole", [True, False])
 @pytest.mark.parametrize(("shards", "capacity"), [(16, 300), (16, 1_000), (1024, 200), (1024, 1_000)])
-def test_the_hit_ratio_on_a_recorded_trace_is_within_a_point_of_exact_lru(
+def test_the_hit_ratio_on_a_web_like_trace_is_within_a_point_of_exact_lru(
     whole: bool, shards: int, capacity: int
 ) -> None:
-    with lzma.open(TRACE, "rb") as file:
-        keys = file.read().split()
+    keys = generated_trace()
     store = Store("lru", shards, whole, limit_bytes=1 << 21)
     hits = sum(store.request(key, capacity) for key in keys)
     assert abs(hits - exact_hits(keys, capacity)) / len(keys) < 0.01

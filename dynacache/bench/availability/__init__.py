@@ -1,0 +1,1 @@
+"""Availability under load: scaling, node restarts, and a full cluster with a node down."""

@@ -1,0 +1,139 @@
+"""What a member costs in memory beside itself, and what is left of it when it has gone.
+
+What: ``python -m dynacache.bench.collections.memory`` fills the core of one node with collections of one type and size,
+and prints how the process grew; then it removes every member, and lets the horizon pass. `measure` runs it as a child.
+
+Invariant: members come and go by the requests that clients send. Payload is the bytes of members, values and scores
+alone, so keys and all that is kept for a collection as a whole count as cost of its members. Time is virtual: the
+horizon is the one of the node's own settings.
+
+Why a child for each case: memory that another case has freed would be used again and make members look free.
+"""
+
+import gc
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import attrs
+
+from dynacache.bench.collections.clients import RedisClient
+from dynacache.bench.collections.requests import MEMBER_BYTES, fill, removal
+from dynacache.bench.core_node import CoreNode
+from dynacache.harness.processes import StartFailed
+from dynacache.harness.resources import resident_bytes
+from dynacache.server.collector import calm
+from dynacache.wire.messages import CALL, DELETE, DONE, RESULT
+
+__all__ = ["PAYLOAD_BYTES", "MemberFigures", "main", "measure", "measure_redis", "run_here"]
+
+PAYLOAD_BYTES = {
+    "set": MEMBER_BYTES,
+    "hash": MEMBER_BYTES + 1,
+    "sorted_set": MEMBER_BYTES + 8,
+    "list": MEMBER_BYTES,
+    "bitmap": 0,
+    "hyperloglog": 0,
+}
+"""Of one member, by type; a bit and an item that is only counted have none."""
+
+_MEMBERS = 20_000
+"""Of all collections together, if one has not more."""
+_TURN_S = 0.001
+_HORIZON_TURNS = 50
+
+
+@attrs.frozen
+class MemberFigures:
+    """Bytes for each member, above its payload."""
+
+    type_name: str
+    size: int
+    resident: float
+    """As the system counts them."""
+    accounted: float
+    """As the store does."""
+    removed: float
+    """What is left of a collection when all its members are removed: bytes of its tombstone."""
+    after_horizon: int
+    """Tombstones, and anything else that is remembered of these keys, when the horizon has passed."""
+
+
+def measure(type_name: str, size: int) -> MemberFigures:
+    """Measure in a child process; raises StartFailed."""
+    command = [sys.executable, "-m", "dynacache.bench.collections.memory", type_name, str(size)]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    if ended.returncode:
+        raise StartFailed(f"the fill ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
+    return MemberFigures(**json.loads(ended.stdout))
+
+
+def measure_redis(client: RedisClient, type_name: str, size: int) -> float:
+    """Return the same of Redis, as it accounts for one such collection. Raises StartFailed."""
+    key = f"memory:{type_name}:{size}".encode()
+    for asked in fill(type_name, key, size):
+        client.ask(key, [asked], True)
+    return round(client.size_bytes(key) / size - PAYLOAD_BYTES[type_name], 1)
+
+
+def run_here(type_name: str, size: int, members: int = _MEMBERS) -> MemberFigures:
+    """Measure in this process."""
+    core = CoreNode.with_room_for(max(members, size))
+    core.settle()
+    keys = [b"%s:%08d" % (type_name.encode(), number) for number in range(max(members // size, 1))]
+    calm()
+    usage = core.node.engine.usage
+    tombstones = usage().tombstones_bytes
+    resident, accounted = resident_bytes() or 0, usage().total_bytes
+    for key in keys:
+        for asked in fill(type_name, key, size):
+            _ask(core, (CALL, 1, key, asked.call, asked.arguments))
+    core.settle()
+    gc.collect()
+    total = size * len(keys)
+    grown = (resident_bytes() or 0) - resident, usage().total_bytes - accounted
+    for key in keys:
+        for message in _removals(type_name, key, size):
+            _ask(core, message)
+    removed = usage().tombstones_bytes - tombstones
+    core.now_s += core.node.config.storage.gc_grace_max_ms / 1000
+    for _ in range(_HORIZON_TURNS):
+        core.pass_time()
+        core.turn()
+    core.settle()
+    left = core.node.engine.statistics()
+    return MemberFigures(
+        type_name=type_name,
+        size=size,
+        resident=round(grown[0] / total - PAYLOAD_BYTES[type_name], 1),
+        accounted=round(grown[1] / total - PAYLOAD_BYTES[type_name], 1),
+        removed=round(removed / len(keys), 1),
+        after_horizon=left.entries + left.tombstones + left.ghosts,
+    )
+
+
+def _removals(type_name: str, key: bytes, size: int) -> Iterator[tuple[object, ...]]:
+    """Yield requests that take every member away; bits and items go with their key."""
+    if type_name in ("bitmap", "hyperloglog"):
+        yield DELETE, 1, key
+    else:
+        for call, arguments in removal(type_name, size):
+            yield CALL, 1, key, call, arguments
+
+
+def _ask(core: CoreNode, message: tuple[object, ...]) -> None:
+    core.now_s += _TURN_S
+    replies, _, _ = core.turn(message)
+    if replies[-1][0] not in (RESULT, DONE):
+        raise StartFailed(f"a node refused a request: {replies[-1]}")
+
+
+def main(arguments: list[str]) -> int:
+    """Measure as the arguments say and print the figures."""
+    print(json.dumps(attrs.asdict(run_here(arguments[0], int(arguments[1])))))
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

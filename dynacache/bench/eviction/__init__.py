@@ -1,0 +1,1 @@
+"""Hit ratios of the eviction policies on request traces."""

@@ -1,0 +1,1 @@
+"""The cost and promptness of mass expiry."""

@@ -1,0 +1,1 @@
+"""Memory overhead per entry, and adherence to the memory limit."""

@@ -1,0 +1,1 @@
+"""The traffic and CPU cost of anti-entropy."""

@@ -1,0 +1,1 @@
+"""Throughput and latency of GET and SET, compared with Redis."""

@@ -1,1 +1,0 @@
-"""Load: a generator in a process of its own, the systems it drives, and the comparison of their figures."""

@@ -1,0 +1,58 @@
+"""Read every key that has an acknowledged write at quorum.
+
+What: `read_back` fetches keys through a few threads and turns each answer into a `Reading` for the verdict.
+
+Invariant: the first answer for each key is what counts. An error, or a miss for any reason but eviction, leaves the key
+unreadable. A miss of which the nodes say that they do not know is no answer: one of them is being filled again, or was
+too slow to be heard. It is asked again, `_ASKED_COUNT` times in all, and counts then.
+"""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from dynacache.client.io.blocking.client import Client
+from dynacache.errors import DynacacheError
+from dynacache.harness.checker import Reading
+from dynacache.harness.journal import Stamp, read_stamp
+from dynacache.types import MissReason
+
+__all__ = ["read_back", "read_key"]
+
+_THREADS = 8
+_ASKED_COUNT = 20
+_PAUSE_S = 0.5
+_UNDECIDED = (MissReason.UNKNOWN, MissReason.UNREPAIRED)
+
+
+def read_back(client: Client, keys: Sequence[bytes], positions: Sequence[int]) -> Mapping[int, Reading]:
+    """One reading for each position in `keys`."""
+    with ThreadPoolExecutor(_THREADS, "read back") as pool:
+        readings = pool.map(lambda position: read_key(client, keys[position]), positions, chunksize=64)
+        return dict(zip(positions, readings, strict=True))
+
+
+def read_key(client: Client, key: bytes, wait: Callable[[float], None] = time.sleep) -> Reading:
+    """Read one key with its siblings; ``wait`` passes the seconds until it is asked again."""
+    try:
+        fetched = client.fetch(key, level="quorum", siblings=True)
+        for _ in range(_ASKED_COUNT - 1):
+            if fetched.found or fetched.miss_reason not in _UNDECIDED:
+                break
+            wait(_PAUSE_S)
+            fetched = client.fetch(key, level="quorum", siblings=True)
+    except DynacacheError as error:
+        return Reading(error=f"{type(error).__name__}: {error}")
+    if not fetched.found:
+        reason = fetched.miss_reason
+        name = "no reason" if reason is None else reason.name.lower()
+        return Reading(evicted=reason == MissReason.EVICTED, error=f"a miss ({name})")
+    stamps: list[Stamp] = []
+    foreign = False
+    for value in (fetched.value, *(sibling.value for sibling in fetched.siblings)):
+        found = read_stamp(value)
+        if found is None:
+            foreign = True
+        elif found not in stamps:
+            stamps.append(found)
+    return Reading(tuple(stamps), foreign)

@@ -1,0 +1,3 @@
+from tests.cli.conftest import command, fake_client, opened
+
+__all__ = ["command", "fake_client", "opened"]
