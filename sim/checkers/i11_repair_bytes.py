@@ -4,6 +4,9 @@ What: in each phase in which no process ends, repair sends at most ``BYTES_A_DIF
 difference, ``BYTES_AN_EXCHANGE`` for each exchange, and ``FIXED_BYTES`` for walks. In the phase ``rest``, when nobody
 asks anything and nothing is wrong, an exchange costs ``BYTES_AT_REST`` and no record crosses the network.
 
+An entry that only one owner has forgotten is a difference too. It is never repaired, and costs one look per walk
+interval.
+
 A collection may be larger than any value. Where two owners differ in one, it goes there whole and comes back merged,
 once for each two owners and for each difference found. Of a large one (``is_large``) that is so only between stale
 copies that meet; others bring it together by its differences, which cost repair nothing.
@@ -24,6 +27,7 @@ from dynacache.versioning.sketches import is_large
 
 from ..recording.evidence import Evidence, Traffic, Violation
 from ..recording.history import StoreCause
+from .exemptions import exempt
 
 __all__ = [
     "BYTES_AN_EXCHANGE",
@@ -77,6 +81,9 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     allowed += _sent_whole_bytes(evidence, traffic, value_bytes) + _brought_bytes(evidence, traffic)
     allowed += BYTES_A_STALE_PARTITION * sum(about["partitions"] for _, about in _caught_up(evidence, traffic))
     if traffic.phase not in _WITHOUT_ENDS or traffic.repair_bytes <= allowed:
+        return []
+    forgotten_bytes = BYTES_A_DIFFERENCE * traffic.forgotten
+    if exempt("I11", "entries behind a watermark", traffic.repair_bytes <= allowed + forgotten_bytes):
         return []
     text = (
         f"repair took {traffic.repair_bytes} bytes in phase {traffic.phase} for {traffic.differences} differences, "

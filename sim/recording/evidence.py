@@ -289,6 +289,8 @@ class Traffic:
     """Differences that repair found."""
     exchanges: int = 0
     """Exchanges that were begun."""
+    forgotten: int = 0
+    """Differences that repair found and left, because one side has forgotten the entry behind its watermark."""
 
 
 @attrs.frozen

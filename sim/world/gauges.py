@@ -132,6 +132,7 @@ def repair_spent(nodes: Iterable[Node]) -> dict[str, int]:
     return {
         "repair_bytes": sum(each.bytes_sent for each in counters),
         "differences": sum(each.differences for each in counters),
+        "forgotten": sum(each.forgotten_differences for each in counters),
         "exchanges": sum(each.exchanges for each in counters),
     }
 

@@ -58,6 +58,8 @@ class ExchangeCounters:
     leaves_differing: int = 0
     entries_listed: int = 0
     differences: int = 0
+    forgotten_differences: int = 0
+    """Entries that were not copied because the side that lacks them has a watermark."""
     records_sent: int = 0
     records_received: int = 0
     witnessed: int = 0

@@ -76,11 +76,13 @@ class Decisions:
             their, their_key = theirs.get(fingerprint, (None, None))
             key = our_key or their_key
             action = decide(our, their, has_room(our_room, key), has_room(self.their_room, key))
+            only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
             if action == LEAVE:
+                ground.counters.forgotten_differences += watermark > 0
                 continue
             leaf = ground.forest.node(partition, level, fingerprint >> 64 - level)
-            only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
             if only and key and self._is_below(partition, only, key, watermark):
+                ground.counters.forgotten_differences += 1
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
                     self._verify(partition, leaf, key, our)
                 continue

@@ -275,6 +275,24 @@ def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy() -> None:
     assert set(world.kinds) == {COMPARE, COMPARED}
 
 
+def test_entries_behind_a_watermark_are_not_listed_again() -> None:
+    world = World(storage=ROOMY)
+    keys = [b"key%d" % index for index in range(20)]
+    for key in keys:
+        world.write(key, b"value", "a")
+    world.run(30)
+    forgetful = world.owners["b"]
+    for key in keys:
+        forgetful.engine.evict(forgetful.partition(key), key)
+        forgetful.engine.inherit_watermark(forgetful.partition(key), forgetful.now_ms << 16)
+    world.run(100)
+    assert world.total("forgotten_differences") >= len(keys)
+    world.forget_traffic()
+    world.run(300)
+    assert set(world.kinds) == {COMPARE, COMPARED}
+    assert _values(forgetful, keys) == [None] * len(keys)
+
+
 def test_settled_differences_cost_nothing_under_writes_either() -> None:
     world = World(storage=TIGHT)
     for index in range(1500):

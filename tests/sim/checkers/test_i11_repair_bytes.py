@@ -42,6 +42,12 @@ def test_a_phase_that_cost_too_much_is_found() -> None:
     assert ["in phase rest" in violation.text for violation in check(evidence(restless))] == [True]
 
 
+def test_a_forgotten_entry_may_cost_one_difference() -> None:
+    rest = Traffic("rest", 9.0, 10.0, {}, {}, 2 * BYTES_AT_REST + BYTES_A_DIFFERENCE, 0, 2, forgotten=1)
+    assert check(evidence(rest)) == []
+    assert len(check(evidence(attrs.evolve(rest, repair_bytes=rest.repair_bytes + 1)))) == 1
+
+
 def test_records_at_rest_are_found() -> None:
     for name in ("WRITE", "RECORDS", "PULL"):
         restless = Traffic("rest", 10.0, 20.0, {name: 1, "DATAGRAM": 9})
