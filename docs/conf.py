@@ -1,4 +1,4 @@
-"""How the documentation is built: Sphinx with furo and MyST, offline, warnings as errors (`just docs`)."""
+"""Sphinx configuration for the manual (`just docs`)."""
 
 import ast
 import inspect
@@ -43,7 +43,7 @@ html_copy_source = False
 
 
 def attribute_docs(section: type) -> dict[str, str]:
-    """The text below each field of a class, by the field's name."""
+    """Return the docstring of each field of a class."""
     body = ast.parse(inspect.getsource(section)).body[0].body
     return {
         field.target.id: " ".join(inspect.cleandoc(text.value.value).split())
@@ -53,10 +53,10 @@ def attribute_docs(section: type) -> dict[str, str]:
 
 
 class ConfigSections(SphinxDirective):
-    """Every option of the configuration with its default and its paragraph, from the classes themselves."""
+    """Lists every configuration option with its default and docstring."""
 
     def run(self) -> list[nodes.Node]:
-        """Write the options as Markdown definitions and have them parsed."""
+        """Render the options as a Markdown definition list."""
         from dynacache.config import Config
 
         lines: list[str] = []
@@ -72,7 +72,7 @@ class ConfigSections(SphinxDirective):
 
     @staticmethod
     def shown(default: Any) -> str:
-        """A default as it would be written in a file."""
+        """Format a default as TOML."""
         if default is None:
             return "none"
         if isinstance(default, tuple | list):
@@ -81,7 +81,7 @@ class ConfigSections(SphinxDirective):
 
 
 WRAPPED = (r"^(?:[~\w.]*\.)?Call\[(.*)\]$", r"^.*Generator\[.*Call\[.*?\]\], .*?list\[.*?\], (.*)\]$")
-"""What operations build: one call, or several."""
+"""Internal return types that wrap an operation's result."""
 SHORTER = {
     r"\*\*options: \S*Unpack\[\S*Writing\]": "**options: ttl, tags, level, timeout",
     r"\*\*options: \S*Unpack\[\S*Reading\]": "**options: level, timeout",
@@ -91,7 +91,7 @@ SHORTER = {
 
 
 def plain_returns(app: Sphinx, what: str, name: str, thing: Any, options: Any, signature: str, returns: str) -> Any:
-    """Operations are built as calls and carried to their end: show what the caller gives and gets."""
+    """Show an operation's signature as the caller sees it."""
     for wrapped in WRAPPED:
         returns = re.sub(wrapped, r"\1", returns) if returns else returns
     for long, short in SHORTER.items():
@@ -100,6 +100,6 @@ def plain_returns(app: Sphinx, what: str, name: str, thing: Any, options: Any, s
 
 
 def setup(app: Sphinx) -> None:
-    """Register what is ours."""
+    """Register the extensions above."""
     app.add_directive("config-sections", ConfigSections)
     app.connect("autodoc-process-signature", plain_returns)

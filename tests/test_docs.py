@@ -1,134 +1,136 @@
-"""The documentation says what the code says: paths exist; tables of codes, levels and messages agree with the code.
-
-Whether the pages build is `just docs`; here is what a build cannot see.
-"""
+"""The manual agrees with the code: its tables are complete, and the paths, options and commands it names exist."""
 
 import re
+import shlex
 from pathlib import Path
 
+import attrs
 import pytest
 
 from dynacache import Bitmap, Counter, Hash, HyperLogLog, List, SetOf, SortedSet, errors
-from dynacache.datatypes.arguments import REQUIRED
-from dynacache.datatypes.operations import OPERATIONS, Operation
+from dynacache.cli.app import app
+from dynacache.config import Config
+from dynacache.config.storage import EVICTION_POLICIES
+from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
 from dynacache.wire import messages
 from sim.faults.schedule import FAULT_KINDS
 
 ROOT = Path(__file__).resolve().parent.parent
-COLLECTIONS = ("Sets", "Hashes", "Sorted sets", "Lists", "Bitmaps", "HyperLogLogs")
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
+each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+
+
+def read(path: Path) -> str:
+    return path.read_text(encoding="utf-8")
+
+
+def table(page: str, heading: str) -> list[list[str]]:
+    """Return the body of the first table under a heading."""
+    text = read(ROOT / "docs" / page).split(f"# {heading}\n", 1)[1]
+    rows = re.search(r"(?:^\|.*\|\n)+", text, re.MULTILINE)[0]
+    return [[cell.strip() for cell in line.strip("|").split("|")] for line in rows.splitlines()[2:]]
+
+
+def names(text: str) -> list[str]:
+    return re.findall(r"`([\w.*-]+)`", text)
+
+
+def column(page: str, heading: str, index: int = 0) -> list[str]:
+    return [name for row in table(page, heading) for name in names(row[index])]
 
 
 def error_classes(root: type[errors.DynacacheError] = errors.DynacacheError) -> list[type[errors.DynacacheError]]:
-    """The whole tree under `root`, itself included."""
     return [root, *(found for child in root.__subclasses__() for found in error_classes(child))]
 
 
-def table_rows(page: str, heading: str) -> list[list[str]]:
-    """The cells of the first table under a heading of a page, without its two header lines."""
-    text = (ROOT / page).read_text(encoding="utf-8").split(f"{heading}\n", 1)[1]
-    rows = re.search(r"(?:^\|.*\|\n)+", text, re.MULTILINE)
-    assert rows is not None, f"no table under {heading!r} in {page}"
-    return [[cell.strip() for cell in line.strip("|").split("|")] for line in rows[0].splitlines()[2:]]
+def source_files() -> list[Path]:
+    return sorted((ROOT / "dynacache").rglob("*.py"))
 
 
-def named_paths(text: str) -> list[str]:
-    """Paths of the project that a page names in code spans."""
-    return re.findall(r"`((?:dynacache|sim|tests|docs|\.ci)/[\w./-]*)", text)
+@each_page
+def test_paths_and_links_exist(page: Path) -> None:
+    paths = [ROOT / path for path in re.findall(r"`((?:dynacache|sim|tests|docs|\.ci)/[\w./-]*)", read(page))]
+    paths += [page.parent / link for link in re.findall(r"\]\(([\w./-]+)[#)]", read(page))]
+    assert [path for path in paths if not path.exists() and "_build" not in path.parts] == []
 
 
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_every_path_a_page_names_exists(page: Path) -> None:
-    # `dynacache/a/b.py` and `tests/a/test_b.py` stand for any module.
-    paths = [path for path in named_paths(page.read_text(encoding="utf-8")) if "/a/" not in path]
-    assert [path for path in paths if not (ROOT / path).exists()] == []
+@each_page
+def test_options_exist(page: Path) -> None:
+    sections = {field.name: field.type for field in attrs.fields(attrs.resolve_types(Config))}
+    events = column("reference/log-events.md", "Log events")
+    for name in set(names(read(page))) - set(events):
+        section, _, option = name.partition(".")
+        is_package = (ROOT / "dynacache" / section / option).is_dir()
+        if section in sections and option and not is_package:
+            assert option in attrs.fields_dict(sections[section]), name
 
 
-def test_named_paths_are_found() -> None:
-    assert named_paths("see `dynacache/no/such.py`, `sim/x.py` and `tests/x.py::test_y`, not `a/b`") == [
-        "dynacache/no/such.py",
-        "sim/x.py",
-        "tests/x.py",
-    ]
+@each_page
+def test_commands_parse(page: Path) -> None:
+    for block in re.findall(r"^```sh\n(.*?)^```", read(page), re.DOTALL | re.MULTILINE):
+        for line in re.findall(r"(?:^|bin/)dynacache ([^<\n]*)", block, re.MULTILINE):
+            app.parse_args(shlex.split(line, comments=True), exit_on_error=False, print_error=False)
 
 
-def test_every_exit_code_is_in_the_table() -> None:
-    documented: dict[str, int] = {}
-    for code, _, names in table_rows("docs/operations.md", "## Exit codes"):
-        documented |= dict.fromkeys(re.findall(r"`(\w+)`", names), int(code))
+def test_every_command_is_listed() -> None:
+    commands = {name for name in app if not name.startswith("-")} - {"mget"}  # an alias of get-many
+    assert set(column("reference/cli.md", "Commands", 1)) == commands
+
+
+def test_every_exit_code_is_listed() -> None:
+    documented = {name: int(row[0]) for row in table("reference/cli.md", "Exit codes") for name in names(row[2])}
     for error in error_classes():
-        # A leaf that the table does not name ends as its nearest named ancestor does.
-        named = next((base.__name__ for base in error.__mro__ if base.__name__ in documented), None)
-        assert error.exit_code == (documented[named] if named else 1), error.__name__
+        # An error that is not listed has the code of its nearest listed ancestor.
+        expected = next((documented[base.__name__] for base in error.__mro__ if base.__name__ in documented), 1)
+        assert error.exit_code == expected, error.__name__
 
 
-def test_every_level_is_in_the_table() -> None:
-    documented = [row[0].strip("`") for row in table_rows("docs/client.md", "## Levels")]
-    assert documented == [level.name.lower() for level in Level]
+def test_errors_are_listed_under_their_base_class() -> None:
+    for base, leaves, _ in table("guides/client.md", "Errors"):
+        for leaf in names(leaves):
+            assert issubclass(getattr(errors, leaf), getattr(errors, *names(base))), leaf
 
 
-def test_every_event_of_the_log_is_in_the_table() -> None:
-    documented = {
-        name
-        for row in table_rows("docs/events.md", "# Events in the log")
-        for name in re.findall(r"`([\w.*]+)`", row[0])
-    }
-    code = "".join(path.read_text(encoding="utf-8") for path in sorted((ROOT / "dynacache").rglob("*.py")))
-    noted = {name for call in re.findall(r"\b[Nn]ote\(([^)]*)", code) for name in re.findall(r'"(\w+\.\w+)"', call)}
-    # Made of a state's name at run time.
-    noted |= {"membership.*", "ring.removing", "ring.removed", "ring.own_place_left", "ring.own_place_removed"}
-    assert len(noted) > 30
-    assert documented == noted
+@pytest.mark.parametrize(
+    ("page", "heading", "expected"),
+    [
+        ("guides/consistency.md", "Consistency levels", [level.name.lower() for level in Level]),
+        ("guides/inspecting.md", "Miss reasons", [reason.name.lower() for reason in MissReason]),
+        ("guides/namespaces.md", "Settings", set(attrs.fields_dict(NamespaceSettings)) - {"unknown"}),
+        ("operations/memory.md", "Eviction policies", EVICTION_POLICIES),
+        ("internals/simulator.md", "Faults", FAULT_KINDS),
+    ],
+    ids=["levels", "miss reasons", "namespace settings", "eviction policies", "faults"],
+)
+def test_table_is_complete(page, heading, expected) -> None:
+    assert sorted(column(page, heading)) == sorted(expected)
 
 
-@pytest.mark.parametrize(("code", "heading"), list(enumerate(COLLECTIONS, 1)))
-def test_every_operation_of_a_collection_is_in_its_table(code: int, heading: str) -> None:
-    documented = [row[:2] for row in table_rows("docs/types.md", f"## {heading}")]
-    operations = [operation for operation in OPERATIONS.values() if operation.type_code == code]
-    assert documented == [[f"`{signature(one)}`", " ".join((one.operate.__doc__ or "").split())] for one in operations]
+def test_every_log_event_is_listed() -> None:
+    code = "".join(map(read, source_files()))
+    logged = {name for call in re.findall(r"\b[Nn]ote\(([^)]*)", code) for name in re.findall(r'"(\w+\.\w+)"', call)}
+    # These names are built at run time.
+    logged |= {"membership.*", "ring.removing", "ring.removed", "ring.own_place_left", "ring.own_place_removed"}
+    assert set(column("reference/log-events.md", "Log events")) == logged
 
 
-def signature(operation: Operation) -> str:
-    """Name and arguments, with what stands for those that are left out."""
-    arguments = [one.name if one.default is REQUIRED else f"{one.name}={one.default}" for one in operation.parameters]
-    return f"{operation.name.split('.')[1]}({', '.join(arguments)})"
+def test_every_checker_has_an_invariant() -> None:
+    checked = {f"I{int(path.name[1:3])}" for path in (ROOT / "sim/checkers").glob("i[0-9][0-9]_*.py")}
+    assert {row[0] for row in table("internals/simulator.md", "Invariants")} == checked
 
 
-def test_every_kind_of_fault_is_in_the_table() -> None:
-    rows = table_rows("docs/simulator.md", "## What can go wrong")
-    assert sorted(name for row in rows for name in code_spans(row[0])) == sorted(FAULT_KINDS)
-
-
-def test_every_checker_is_in_the_table_of_its_invariant() -> None:
-    rows = table_rows("docs/invariants.md", "## Promises of the system")
-    named = {row[0]: re.findall(r"`sim/checkers/(i\d\d_\w+)\.py`", row[4]) for row in rows}
-    checkers = sorted(path.stem for path in (ROOT / "sim/checkers").glob("i[0-9][0-9]_*.py"))
-    assert checkers == sorted(name for names in named.values() for name in names)
-    assert all(f"I{int(name[1:3])}" == number for number, names in named.items() for name in names)
-
-
-def test_every_operation_on_collections_is_in_the_table_of_its_type() -> None:
+def test_every_collection_method_is_listed() -> None:
     documented: dict[str, set[str]] = {}
-    for redis, ours, _ in table_rows("docs/collections.md", "## Coming from Redis"):
+    for redis, ours in table("reference/redis.md", "Commands"):
         if redis.startswith("**"):
-            names = documented.setdefault(ours, set())
+            section = documented.setdefault(ours, set())
         else:
-            names.update(code_spans(ours))
+            section.update(names(ours))
     for handle in (SetOf, Hash, SortedSet, List, Bitmap, HyperLogLog, Counter):
         maker = "set_of" if handle is SetOf else handle.type_name
         methods = {name for name, value in vars(handle).items() if callable(value) and not name.startswith("_")}
-        assert methods <= documented[f"`cache.{maker}(key)`"], methods - documented[f"`cache.{maker}(key)`"]
-
-
-def test_every_reason_of_a_miss_is_in_the_table() -> None:
-    documented = {name for row in table_rows("docs/client.md", "## Misses have reasons") for name in code_spans(row[0])}
-    assert documented == {reason.name.lower() for reason in MissReason}
-
-
-def code_spans(text: str) -> list[str]:
-    """What stands between single backticks."""
-    return re.findall(r"`(\w+)`", text)
+        assert methods - documented[f"`cache.{maker}(key)`"] == set()
 
 
 def test_every_message_kind_is_described_once() -> None:

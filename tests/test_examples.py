@@ -1,10 +1,11 @@
-"""The example programs of the documentation, on a simulated cluster that is cut in two and heals; each as a program.
+"""The manual's examples run against a real cluster, and its example programs survive a simulated partition."""
 
-Two clients stand on two sides of the cut, as two servers of an application would.
-"""
-
+import re
 import runpy
+import shlex
+import sys
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,27 +13,95 @@ import pytest
 
 import dynacache
 from docs.examples import leaderboard, rate_limiter, shopping_cart, work_queue
+from dynacache.cli.app import run
 from sim.cluster import SimulatedCluster
-from tests.client.handles.cores import Cores
+from tests.acceptance.cluster import running_cluster
 
-EXAMPLES = sorted((Path(__file__).parent.parent / "docs/examples").glob("*.py"))
+ROOT = Path(__file__).resolve().parent.parent
+PROGRAMS = sorted((ROOT / "docs/examples").glob("*.py"))
+BLOCK = re.compile(r"^```(python|console)\n(.*?)^```", re.DOTALL | re.MULTILINE)
+PAGES = [
+    page
+    for page in [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+    # tests/sim/test_fixture.py runs the examples of testing.md.
+    if BLOCK.search(page.read_text(encoding="utf-8")) and page.name != "testing.md"
+]
 LEFT = ["n1", "n2"]
+
+on_real_nodes = pytest.mark.xdist_group("manual")
+
+
+@pytest.fixture(scope="module")
+def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
+    with running_cluster(tmp_path_factory.mktemp("manual")) as cluster:
+        yield cluster.addresses
+
+
+@pytest.fixture
+def cache(addresses: list[str]) -> Iterator[dynacache.Client]:
+    """A client of the shared cluster, whose default namespace is empty."""
+    with dynacache.Client(addresses) as client:
+        client.delete_many(list(client.scan(level="all")), level="all")
+        yield client
+
+
+def run_python(code: str, variables: dict[str, Any], name: str) -> None:
+    """Run a block, checking each line of the form ``expression  # => result``."""
+    check = r"\1result = \2; assert result == \3, result"
+    exec(compile(re.sub(r"^( *)(.+?)  # => (.+)$", check, code, flags=re.MULTILINE), name, "exec"), variables)
+
+
+def run_console(transcript: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Run each command, and compare its output if the transcript shows any."""
+    for step in transcript.split("$ dynacache ")[1:]:
+        command, _, expected = step.partition("\n")
+        capsys.readouterr()
+        assert run(shlex.split(command)) == 0, command
+        assert not expected or capsys.readouterr().out == expected, command
+
+
+@on_real_nodes
+@pytest.mark.processes
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_page(page, addresses, cache, monkeypatch, capsys) -> None:
+    monkeypatch.setenv("DYNACACHE_SERVER", addresses[0])
+    text = re.sub(r"127\.0\.0\.1:740([012])", lambda port: addresses[int(port[1])], page.read_text(encoding="utf-8"))
+    variables: dict[str, Any] = {}
+    for block in BLOCK.finditer(text):
+        if block[1] == "python":
+            variables["cache"] = cache
+            padding = "\n" * text.count("\n", 0, block.start(2))  # so that tracebacks show the page's lines
+            run_python(padding + block[2], variables, str(page))
+        else:
+            run_console(block[2], capsys)
+
+
+def test_a_wrong_result_fails() -> None:
+    with pytest.raises(AssertionError):
+        run_python("if True:\n    1 + 1  # => 3\n", {}, "example")
+
+
+@on_real_nodes
+@pytest.mark.processes
+@pytest.mark.usefixtures("cache")
+@pytest.mark.parametrize("path", PROGRAMS, ids=lambda path: path.stem)
+def test_program(path, addresses, monkeypatch, capsys) -> None:
+    monkeypatch.setattr(sys, "argv", [str(path), *addresses])
+    runpy.run_path(str(path), run_name="__main__")
+    assert capsys.readouterr().out
 
 
 @pytest.fixture(params=[1, 2, 3])
 def cluster(request: pytest.FixtureRequest) -> SimulatedCluster:
-    """Five nodes, three copies."""
     return SimulatedCluster.start(request.param, nodes=5)
 
 
 def clients(cluster: SimulatedCluster, count: int) -> list[Any]:
-    """Clients with the methods of ``dynacache.Client``, which is what the examples ask for."""
     return [cluster.client(timeout=20) for _ in range(count)]
 
 
 def cut(cluster: SimulatedCluster, *both: Any) -> None:
-    """Cut the cluster in two, a client on each side, and let all of them notice: a link that nobody uses is held good
-    for up to half a minute, and what is sent on over it then has no answer."""
+    """Partition the cluster with one client on each side, and wait until the idle links have timed out."""
     assert [client.name for client in both] == ["client0", "client1"]
     cluster.fault("split", side=[*LEFT, "client0"])
     cluster.fault("cut", sources=["client1"], targets=LEFT)
@@ -115,25 +184,3 @@ def test_every_job_is_done(cluster: SimulatedCluster) -> None:
     work(right, 20)
     assert len(done) == 12
     assert right.hash(work_queue.JOBS).size(level="all") == 0
-
-
-@pytest.mark.parametrize("path", EXAMPLES, ids=lambda path: path.stem)
-def test_each_is_a_program(path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    asked: list[Any] = []
-
-    class Opened(Cores):
-        def __init__(self, addresses: Any) -> None:
-            asked.append(addresses)
-            super().__init__()
-
-        def __enter__(self) -> "Opened":
-            return self
-
-        def __exit__(self, *_: object) -> None:
-            self.close()
-
-    monkeypatch.setattr(dynacache, "Client", Opened)
-    monkeypatch.setattr("sys.argv", [str(path)])
-    runpy.run_path(str(path), run_name="__main__")
-    assert asked == ["127.0.0.1:7400"]
-    assert capsys.readouterr().out

@@ -1,6 +1,6 @@
-"""A leaderboard: points from many game servers, the best players, and where a player stands.
+"""A leaderboard that many game servers update.
 
-Run it beside a node: python docs/examples/leaderboard.py [host:port]
+Usage: python docs/examples/leaderboard.py [host:port]
 """
 
 import sys
@@ -12,17 +12,17 @@ DAY_S = 24 * 3600
 
 
 def won(cache: dynacache.Client, player: str, points: int) -> float:
-    """Add points and return the player's sum. Points that two servers add at the same time all count."""
+    """Add points and return the player's total. Concurrent increments all count."""
     return cache.sorted_set(BOARD).increment(player, points, ttl=DAY_S)
 
 
 def best(cache: dynacache.Client, count: int = 10) -> list[tuple[str, float]]:
-    """The best players with their points, the best one first."""
+    """Return the top players and their points, best first."""
     return cache.sorted_set(BOARD).range(0, count, reverse=True)
 
 
 def place(cache: dynacache.Client, player: str) -> int | None:
-    """1 for the best player, None for one without points."""
+    """Return the player's rank from 1, or None if the player has no points."""
     ahead = cache.sorted_set(BOARD).rank(player, reverse=True)
     return None if ahead is None else ahead + 1
 

@@ -1,9 +1,9 @@
-"""A rate limiter: so many requests a minute for each customer, counted by all servers together.
+"""A fixed-window rate limiter shared by many servers.
 
-While the cluster is cut in two, each side counts what it sees, so a customer who reaches both has the limit twice, and
-nobody is refused by mistake; afterwards the counts are one sum again.
+In a network partition each side counts separately, so a customer who reaches both gets twice the limit. The counts
+are added up when the partition heals.
 
-Run it beside a node: python docs/examples/rate_limiter.py [host:port]
+Usage: python docs/examples/rate_limiter.py [host:port]
 """
 
 import sys
@@ -16,8 +16,7 @@ WINDOW_S = 60
 
 
 def allows(cache: dynacache.Client, customer: str, now_s: float) -> bool:
-    """Count a request, and tell whether it is within the limit. Without an answer in time it is: a cache that is away
-    should not shut the shop."""
+    """Count a request and return whether it is within the limit. Allow it if the cache is unavailable."""
     requests = cache.counter(f"requests:{customer}:{now_s // WINDOW_S:.0f}")
     try:
         return requests.increment(ttl=2 * WINDOW_S, level="one", timeout=0.5) <= LIMIT

@@ -1,8 +1,8 @@
-"""A shopping cart that always takes what is put into it, also while the data centre is cut in two.
+"""A shopping cart that stays writable in a network partition.
 
-At level "one" a single node that can be reached is enough; the others hear of it as soon as they can.
+At level "one", a single reachable node is enough.
 
-Run it beside a node: python docs/examples/shopping_cart.py [host:port]
+Usage: python docs/examples/shopping_cart.py [host:port]
 """
 
 import sys
@@ -13,17 +13,17 @@ MONTH_S = 30 * 24 * 3600
 
 
 def put(cache: dynacache.Client, customer: str, article: str, count: int = 1) -> None:
-    """Put articles into the cart. What is put in on two devices at the same time adds up."""
+    """Add articles to the cart. Concurrent additions add up."""
     cache.hash(f"cart:{customer}").increment(article, count, ttl=MONTH_S, level="one")
 
 
 def take_out(cache: dynacache.Client, customer: str, article: str) -> None:
-    """Take an article out altogether. One that is put in at the same time elsewhere stays."""
+    """Remove an article. A concurrent addition wins."""
     cache.hash(f"cart:{customer}").remove(article, level="one")
 
 
 def content(cache: dynacache.Client, customer: str) -> dict[str, int]:
-    """What is in the cart."""
+    """Return the articles and their counts."""
     return cache.hash(f"cart:{customer}").get_all()
 
 

@@ -1,10 +1,9 @@
-"""A work queue: every job is done at least once, whichever worker or node dies on the way.
+"""A work queue with at-least-once delivery.
 
-A job stands in a hash until it is finished; the list says in which order jobs are taken. What was taken and not
-finished in time is queued again. Jobs are rarely done twice, but they may be: when a worker is late, or both sides of a
-cut cluster take the same one.
+A hash holds each job until it is finished, and a list orders the jobs. A job that is not finished in time is queued
+again. It can run twice if a worker is slow, or if both sides of a network partition take it.
 
-Run it beside a node: python docs/examples/work_queue.py [host:port]
+Usage: python docs/examples/work_queue.py [host:port]
 """
 
 import sys
@@ -27,21 +26,21 @@ def add(cache: dynacache.Client, work: Any, now_s: float) -> str:
 
 
 def take(cache: dynacache.Client) -> tuple[str, Any] | None:
-    """Take the next job: its name, and what is to be done. None when there is none."""
+    """Return the next job's name and work, or None if the queue is empty."""
     while (name := cache.list(QUEUE).pop_left()) is not None:
         job = cache.hash(JOBS).get(name, level="quorum")
-        if job is not None:  # else it was queued twice, and is done
+        if job is not None:  # Otherwise it was queued twice and is finished.
             return name, job["work"]
     return None
 
 
 def finish(cache: dynacache.Client, name: str) -> None:
-    """Forget a job that is done."""
+    """Remove a finished job."""
     cache.hash(JOBS).remove(name)
 
 
 def queue_again(cache: dynacache.Client, now_s: float) -> None:
-    """Queue what was not finished in time. Any worker may do this, every now and then."""
+    """Requeue overdue jobs. Any worker can call this periodically."""
     for name, job in cache.hash(JOBS).get_all(level="quorum").items():
         if job["queued_s"] + LEASE_S < now_s:
             cache.hash(JOBS).set(name, {**job, "queued_s": now_s})

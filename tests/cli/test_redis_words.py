@@ -10,7 +10,7 @@ from dynacache.cli.redis_words import COUNTERPARTS, counterpart
 from tests.cli.conftest import Ran
 
 Command = Callable[..., Ran]
-_COLLECTIONS = Path(__file__).parents[2] / "docs" / "collections.md"
+_COLLECTIONS = Path(__file__).parents[2] / "docs" / "reference" / "redis.md"
 
 
 def test_a_word_of_redis_is_answered_with_the_command(command: Command) -> None:

@@ -37,7 +37,7 @@ def story(result: pytest.RunResult) -> list[str]:
 
 
 def test_the_example_of_the_documentation(pytester: pytest.Pytester) -> None:
-    page = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
+    page = (Path(__file__).parents[2] / "docs/guides/testing.md").read_text(encoding="utf-8")
     conftest, example = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
     pytester.makeconftest(conftest)
     pytester.makepyfile(example)
