@@ -18,6 +18,7 @@ from sim.faults.schedule import FAULT_KINDS
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
+NAMESPACE_SETTINGS = {field.name for field in attrs.fields(NamespaceSettings) if field.init} - {"unknown"}
 each_page = pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 
 
@@ -97,7 +98,7 @@ def test_errors_are_listed_under_their_base_class() -> None:
     [
         ("guides/consistency.md", "Consistency levels", [level.name.lower() for level in Level]),
         ("guides/inspecting.md", "Miss reasons", [reason.name.lower() for reason in MissReason]),
-        ("guides/namespaces.md", "Settings", set(attrs.fields_dict(NamespaceSettings)) - {"unknown"}),
+        ("guides/namespaces.md", "Settings", NAMESPACE_SETTINGS),
         ("operations/memory.md", "Eviction policies", EVICTION_POLICIES),
         ("internals/simulator.md", "Faults", FAULT_KINDS),
     ],
