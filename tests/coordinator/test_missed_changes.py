@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from dynacache.errors import NotEnoughReplicas, WrongType
-from dynacache.types import Level
+from dynacache.types import Level, WriteCondition
 from dynacache.versioning.collected import Collection, opened
 from dynacache.wire.epoch_names import TAG
-from dynacache.wire.messages import CALL, DELETE, DONE, GET, INCREMENT, NUMBER, SET
+from dynacache.wire.messages import CALL, DELETE, DONE, FLAG_METADATA, GET, INCREMENT, MISS, NUMBER, SET
 from sim.cluster import SimulatedCluster
 from tests.coordinator.test_invalidate import invalidate
 from tests.coordinator.update.test_collection_calls import KEY, NUMBERS, call, members
@@ -140,3 +140,20 @@ def test_a_hint_that_missed_the_ttl_brings_no_expired_members_back(recreated_at)
     cache.set_of("k").add("newer")
     cluster.advance(45)
     assert cache.set_of("k").members(level="all") == {"new", "newer"}
+
+
+@pytest.mark.parametrize("earlier", [[INCREMENT, KEY, 5], [SET, KEY, 0, b"\x05"]], ids=["counter", "value"])
+def test_what_an_expired_collection_replaced_stays_deleted(earlier) -> None:
+    cluster = FakeCluster(3, repair=False)
+    first, second, away = cluster.owners(KEY)
+    cluster.ask(first, earlier)
+    cluster.cut_link(away, first)
+    cluster.cut_link(away, second)
+    version = cluster.ask(first, [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])[4]["c"]
+    assert cluster.ask(first, [DELETE, KEY, 0, 0, 0, WriteCondition.IF_VERSION, version])[2] is True
+    assert change(cluster, first, "set.add", [b"member"], Level.QUORUM, 500, 1_000) == 1
+    cluster.run(5)
+    cluster.heal()
+    assert cluster.ask(away, [GET, KEY, Level.ALL])[0] == MISS
+    cluster.run(30)
+    assert cluster.ask(away, [GET, KEY, Level.ALL])[0] == MISS
