@@ -82,8 +82,8 @@ def step(cache, key, random, number):
             key.value = {*(value or ()), number}
             assert cache.set_of(name).add(number) == 1
         case "remove" if value:
-            assert cache.set_of(name).remove(member := min(value)) == 1
-            key.value = value - {member}
+            assert cache.set_of(name).remove(min(value)) == 1
+            key.value = value - {min(value)}
             if not key.value:
                 key.become(None)
         case _:
