@@ -41,7 +41,7 @@ from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_answer, rest_answer
 from dynacache.bench.throughput.report import memory_answer, report_answer
 from dynacache.bench.throughput.rounds import Case, run_rounds
-from dynacache.cli.output import Answer, Output, show
+from dynacache.cli.output import Output, Result, show
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup, StartFailed, terminate_as_exit
 from dynacache.parsing import parse_size
@@ -87,7 +87,7 @@ def bench(*, options: BenchOptions = _DEFAULTS, output: Output = "table") -> int
             return 1
 
 
-def _measured_entries(options: BenchOptions) -> Answer:
+def _measured_entries(options: BenchOptions) -> Result:
     """What an entry costs under each policy that keeps data of its own, and in Redis if that is installed."""
     value_bytes, lives = _value_bytes(options), (0.0, _MEMORY_TTL_S)
     figures = []
@@ -102,7 +102,7 @@ def _measured_entries(options: BenchOptions) -> Answer:
     return memory_answer(figures, redis)
 
 
-def _measured_memory(options: BenchOptions) -> list[Answer]:
+def _measured_memory(options: BenchOptions) -> list[Result]:
     """What the options ask for of one node's memory."""
     answers = []
     if options.expiry:
@@ -117,7 +117,7 @@ def _measured_memory(options: BenchOptions) -> list[Answer]:
     return answers
 
 
-def _measured_repair(options: BenchOptions) -> list[Answer]:
+def _measured_repair(options: BenchOptions) -> list[Result]:
     """What the options ask for of what keeps replicas whole; the machine is used by one at a time."""
     answers = []
     if options.exchange:

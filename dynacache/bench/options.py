@@ -13,8 +13,8 @@ from typing import Annotated, Literal
 import attrs
 from cyclopts import Parameter
 
-from dynacache.cli.converters import DURATION, LEVEL, SIZE
-from dynacache.cli.session import Connection
+from dynacache.cli.connection import Connection
+from dynacache.cli.options import DURATION, LEVEL, SIZE
 from dynacache.errors import InvalidOption
 
 __all__ = ["BenchOptions"]

@@ -1,7 +1,4 @@
-"""The command line: run a node, use the cache, look at the cluster, see a demo, measure.
-
-`main` is what the `dynacache` script calls. Everything else is imported when it is needed.
-"""
+"""The `dynacache` command. Importing this package is cheap; `main` loads the rest."""
 
 import sys
 from collections.abc import Sequence

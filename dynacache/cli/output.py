@@ -1,36 +1,46 @@
-"""How commands answer: one record, shown as text, as a table or as one line of JSON, and an exit code.
+"""Print the result of a command as text and tables, or as one JSON document.
 
-What: a command's body returns an `Answer`; `show` prints it. Errors go to standard error as one sentence.
-
-Invariant: standard output holds the answer and nothing else; with ``--output json`` it is exactly one JSON document,
-whatever the value: bytes that are not text appear as ``{"base64": ...}``, which no other value can be mistaken for, as
-a map that really has that one key is wrapped likewise.
-
-Exit codes: 0 done, 1 another failure, 2 usage, 3 key not found (or a condition that did not hold), 4 unavailable,
-5 maybe applied, 6 protocol, 9 to 15 start-up and hello (`dynacache.errors`).
+Standard output holds only the result. In JSON, bytes that are not UTF-8 appear as ``{"base64": ...}``; a real map with
+that single key is wrapped in ``{"map": ...}`` so that the two cannot be confused.
 """
 
 import base64
 import json
 import sys
 from collections.abc import Mapping, Sequence
-from datetime import date, time
+from datetime import UTC, date, datetime, time
 from typing import Any, Literal, TextIO
 
 import attrs
 
 from dynacache.errors import DynacacheError
 
-__all__ = ["EXIT_NOT_FOUND", "Answer", "Output", "Rows", "jsonable", "show", "tell_error"]
+__all__ = [
+    "EXIT_NOT_FOUND",
+    "Output",
+    "Result",
+    "Table",
+    "format_bytes",
+    "format_cell",
+    "format_duration",
+    "format_key",
+    "format_timestamp",
+    "format_value",
+    "jsonable",
+    "plural",
+    "print_error",
+    "show",
+]
 
 Output = Literal["table", "json"]
 
 EXIT_NOT_FOUND = 3
+_UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 @attrs.frozen
-class Rows:
-    """A table: a title, the names of its columns, and its cells."""
+class Table:
+    """A table with an optional title."""
 
     title: str
     columns: tuple[str, ...]
@@ -38,23 +48,22 @@ class Rows:
 
 
 @attrs.frozen
-class Answer:
-    """What a command found out."""
+class Result:
+    """The outcome of a command."""
 
     record: Mapping[str, Any]
-    """For ``--output json``."""
+    """Printed with ``--output json``."""
     text: str = ""
-    """For people: printed as it is, with a line end."""
-    tables: tuple[Rows, ...] = ()
-    remarks: tuple[str, ...] = ()
-    """Sentences for people, after the tables."""
-    complaint: str = ""
-    """One sentence for standard error."""
+    """Printed otherwise, followed by the tables and the notes."""
+    tables: tuple[Table, ...] = ()
+    notes: tuple[str, ...] = ()
+    error: str = ""
+    """Printed to standard error in both formats."""
     exit_code: int = 0
 
 
 def jsonable(value: Any) -> Any:
-    """A value as JSON can carry it; bytes become text where they are UTF-8, else ``{"base64": ...}``.
+    """Convert a value to JSON types.
 
     Dates become ISO 8601 strings, sets sorted arrays, and other objects such as Decimal and UUID their strings.
     """
@@ -85,42 +94,99 @@ def _json_key(key: Any) -> str:
     return plain if isinstance(plain, str) else json.dumps(plain)
 
 
-def show(answer: Answer, output: Output, stream: TextIO | None = None, errors: TextIO | None = None) -> int:
-    """Print an answer; return its exit code."""
+def show(result: Result, output: Output, stream: TextIO | None = None, errors: TextIO | None = None) -> int:
+    """Print a result and return its exit code."""
     stream = stream or sys.stdout
     if output == "json":
-        print(json.dumps({name: jsonable(each) for name, each in answer.record.items()}), file=stream)
+        print(json.dumps({name: jsonable(each) for name, each in result.record.items()}), file=stream)
     else:
-        if answer.text:
-            print(answer.text, file=stream)
-        for table in answer.tables:
+        if result.text:
+            print(result.text, file=stream)
+        for table in result.tables:
             _print_table(table, stream)
-        for remark in answer.remarks:
-            print(remark, file=stream)
-    if answer.complaint:
-        print(answer.complaint, file=errors or sys.stderr)
-    return answer.exit_code
+        for note in result.notes:
+            print(note, file=stream)
+    if result.error:
+        print(result.error, file=errors or sys.stderr)
+    return result.exit_code
 
 
-def _print_table(rows: Rows, stream: TextIO) -> None:
+def _print_table(rows: Table, stream: TextIO) -> None:
     from rich.box import SIMPLE_HEAD
     from rich.console import Console
-    from rich.table import Table
+    from rich.table import Table as RichTable
     from rich.text import Text
 
     if rows.title:
         print(rows.title, file=stream)
-    table = Table(box=SIMPLE_HEAD, pad_edge=False)
+    table = RichTable(box=SIMPLE_HEAD, pad_edge=False)
     for column in rows.columns:
         table.add_column(column, overflow="fold")
     for row in rows.rows:
         table.add_row(*(Text(str(cell)) for cell in row))
-    # Piped into another program a table is not cut to the width of a terminal that is not there.
+    # Without a terminal, rich would wrap at 80 columns.
     Console(file=stream, width=None if stream.isatty() else 200, highlight=False).print(table)
 
 
-def tell_error(error: DynacacheError | OSError | ValueError, errors: TextIO | None = None) -> int:
-    """Print an error as one sentence; return the exit code that stands for it."""
+def print_error(error: DynacacheError | OSError | ValueError, errors: TextIO | None = None) -> int:
+    """Print an error on one line and return its exit code."""
     sentence = " ".join(str(error).split()) or type(error).__name__
     print(f"dynacache: {sentence}", file=errors or sys.stderr)
     return error.exit_code if isinstance(error, DynacacheError) else 1
+
+
+def format_cell(value: object) -> object:
+    """Show booleans as yes or no, and missing values as a dash."""
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return "-" if value in (None, "") else value
+
+
+def plural(count: int, noun: str) -> str:
+    """Format a count: ``1 partition``, ``2 partitions``."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def format_bytes(size: float) -> str:
+    """Format a size with a binary unit."""
+    unit = 0
+    while abs(size) >= 1024 and unit < len(_UNITS) - 1:
+        size /= 1024
+        unit += 1
+    return f"{size:.0f} {_UNITS[unit]}" if unit == 0 else f"{size:.1f} {_UNITS[unit]}"
+
+
+def format_duration(milliseconds: float) -> str:
+    """Format a duration with a suitable unit."""
+    seconds = milliseconds / 1000
+    if seconds < 1:
+        return f"{milliseconds:.0f} ms"
+    if seconds < 60:
+        return f"{seconds:.1f} s"
+    minutes, hours = seconds / 60, seconds / 3600
+    if hours < 1:
+        return f"{minutes:.0f} min"
+    return f"{hours:.1f} h" if hours < 48 else f"{hours / 24:.1f} days"
+
+
+def format_timestamp(milliseconds: float) -> str:
+    """Format a Unix timestamp in UTC, or 0 as a dash."""
+    if not milliseconds:
+        return "-"
+    return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(" ", "milliseconds").removesuffix("+00:00")
+
+
+def format_value(value: Any) -> str:
+    """Format a cached value: strings as they are, everything else as JSON."""
+    if isinstance(value, str):
+        return value
+    if isinstance(value, bytes):
+        return value.decode("utf-8", "backslashreplace")
+    plain = jsonable(value)
+    return plain if isinstance(plain, str) else json.dumps(plain)
+
+
+def format_key(key: bytes) -> str:
+    """Format a key on one line, with backslash escapes for control characters and invalid UTF-8."""
+    text = key.decode("utf-8", "backslashreplace")
+    return text if text.isprintable() else "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)

@@ -16,11 +16,11 @@ from cyclopts import (
     UnusedCliTokensError,
 )
 
-from dynacache.cli.redis_words import counterpart
+from dynacache.cli.redis_commands import EQUIVALENTS
 from dynacache.errors import InvalidOption
 from dynacache.parsing import redact
 
-__all__ = ["check_global_flags", "mistake"]
+__all__ = ["check_global_flags", "describe_error"]
 
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
 _GLOBAL_FLAGS = ("--help", "-h", "--version")
@@ -55,7 +55,7 @@ def check_global_flags(app: App, arguments: Sequence[str]) -> None:
         raise InvalidOption(f"the command was not run: {flag} cannot be combined with other arguments.{hint}")
 
 
-def mistake(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
+def describe_error(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
     """Describe a usage error. A line with secrets is parsed again with them masked, so no message can quote one."""
     masked = _masked(arguments)
     if masked == list(arguments):
@@ -85,14 +85,14 @@ def _masked(arguments: Sequence[str]) -> list[str]:
 
 
 def _reworded(error: CycloptsError, arguments: Sequence[str]) -> str:
-    told = " ".join(str(error).split())
+    message = " ".join(str(error).split())
     if isinstance(error, UnknownCommandError):
-        meant = counterpart(arguments[0])
-        return f"{arguments[0]} is `dynacache {meant}` here" if meant else told
+        meant = EQUIVALENTS.get(arguments[0].lower())
+        return f"{arguments[0]} is a Redis command; use `dynacache {meant}`" if meant else message
     if isinstance(error, UnusedCliTokensError):
-        return f"got more words than the command takes: {' '.join(error.unused_tokens or ())}"
+        return f"unexpected arguments: {' '.join(error.unused_tokens or ())}"
     if isinstance(error, MissingArgumentError) and error.argument is not None and error.argument.index is not None:
-        return _MISSING.sub(lambda found: f"needs {found[1].upper()}", told)
+        return _MISSING.sub(lambda found: f"needs {found[1].upper()}", message)
     if isinstance(error, UnknownOptionError) and not any(word.startswith("--") for word in arguments):
-        return f"{told} Words that begin with - go behind --"
-    return told
+        return f"{message} A value that begins with - goes after --."
+    return message

@@ -1,3 +1,3 @@
-from tests.cli.conftest import command, fake_client, opened
+from tests.cli.conftest import command, fake_client, opened, use_client
 
-__all__ = ["command", "fake_client", "opened"]
+__all__ = ["command", "fake_client", "opened", "use_client"]

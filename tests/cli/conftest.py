@@ -1,13 +1,11 @@
-"""Fixtures for the command line: a fake cluster in place of the real client, and a way to run commands on it."""
-
-from collections.abc import Callable, Iterator
+"""Run commands in this process, against a fake client or against node cores in virtual time."""
 
 import attrs
 import pytest
 
-from dynacache.cli import main
-from dynacache.cli.session import Connection, client_factory
-from dynacache.cli.waiting import pausing
+from dynacache.cli import command as command_module
+from dynacache.cli import main, progress
+from dynacache.cli.output import Result, show
 from dynacache.harness.local_cluster import LocalCluster
 from tests.cli.core_client import CoreClient
 from tests.cli.fakes import FakeClient
@@ -15,52 +13,65 @@ from tests.cli.fakes import FakeClient
 
 @attrs.frozen
 class Ran:
-    """What one command line did."""
+    """The outcome of one command line."""
 
     code: int
     out: str
     err: str
+    result: Result | None = attrs.field(default=None, eq=False)
+
+    @property
+    def record(self):
+        return self.result.record
+
+    @property
+    def rows(self):
+        """The rows of the first table, by their first cell."""
+        return {row[0]: row for row in self.result.tables[0].rows}
 
 
 @pytest.fixture
-def opened() -> list[Connection]:
-    """The connections that commands have asked for."""
-    return []
+def command(capsys, monkeypatch):
+    """Run a command line, given as separate arguments or as one string."""
 
-
-@pytest.fixture
-def fake_client(opened: list[Connection], monkeypatch) -> Iterator[FakeClient]:
-    """A fake cluster that every command of the test talks to."""
-    client = FakeClient()
-
-    def open_fake(connection: Connection) -> FakeClient:
-        opened.append(connection)
-        return client
-
-    monkeypatch.setattr(LocalCluster, "connect", lambda *_: client)
-    token = client_factory.set(open_fake)
-    yield client
-    client_factory.reset(token)
-
-
-@pytest.fixture
-def command(capsys: pytest.CaptureFixture[str]) -> Callable[..., Ran]:
-    """Runs one command line within this process."""
-
-    def run(*arguments: str) -> Ran:
-        code = main(arguments)
+    def run(*arguments):
+        results = [None]
+        monkeypatch.setattr(
+            command_module, "show", lambda result, output: results.append(result) or show(result, output)
+        )
+        code = main(arguments[0].split() if len(arguments) == 1 else arguments)
         captured = capsys.readouterr()
-        return Ran(code, captured.out, captured.err)
+        return Ran(code, captured.out, captured.err, results[-1])
 
     return run
 
 
 @pytest.fixture
-def cores() -> Iterator[CoreClient]:
-    """Three real node cores that every command of the test talks to, in virtual time."""
-    client = CoreClient()
-    factory = client_factory.set(lambda connection: client)
-    pause = pausing.set(client.pause)
-    yield client
-    pausing.reset(pause)
-    client_factory.reset(factory)
+def opened():
+    """The connections that commands have opened."""
+    return []
+
+
+@pytest.fixture
+def use_client(opened, monkeypatch):
+    """Make commands use the given client."""
+
+    def use(client):
+        monkeypatch.setattr(command_module, "open_client", lambda connection: opened.append(connection) or client)
+        monkeypatch.setattr(LocalCluster, "connect", lambda *_: client)
+        return client
+
+    return use
+
+
+@pytest.fixture
+def fake_client(use_client):
+    return use_client(FakeClient())
+
+
+@pytest.fixture
+def cores(use_client, monkeypatch):
+    """Three node cores. Waiting advances their virtual time."""
+    client = use_client(CoreClient())
+    monkeypatch.setattr(progress, "sleep", client.pause)
+    return client

@@ -12,7 +12,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cli.session import DEFAULT_SERVER
+from dynacache.cli.connection import DEFAULT_SERVER
 from dynacache.errors import TimedOut, UnavailableError, error_from_code
 from dynacache.wire.messages import COMMAND, ERROR, REPORT
 from tests.cli.fakes import FakeClient, key_of

@@ -10,10 +10,9 @@ from uuid import UUID
 
 import pytest
 
-from dynacache.cli import atomic
 from dynacache.cli.app import app
-from dynacache.cli.serving import Flags, overrides_of
-from dynacache.cli.session import read_secret
+from dynacache.cli.commands.serve import ServeOptions
+from dynacache.cli.connection import read_secret
 from dynacache.errors import InvalidOption
 from dynacache.harness.traces import read_sized_trace
 from dynacache.server.settings import load_config
@@ -38,7 +37,7 @@ def parsed(*words):
         ("scan --level ONE", {"level": "one"}),
         ("watch --seconds 2m", {"seconds": 120}),
         ("handoff limit 8Mi", {"bytes_per_s": 8 << 20}),
-        ("serve --seed [::1]:1", {"seed": ("[::1]:1",)}),
+        ("serve --seed [::1]:1", {"options": ServeOptions(seed=("[::1]:1",))}),
         ("set none null --tag [1]", {"key": "none", "value": "null", "tag": ("[1]",)}),
         ("scan --pattern None", {"pattern": "None"}),
     ],
@@ -68,21 +67,22 @@ def test_an_option_means_the_same_in_every_source(tmp_path, name, text, expected
     for config in (
         load_config(path, None, {}),
         load_config(None, None, {f"DYNACACHE_{section}_{option}".upper(): text}),
-        load_config(None, overrides_of(Flags(settings=(f"{name}={text}",))), {}),
+        load_config(None, ServeOptions(setting=(f"{name}={text}",)).overrides(), {}),
     ):
         assert getattr(getattr(config, section), option) == expected
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
-def test_files(tmp_path, encoding, newline):
+def test_files(command, fake_client, tmp_path, encoding, newline):
     def saved(text, name="file", compress=bytes):
         (tmp_path / name).write_bytes(compress(f"{text}\n\n\n".replace("\n", newline).encode(encoding)))
         return tmp_path / name
 
     assert load_config(saved('[network]\nzone = "süd"'), None, {}).network.zone == "süd"
     assert read_secret(saved("grün \nsecond")) == "grün"
-    assert atomic.lines_of(str(saved("set a 'ü\u2028'\ndelete b"))) == ["set a 'ü\u2028'", "delete b"]
+    assert command("atomic", str(saved("set a 'ü\u2028'\nset b c"))).code == 0
+    assert fake_client.values == {b"a": "ü\u2028", b"b": "c"}
     for name, compress in (("t.txt", bytes), ("t.xz", lzma.compress), ("t.gz", gzip.compress)):
         assert list(read_sized_trace(saved("ä 5\n\nb\nc", name, compress), 2)) == [("ä".encode(), 5), (b"b", None)]
 
@@ -91,10 +91,6 @@ def test_an_invisible_cause_of_a_toml_error_is_named(tmp_path):
     (tmp_path / "node.toml").write_text("[network]\nport =\u00a01", "utf-8")
     with pytest.raises(InvalidOption, match=r"line 2.*no-break space"):
         load_config(tmp_path / "node.toml", None, {})
-
-
-def test_a_hash_sign_inside_a_word_of_a_batch_is_data():
-    assert atomic._parsed(1, "SET page#top ' #1' 10m # it's a comment") == ("set", ["page#top", " #1", 600])
 
 
 @pytest.mark.parametrize(
@@ -142,9 +138,9 @@ def test_flags_beat_the_url_which_beats_the_environment(command, fake_client, op
         ("filed", "none", 3),
     ]
     assert {each.addresses for each in opened} == {("a:7400", "[::1]:2")}
-    assert "hunter" not in repr([opened, Flags(secret="hunter2", settings=("network.secret=hunter2",))])
-    assert overrides_of(Flags()) == {"network.secret": "hunter2"}
-    assert overrides_of(Flags(secret_file=tmp_path / "secret")) == {"network.secret": "filed"}
+    assert "hunter" not in repr([opened, ServeOptions(secret="hunter2", setting=("network.secret=hunter2",))])
+    assert ServeOptions().overrides() == {"network.secret": "hunter2"}
+    assert ServeOptions(secret_file=tmp_path / "secret").overrides() == {"network.secret": "filed"}
 
 
 @pytest.mark.parametrize(

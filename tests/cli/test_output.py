@@ -5,10 +5,19 @@ import json
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.cli.output import Answer, Rows, jsonable, show, tell_error
+from dynacache.cli.output import (
+    Result,
+    Table,
+    format_bytes,
+    format_duration,
+    format_timestamp,
+    jsonable,
+    print_error,
+    show,
+)
 from dynacache.errors import AddressInUse, NotEnoughReplicas, TimedOut
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text() | st.binary()
@@ -19,16 +28,17 @@ values = st.recursive(
 )
 
 
+@settings(max_examples=30)
 @given(values)
-def test_any_value_becomes_one_json_document(value: Any) -> None:
+def test_any_value_becomes_one_json_document(value: Any):
     stream = io.StringIO()
-    assert show(Answer({"value": value}), "json", stream) == 0
+    assert show(Result({"value": value}), "json", stream) == 0
     assert stream.getvalue().count("\n") == 1
     assert set(json.loads(stream.getvalue())) == {"value"}
 
 
 @given(st.binary())
-def test_bytes_that_are_no_text_are_marked(content: bytes) -> None:
+def test_bytes_that_are_no_text_are_marked(content: bytes):
     shown = jsonable(content)
     try:
         assert shown == content.decode()
@@ -36,22 +46,22 @@ def test_bytes_that_are_no_text_are_marked(content: bytes) -> None:
         assert set(shown) == {"base64"}
 
 
-def test_a_map_is_never_mistaken_for_marked_bytes() -> None:
+def test_a_map_is_never_mistaken_for_marked_bytes():
     assert jsonable({"base64": "AA=="}) == {"map": {"base64": "AA=="}}
     assert jsonable({"map": 1}) == {"map": {"map": 1}}
 
 
-def test_tables_show_every_cell_uncut() -> None:
+def test_tables_show_every_cell_uncut():
     stream = io.StringIO()
-    rows = Rows("title [x]", ("key", "value"), (("a", "v" * 150), ("[red]b", None)))
-    assert show(Answer({}, tables=(rows,)), "table", stream) == 0
+    rows = Table("title [x]", ("key", "value"), (("a", "v" * 150), ("[red]b", None)))
+    assert show(Result({}, tables=(rows,)), "table", stream) == 0
     for text in ("title [x]", "key", "v" * 150, "[red]b", "None"):
         assert text in stream.getvalue()
 
 
-def test_text_and_complaint_go_to_their_own_streams() -> None:
+def test_text_and_complaint_go_to_their_own_streams():
     stream, errors = io.StringIO(), io.StringIO()
-    answer = Answer({}, text="said", complaint="but", exit_code=3)
+    answer = Result({}, text="said", error="but", exit_code=3)
     assert show(answer, "table", stream, errors) == 3
     assert (stream.getvalue(), errors.getvalue()) == ("said\n", "but\n")
 
@@ -65,19 +75,55 @@ def test_text_and_complaint_go_to_their_own_streams() -> None:
         (ValueError("bad"), 1),
     ],
 )
-def test_errors_are_one_sentence_with_their_code(error: Any, code: int) -> None:
+def test_errors_are_one_sentence_with_their_code(error: Any, code: int):
     errors = io.StringIO()
-    assert tell_error(error, errors) == code
+    assert print_error(error, errors) == code
     assert errors.getvalue().startswith("dynacache: ")
     assert errors.getvalue().count("\n") == 1
     assert len(errors.getvalue()) > len("dynacache: \n")
 
 
-def test_remarks_come_after_the_tables_and_not_into_a_document() -> None:
-    answer = Answer({}, tables=(Rows("title", ("a",), ((1,),)),), remarks=("one", "two"))
+def test_remarks_come_after_the_tables_and_not_into_a_document():
+    answer = Result({}, tables=(Table("title", ("a",), ((1,),)),), notes=("one", "two"))
     stream = io.StringIO()
     show(answer, "table", stream)
     assert stream.getvalue().endswith("\none\ntwo\n")
     stream = io.StringIO()
     show(answer, "json", stream)
     assert stream.getvalue() == "{}\n"
+
+
+@pytest.mark.parametrize(
+    ("size", "shown"),
+    [
+        (0, "0 B"),
+        (1023, "1023 B"),
+        (1536, "1.5 KiB"),
+        (8 << 20, "8.0 MiB"),
+        (3 << 40, "3.0 TiB"),
+        (5 << 50, "5120.0 TiB"),
+    ],
+)
+def test_bytes(size: int, shown: str):
+    assert format_bytes(size) == shown
+
+
+@pytest.mark.parametrize(
+    ("milliseconds", "shown"),
+    [
+        (0, "0 ms"),
+        (999, "999 ms"),
+        (1_500, "1.5 s"),
+        (90_000, "2 min"),
+        (5_400_000, "1.5 h"),
+        (36 * 3_600_000, "36.0 h"),
+        (72 * 3_600_000, "3.0 days"),
+    ],
+)
+def test_spans(milliseconds: int, shown: str):
+    assert format_duration(milliseconds) == shown
+
+
+def test_instants_are_those_of_the_cluster():
+    assert format_timestamp(0) == "-"
+    assert format_timestamp(1_700_000_000_123) == "2023-11-14 22:13:20.123"

@@ -1,12 +1,6 @@
 """Mistakes on a command line, as people are told of them."""
 
-from collections.abc import Callable
-
 import pytest
-
-from tests.cli.conftest import Ran
-
-Command = Callable[..., Ran]
 
 
 @pytest.mark.parametrize(
@@ -16,13 +10,13 @@ Command = Callable[..., Ran]
         ("touch k", 'Command "touch" needs SECONDS.'),
         ("hash set k", 'Command "hash set" needs FIELD.'),
         ("set k v --ttl", 'Command "set" parameter --ttl requires an argument.'),
-        ("delete a b c", "got more words than the command takes: b c"),
-        ("set k -x", "Unknown option: -x. Words that begin with - go behind --"),
+        ("delete a b c", "unexpected arguments: b c"),
+        ("set k -x", "Unknown option: -x. A value that begins with - goes after --"),
         ("set k v --soon", "Unknown option: --soon."),
-        ("hget k f", "hget is `dynacache hash get` here"),
+        ("hget k f", "hget is a Redis command; use `dynacache hash get`"),
     ],
 )
-def test_a_mistake_is_one_sentence(command: Command, line: str, told: str) -> None:
+def test_a_mistake_is_one_sentence(command, line: str, told: str):
     ran = command(*line.split())
     assert (ran.code, ran.out) == (2, "")
     assert ran.err.startswith(f"dynacache: {told}")

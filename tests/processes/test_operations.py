@@ -69,13 +69,13 @@ def test_a_node_joins_leaves_and_a_dead_one_is_removed(nodes: Nodes, run: Comman
 
     explained = run(fourth, "explain", "key 7")
     assert explained.code == 0
-    assert "now: a value, the same on every owner that answered" in explained.out
+    assert "now: stored, and identical on all replicas that responded" in explained.out
     repaired = run(first, "repair", "start", "--wait")
     assert (repaired.code, repaired.out.count("compared all partitions")) == (0, 4), repaired
 
     with Load([name_of(each) for each in founders], keys=20) as load:
         left = run(first, "cluster", "leave", name_of(fourth), "--wait")
-    assert (left.code, left.out) == (0, f"{name_of(fourth)} has left and ended\n"), left
+    assert (left.code, left.out) == (0, f"{name_of(fourth)} has left and exited\n"), left
     assert fourth.exit_code() == 0, "also while clients overwrite what it hands over all the time"
     assert load.failures == []
     assert name_of(fourth) not in run(first, "cluster", "status").out

@@ -15,7 +15,7 @@ from dynacache.bench.availability.churn_load import Counts, Workload
 from dynacache.bench.availability.report import Promise, broken_promises, promises_record, promises_table
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.sampler import Repeated
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 from dynacache.client.io.blocking.client import Client
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup, StartFailed
@@ -51,7 +51,7 @@ class _PeakMemory(Repeated):
         self.peak_bytes = max(self.peak_bytes, *(resident_bytes(child.pid) or 0 for child in self.cluster.children))
 
 
-def churn(options: BenchOptions, limit_bytes: int, log: Callable[[str], None]) -> Answer:
+def churn(options: BenchOptions, limit_bytes: int, log: Callable[[str], None]) -> Result:
     """Run the benchmark and return its report. Raises StartFailed if a node does not start, or exits."""
     if resident_bytes() is None:
         raise StartFailed("--churn needs /proc to measure resident memory")
@@ -106,7 +106,7 @@ def _row(period: Period, limit_bytes: int) -> tuple[str, ...]:
     )
 
 
-def churn_answer(periods: Sequence[Period], limit_bytes: int, examples: Mapping[str, str]) -> Answer:
+def churn_answer(periods: Sequence[Period], limit_bytes: int, examples: Mapping[str, str]) -> Result:
     """Report the fill and the ten periods. The exit code is 1 if a target is missed."""
     errors = sum((period.counts.errors for period in periods), Counter[str]())
     peak_bytes = max(period.peak_resident_bytes for period in periods)
@@ -126,13 +126,13 @@ def churn_answer(periods: Sequence[Period], limit_bytes: int, examples: Mapping[
         "promises": promises_record(targets),
     }
     rows = tuple(_row(period, limit_bytes) for period in periods)
-    return Answer(
+    return Result(
         record,
-        tables=(Rows(f"three nodes of {limit_bytes / 2**20:g} MiB", _COLUMNS, rows), promises_table("", targets)),
-        remarks=(
+        tables=(Table(f"three nodes of {limit_bytes / 2**20:g} MiB", _COLUMNS, rows), promises_table("", targets)),
+        notes=(
             "errors: " + (", ".join(f"{count:,} {kind}" for kind, count in errors.most_common()) or "none"),
             *(f"first {kind}: {text}" for kind, text in examples.items()),
         ),
-        complaint="\n".join(missed),
+        error="\n".join(missed),
         exit_code=1 if missed else 0,
     )

@@ -1,6 +1,6 @@
 """What a trial has shown: its stretches, what was promised, and whether it was kept.
 
-What: `trial_answer` turns stretches and promises into an `Answer`; `kept_promises` states the two that every trial
+What: `trial_answer` turns stretches and promises into an `Result`; `kept_promises` states the two that every trial
 makes: no request failed, no acknowledged write was lost.
 
 Invariant: a promise that is not kept is spelled out with its figure and makes the exit code 1; everything that decides
@@ -13,7 +13,7 @@ from typing import Any
 import attrs
 
 from dynacache.bench.availability.trial import Stretch
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 from dynacache.harness.checker import Verdict
 from dynacache.harness.workload import Counts
 
@@ -53,10 +53,10 @@ def kept_promises(counts: Counts, verdict: Verdict) -> list[Promise]:
     ]
 
 
-def promises_table(title: str, promises: Sequence[Promise]) -> Rows:
+def promises_table(title: str, promises: Sequence[Promise]) -> Table:
     """Promises as people read them."""
     rows = tuple((each.name, f"{each.figure:g}", f"{each.limit:g}", "yes" if each.kept else "NO") for each in promises)
-    return Rows(title, ("promise", "figure", "at most", "kept"), rows)
+    return Table(title, ("promise", "figure", "at most", "kept"), rows)
 
 
 def promises_record(promises: Sequence[Promise]) -> list[dict[str, Any]]:
@@ -76,7 +76,7 @@ def trial_answer(
     promises: Sequence[Promise],
     verdict: Verdict,
     counts: Counts,
-) -> Answer:
+) -> Result:
     """The report of one trial."""
     rows = tuple(_row(stretch) for stretch in stretches)
     broken = broken_promises(promises)
@@ -92,13 +92,13 @@ def trial_answer(
         "errors": dict(counts.errors),
     }
     judged = f"{counts.requests:,} requests, {verdict.acknowledged_writes:,} acknowledged writes judged"
-    return Answer(
+    return Result(
         record,
         tables=(
-            Rows(f"{title}: {described}", _COLUMNS, rows),
+            Table(f"{title}: {described}", _COLUMNS, rows),
             promises_table(judged, promises),
         ),
-        complaint="\n".join([*broken, *errors, *verdict.examples]) if broken else "",
+        error="\n".join([*broken, *errors, *verdict.examples]) if broken else "",
         exit_code=1 if broken else 0,
     )
 

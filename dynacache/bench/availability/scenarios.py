@@ -14,7 +14,7 @@ from functools import partial
 from dynacache.bench.availability.report import Promise, kept_promises, trial_answer
 from dynacache.bench.availability.trial import Trial, shape_of_trial
 from dynacache.bench.options import BenchOptions
-from dynacache.cli.output import Answer
+from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup, StartFailed
 
@@ -31,7 +31,7 @@ _MOVED_LIMIT = 1.5
 _P99_LIMIT = 3.0
 
 
-def run_trials(options: BenchOptions, tell: Callable[[str], None]) -> list[Answer]:
+def run_trials(options: BenchOptions, tell: Callable[[str], None]) -> list[Result]:
     """Run the trials that the options ask for, each on a cluster of its own; raises StartFailed."""
     scripts = ((options.scale, 3, scale), (options.restart_empty, 5, restart_empty), (options.rolling, 5, rolling))
     answers = []
@@ -51,7 +51,7 @@ def run_trials(options: BenchOptions, tell: Callable[[str], None]) -> list[Answe
     return answers
 
 
-def scale(trial: Trial, seconds: float) -> Answer:
+def scale(trial: Trial, seconds: float) -> Result:
     """Grow from three nodes to five and shrink to three again."""
     with trial.stretch("before"):
         trial.wait(seconds)
@@ -78,7 +78,7 @@ def scale(trial: Trial, seconds: float) -> Answer:
     )
 
 
-def restart_empty(trial: Trial, seconds: float) -> Answer:
+def restart_empty(trial: Trial, seconds: float) -> Result:
     """Kill a node without warning and start it again with nothing in memory."""
     lost = trial.cluster.count // 2
     with trial.stretch("before"):
@@ -100,7 +100,7 @@ def restart_empty(trial: Trial, seconds: float) -> Answer:
     )
 
 
-def rolling(trial: Trial, seconds: float) -> Answer:
+def rolling(trial: Trial, seconds: float) -> Result:
     """Stop each node politely and start it again empty, the next one only when it is complete."""
     with trial.stretch("before"):
         trial.wait(seconds)
@@ -125,7 +125,7 @@ def rolling(trial: Trial, seconds: float) -> Answer:
     )
 
 
-def _judged(trial: Trial, title: str, promises: list[Promise]) -> Answer:
+def _judged(trial: Trial, title: str, promises: list[Promise]) -> Result:
     counts = trial.workload.counts()
     verdict = trial.finish()
     shape = trial.shape

@@ -93,7 +93,9 @@ class Trial:
             positions = range(start, min(start + _FILL_BATCH, len(keys)))
             sequences = [journal.begin(position, time.monotonic()) for position in positions]
             pairs = zip(positions, sequences, strict=True)
-            values = {keys[p]: stamp(keys[p], journal.writer, s, self.shape.value_bytes) for p, s in pairs}
+            values: dict[Any, bytes] = {
+                keys[p]: stamp(keys[p], journal.writer, s, self.shape.value_bytes) for p, s in pairs
+            }
             self._client.set_many(values)
             for sequence in sequences:
                 journal.acknowledge(sequence, time.monotonic())

@@ -1,6 +1,6 @@
 """The report of `dynacache bench --types`: operations by size beside Redis, and members in memory.
 
-What: `types_answer` turns what was measured into an `Answer`.
+What: `types_answer` turns what was measured into an `Result`.
 
 Invariant: whatever a table shows is in the JSON. Removed members that leave anything behind after the horizon make the
 exit code 1; rates are shown, not judged.
@@ -14,7 +14,7 @@ import attrs
 from dynacache.bench.collections.memory import MemberFigures
 from dynacache.bench.collections.run import OURS, REDIS, TypesFigures
 from dynacache.bench.collections.speed import SpeedFigures, Weight
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["types_answer"]
 
@@ -28,16 +28,16 @@ _MEMBER_COLUMNS = (
 )
 
 
-def types_answer(figures: TypesFigures) -> Answer:
+def types_answer(figures: TypesFigures) -> Result:
     """The report."""
     settings = ", ".join(f"{name.replace('_', ' ')} {value}" for name, value in figures.settings.items() if value)
     tables = [
-        Rows(f"one client, {depth} requests at a time; {settings}", _SPEED_COLUMNS, tuple(map(_speed_row, found)))
+        Table(f"one client, {depth} requests at a time; {settings}", _SPEED_COLUMNS, tuple(map(_speed_row, found)))
         for depth, found in figures.speed.items()
     ]
     redis: Sequence[float | None] = figures.redis_members or [None] * len(figures.members)
     rows = tuple(_member_row(each, other) for each, other in zip(figures.members, redis, strict=True))
-    tables.append(Rows("memory of a member above its payload, the collection's own included", _MEMBER_COLUMNS, rows))
+    tables.append(Table("memory of a member above its payload, the collection's own included", _MEMBER_COLUMNS, rows))
     left = [f"{each.type_name} of {each.size:,}" for each in figures.members if each.after_horizon]
     record: dict[str, Any] = {
         "settings": dict(figures.settings),
@@ -46,10 +46,10 @@ def types_answer(figures: TypesFigures) -> Answer:
         ],
         "members": [attrs.asdict(each) | {"redis": other} for each, other in zip(figures.members, redis, strict=True)],
     }
-    return Answer(
+    return Result(
         record,
         tables=tuple(tables),
-        complaint=f"removed members left something behind after the horizon: {', '.join(left)}" if left else "",
+        error=f"removed members left something behind after the horizon: {', '.join(left)}" if left else "",
         exit_code=1 if left else 0,
     )
 

@@ -1,6 +1,6 @@
 """The report of hit ratios: one table, and what follows from it.
 
-What: ``hit_ratio_answer`` turns the measurements into an `Answer`: a row for each trace and size, a column for each
+What: ``hit_ratio_answer`` turns the measurements into an `Result`: a row for each trace and size, a column for each
 system, then how far our best is behind the best library, how far our ``lru`` is from the exact one, and the time of an
 access.
 
@@ -15,7 +15,7 @@ import attrs
 
 from dynacache.bench.eviction.hit_ratio import POLICIES, HitRatio
 from dynacache.bench.eviction.libraries import LIBRARIES
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["hit_ratio_answer"]
 
@@ -23,7 +23,7 @@ _LRU_POINTS = 1.0
 _BEST_POINTS = 2.0
 
 
-def hit_ratio_answer(found: Sequence[HitRatio]) -> Answer:
+def hit_ratio_answer(found: Sequence[HitRatio]) -> Result:
     """The report; exit code 1 if our best is more than 2 points behind the best library, or our ``lru`` more than 1
     behind the exact one, anywhere."""
     systems = list(dict.fromkeys(each.system for each in found))
@@ -47,17 +47,17 @@ def hit_ratio_answer(found: Sequence[HitRatio]) -> Answer:
             complaints.append(f"{case}: our best is {behind_best:.2f} points behind the best library")
     columns = ("trace", "unit", "size", "capacity", *systems, "best - library", "lru - exact")
     record = {"measured": [attrs.asdict(each) for each in found], "verdicts": verdicts}
-    return Answer(
+    return Result(
         record,
-        tables=(Rows("hit ratio, %", columns, tuple(rows)), _times(found, systems)),
-        complaint="; ".join(complaints),
+        tables=(Table("hit ratio, %", columns, tuple(rows)), _times(found, systems)),
+        error="; ".join(complaints),
         exit_code=1 if complaints else 0,
     )
 
 
-def _times(found: Sequence[HitRatio], systems: Sequence[str]) -> Rows:
+def _times(found: Sequence[HitRatio], systems: Sequence[str]) -> Table:
     rows = []
     for system in systems:
         times = [each.ns_per_access for each in found if each.system == system]
         rows.append((system, f"{sum(times) / len(times):,.0f}", f"{min(times):,.0f}", f"{max(times):,.0f}"))
-    return Rows("time of an access with its fill, ns", ("system", "mean", "least", "most"), tuple(rows))
+    return Table("time of an access with its fill, ns", ("system", "mean", "least", "most"), tuple(rows))

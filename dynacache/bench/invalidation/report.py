@@ -1,6 +1,6 @@
 """The report of `dynacache bench --invalidate`: figures, promises, and whether they were kept.
 
-What: `invalidation_answer` turns what was measured without entries and with them into an `Answer`.
+What: `invalidation_answer` turns what was measured without entries and with them into an `Result`.
 
 Invariant: as for every report of the bench, whatever decides is in the JSON, and a promise that is not kept makes the
 exit code 1. Slices are judged by processor time, which other processes on the machine do not stretch.
@@ -12,7 +12,7 @@ import attrs
 
 from dynacache.bench.availability.report import Promise, broken_promises, promises_record, promises_table
 from dynacache.bench.invalidation.sweep import InvalidationFigures
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["invalidation_answer"]
 
@@ -32,7 +32,7 @@ _COLUMNS = (
 )
 
 
-def invalidation_answer(figures: Sequence[InvalidationFigures]) -> Answer:
+def invalidation_answer(figures: Sequence[InvalidationFigures]) -> Result:
     """The report, the fewest entries first."""
     rows = tuple(
         (
@@ -56,9 +56,9 @@ def invalidation_answer(figures: Sequence[InvalidationFigures]) -> Answer:
         Promise("reads that returned what had been invalidated", sum(each.stale_reads for each in figures), 0),
     ]
     broken = broken_promises(promises)
-    return Answer(
+    return Result(
         {"invalidations": [attrs.asdict(each) for each in figures], "promises": promises_record(promises)},
-        tables=(Rows("one node: a tag invalidated, then everything", _COLUMNS, rows), promises_table("", promises)),
-        complaint="\n".join(broken),
+        tables=(Table("one node: a tag invalidated, then everything", _COLUMNS, rows), promises_table("", promises)),
+        error="\n".join(broken),
         exit_code=1 if broken else 0,
     )

@@ -1,6 +1,6 @@
 """The reports of `dynacache bench --soak-memory`, `--shift-sizes` and `--expiry`: figures, and promises kept or not.
 
-What: `soak_answer`, `shift_answer` and `expiry_answer` turn what was measured into an `Answer`.
+What: `soak_answer`, `shift_answer` and `expiry_answer` turn what was measured into an `Result`.
 
 Invariant: as for every report of the bench, whatever decides is in the JSON, and a promise that is not kept makes the
 exit code 1. Pauses of the soak are judged by what the node can have worked in them, and those of expiry by what the
@@ -17,7 +17,7 @@ from dynacache.bench.expiry.turns import TurnFigures
 from dynacache.bench.load.phases import Found
 from dynacache.bench.memory.size_shift import Stage
 from dynacache.bench.memory.soak import Memory, SoakFigures
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["expiry_answer", "shift_answer", "soak_answer"]
 
@@ -33,7 +33,7 @@ _LOAD_COLUMNS = (
 )
 
 
-def soak_answer(figures: SoakFigures) -> Answer:
+def soak_answer(figures: SoakFigures) -> Result:
     """The report of a soak."""
     churn, filling = figures.churn_memory, figures.filling_memory
     over = max(churn.most, filling.most) - 1
@@ -54,7 +54,7 @@ def soak_answer(figures: SoakFigures) -> Answer:
     }
     memory = [("filling", figures.filling_memory), ("above", churn)]
     memory += [(f"minute {number}", each) for number, each in enumerate(figures.by_minute, 1)]
-    shares = Rows("the node's own account at the end, bytes", ("share", "bytes"), tuple(_flat(figures.report).items()))
+    shares = Table("the node's own account at the end, bytes", ("share", "bytes"), tuple(_flat(figures.report).items()))
     title = f"one node, {figures.limit_bytes:,} bytes, values of mixed sizes, {figures.seconds:.0f} s"
     return _answer(
         title,
@@ -66,7 +66,7 @@ def soak_answer(figures: SoakFigures) -> Answer:
     )
 
 
-def shift_answer(limit_bytes: int, stages: Sequence[Stage]) -> Answer:
+def shift_answer(limit_bytes: int, stages: Sequence[Stage]) -> Result:
     """The report of a node whose values changed their size."""
     over = max(stage.memory.most for stage in stages) - 1
     promises = [
@@ -79,12 +79,12 @@ def shift_answer(limit_bytes: int, stages: Sequence[Stage]) -> Answer:
     tables = (
         _loads(title, {name: stage.load for name, stage in named.items()}),
         _memory([(name, stage.memory) for name, stage in named.items()]),
-        Rows("what the store may hold", ("after", "part of the limit"), shares),
+        Table("what the store may hold", ("after", "part of the limit"), shares),
     )
     return _answer(title, {"stages": [attrs.asdict(stage) for stage in stages]}, promises, tables)
 
 
-def expiry_answer(figures: ExpiryFigures) -> Answer:
+def expiry_answer(figures: ExpiryFigures) -> Result:
     """The report of a million entries that expire."""
     promises = [
         Promise("seconds that an entry was there after its expiry", round(figures.late_s, 2), _LATE_S),
@@ -104,7 +104,7 @@ def expiry_answer(figures: ExpiryFigures) -> Answer:
     return _answer(title, attrs.asdict(figures), promises, (_loads(title, loads), _turns(turns)))
 
 
-def _turns(turns: TurnFigures) -> Rows:
+def _turns(turns: TurnFigures) -> Table:
     columns = (
         *("us an expired entry", "turns", "longest turn ms", "p99 of requests in quiet ms", "while they expire ms"),
         *("late s", "resident MiB: before the fill", "full", "after"),
@@ -114,20 +114,20 @@ def _turns(turns: TurnFigures) -> Rows:
         *(f"{turns.meanwhile_p99_ms:.3f}", f"{turns.late_s:.2f}"),
         *(f"{each / 2**20:.0f}" for each in turns.resident_bytes),
     )
-    return Rows("the core of a node alone, by processor time, without a network", columns, (row,))
+    return Table("the core of a node alone, by processor time, without a network", columns, (row,))
 
 
-def _answer(title: str, record: Mapping[str, object], promises: Sequence[Promise], tables: tuple[Rows, ...]) -> Answer:
+def _answer(title: str, record: Mapping[str, object], promises: Sequence[Promise], tables: tuple[Table, ...]) -> Result:
     broken = broken_promises(promises)
-    return Answer(
+    return Result(
         {"case": title, **record, "promises": promises_record(promises)},
         tables=(*tables, promises_table("promises", promises)),
-        complaint="\n".join(broken),
+        error="\n".join(broken),
         exit_code=1 if broken else 0,
     )
 
 
-def _loads(title: str, loads: Mapping[str, Found]) -> Rows:
+def _loads(title: str, loads: Mapping[str, Found]) -> Table:
     rows = tuple(
         (
             name,
@@ -138,10 +138,10 @@ def _loads(title: str, loads: Mapping[str, Found]) -> Rows:
         )
         for name, each in loads.items()
     )
-    return Rows(title, _LOAD_COLUMNS, rows)
+    return Table(title, _LOAD_COLUMNS, rows)
 
 
-def _compared(figures: SoakFigures) -> Rows:
+def _compared(figures: SoakFigures) -> Table:
     """What throughput above the limit is held against."""
     below, churn = figures.below, figures.churn
     inserts, inserts_cpu = figures.kept_of_inserts
@@ -152,15 +152,15 @@ def _compared(figures: SoakFigures) -> Rows:
         ("above, against its mixture with room", "the same", "", f"{figures.kept_of_mixture:.2f}"),
     )
     title = "throughput beyond the limit, as a part of that below"
-    return Rows(title, ("compared", "sets that insert", "by the clock", "by the node's processor time"), rows)
+    return Table(title, ("compared", "sets that insert", "by the clock", "by the node's processor time"), rows)
 
 
-def _memory(memory: Sequence[tuple[str, Memory]]) -> Rows:
+def _memory(memory: Sequence[tuple[str, Memory]]) -> Table:
     rows = tuple(
         (name, *(f"{100 * part:.1f} %" for part in (each.least, each.median, each.most)), each.samples)
         for name, each in memory
     )
-    return Rows("resident memory, part of the limit", ("while", "least", "median", "most", "samples"), rows)
+    return Table("resident memory, part of the limit", ("while", "least", "median", "most", "samples"), rows)
 
 
 def _flat(report: Mapping[str, object]) -> dict[str, object]:

@@ -1,6 +1,6 @@
 """The reports of `dynacache bench --exchange` and `--rest`: figures, promises, and whether they were kept.
 
-What: `exchange_answer` and `rest_answer` turn what was measured into an `Answer`.
+What: `exchange_answer` and `rest_answer` turn what was measured into an `Result`.
 
 Invariant: as for every report of the bench, whatever decides is in the JSON, and a promise that is not kept makes the
 exit code 1.
@@ -13,7 +13,7 @@ import attrs
 
 from dynacache.bench.availability.report import Promise, broken_promises, promises_record, promises_table
 from dynacache.bench.repair.idle import IdleFigures
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["exchange_answer", "rest_answer"]
 
@@ -32,7 +32,7 @@ _COLUMNS = (
 )
 
 
-def exchange_answer(cases: Sequence[Mapping[str, Any]]) -> Answer:
+def exchange_answer(cases: Sequence[Mapping[str, Any]]) -> Result:
     """The report of exchanges, the smaller data first."""
     rows = tuple(
         (
@@ -60,10 +60,10 @@ def exchange_answer(cases: Sequence[Mapping[str, Any]]) -> Answer:
             name = f"message bytes, {differences:,} differing of {larger:,}, times those of {smaller:,}"
             promises.append(Promise(name, round(growth, 2), _GROWTH_LIMIT))
     title = "two replicas exchange, in one process: until equal, or for five minutes where nothing differs"
-    return _answer({"exchanges": [dict(each) for each in cases]}, [Rows(title, _COLUMNS, rows)], promises)
+    return _answer({"exchanges": [dict(each) for each in cases]}, [Table(title, _COLUMNS, rows)], promises)
 
 
-def rest_answer(cases: Sequence[Mapping[str, Any]], idle: IdleFigures) -> Answer:
+def rest_answer(cases: Sequence[Mapping[str, Any]], idle: IdleFigures) -> Result:
     """The report of repair at rest."""
     rows, promises = [], []
     for each in cases:
@@ -77,12 +77,12 @@ def rest_answer(cases: Sequence[Mapping[str, Any]], idle: IdleFigures) -> Answer
     promises.append(Promise("share of a core for repair, idle node", round(idle.repair, 5), _CORE_SHARE_LIMIT))
     shares = ((f"{idle.nodes}", f"{idle.keys:,}", f"{idle.with_repair:.3%}", f"{idle.without_repair:.3%}"),)
     tables = [
-        Rows(
+        Table(
             "two replicas at rest, in one process",
             ("case", "entries", "minute", "differing leaves", "records, ghosts", "bytes"),
             tuple(rows),
         ),
-        Rows(
+        Table(
             f"idle nodes, {idle.seconds:g} s: share of one core for each node",
             ("nodes", "keys", "as it is", "without repair"),
             shares,
@@ -91,11 +91,11 @@ def rest_answer(cases: Sequence[Mapping[str, Any]], idle: IdleFigures) -> Answer
     return _answer({"rest": [dict(each) for each in cases], "idle": attrs.asdict(idle)}, tables, promises)
 
 
-def _answer(record: Mapping[str, Any], tables: Sequence[Rows], promises: Sequence[Promise]) -> Answer:
+def _answer(record: Mapping[str, Any], tables: Sequence[Table], promises: Sequence[Promise]) -> Result:
     broken = broken_promises(promises)
-    return Answer(
+    return Result(
         {**record, "promises": promises_record(promises)},
         tables=(*tables, promises_table("", promises)),
-        complaint="\n".join(broken),
+        error="\n".join(broken),
         exit_code=1 if broken else 0,
     )

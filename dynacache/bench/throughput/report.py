@@ -1,6 +1,6 @@
 """The bench's report: the same figures as tables and as JSON.
 
-What: `report_answer` and `memory_answer` turn outcomes into an `Answer`.
+What: `report_answer` and `memory_answer` turn outcomes into an `Result`.
 
 Invariant: whatever a table shows is in the JSON; every figure that was taken over several rounds carries its spread; a
 failure, a miss or a request without an answer is spelled out and sets the exit code.
@@ -17,7 +17,7 @@ from dynacache.bench.load.job import Outcome
 from dynacache.bench.memory.overhead import MemoryFigures
 from dynacache.bench.memory.redis_overhead import RedisMemory
 from dynacache.bench.throughput.rounds import Spread, Summary, ratio_of, summarise
-from dynacache.cli.output import Answer, Rows
+from dynacache.cli.output import Result, Table
 
 __all__ = ["memory_answer", "report_answer"]
 
@@ -30,7 +30,7 @@ _OURS = "dynacache"
 
 def report_answer(
     settings: Mapping[str, Any], found: Mapping[str, Mapping[str, Sequence[Outcome]]], open_loop: bool
-) -> Answer:
+) -> Result:
     """The report of a load, by case and system."""
     rows: list[tuple[object, ...]] = []
     ratio_rows: list[tuple[object, ...]] = []
@@ -51,13 +51,13 @@ def report_answer(
             }
         )
     columns = (*_COLUMNS, "sent late ms") if open_loop else _COLUMNS
-    tables = [Rows(_title(settings), columns, tuple(rows))]
+    tables = [Table(_title(settings), columns, tuple(rows))]
     if ratio_rows:
-        tables.append(Rows("ratios, round by round", ("case", "of", "figure", "median", "spread"), tuple(ratio_rows)))
-    return Answer(
+        tables.append(Table("ratios, round by round", ("case", "of", "figure", "median", "spread"), tuple(ratio_rows)))
+    return Result(
         {"settings": dict(settings), "cases": record},
         tables=tuple(tables),
-        complaint="\n".join(complaints),
+        error="\n".join(complaints),
         exit_code=1 if complaints else 0,
     )
 
@@ -107,7 +107,7 @@ def _title(settings: Mapping[str, Any]) -> str:
     return ", ".join(f"{name.replace('_', ' ')} {value}" for name, value in settings.items() if value is not None)
 
 
-def memory_answer(figures: Sequence[MemoryFigures], redis: Sequence[RedisMemory] = ()) -> Answer:
+def memory_answer(figures: Sequence[MemoryFigures], redis: Sequence[RedisMemory] = ()) -> Result:
     """The report of fills without and with expiry, by policy, and of the same in Redis where it was measured."""
     columns = (
         "system",
@@ -147,4 +147,4 @@ def memory_answer(figures: Sequence[MemoryFigures], redis: Sequence[RedisMemory]
     )
     title = f"bytes above payload; keys of {figures[0].key_bytes}, values of {figures[0].value_bytes} bytes"
     record = {"fills": [attrs.asdict(each) for each in figures], "redis": [attrs.asdict(each) for each in redis]}
-    return Answer(record, tables=(Rows(title, columns, rows),))
+    return Result(record, tables=(Table(title, columns, rows),))

@@ -1,1 +1,1 @@
-"""The demo: real node processes, a crash and a restart in the middle, and a verdict on every acknowledged write."""
+"""`dynacache demo`: a local cluster under load, with a node failure and a check of every acknowledged write."""

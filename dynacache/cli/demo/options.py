@@ -1,11 +1,4 @@
-"""The options of `dynacache demo`.
-
-What: one attrs class, flattened into options by the command line.
-
-Invariant: options that exist are valid; a wrong one ends in an InvalidOption that names it.
-
-Why its own module: ``--help`` needs the options without what the demo imports.
-"""
+"""The options of `dynacache demo`."""
 
 from pathlib import Path
 from typing import Annotated
@@ -13,65 +6,50 @@ from typing import Annotated
 import attrs
 from cyclopts import Parameter
 
-from dynacache.cli.converters import DURATION, SIZE
-from dynacache.errors import InvalidOption
+from dynacache.cli.options import DURATION, SIZE, Flag, check_ranges
 from dynacache.parsing import parse_size
 
 __all__ = ["DemoOptions"]
-
-_NODES_MINIMUM = 3
-_NODES_LIMIT = 64
-_SECONDS_MINIMUM = 1.0
 
 
 @Parameter(name="*")
 @attrs.frozen
 class DemoOptions:
-    """What to show."""
+    """The options of `dynacache demo`."""
 
     nodes: int = 5
-    """Node processes to start."""
+    """Number of nodes to start."""
     seconds: Annotated[float, DURATION] = 30.0
-    """Length of the workload; the kill comes at a third, the restart at two thirds."""
-    scale: Annotated[bool, Parameter(negative=())] = False
-    """Let one more node join at a third and leave at two thirds, instead of the kill; takes as long as they take."""
+    """Duration of the load. A node is killed after one third and restarted after two thirds."""
+    scale: Flag = False
+    """Add a node and decommission it again, instead of killing one."""
     trace: Path | None = None
-    """Replay this trace (one key a line, .xz or plain) with read-through instead of drawn keys."""
+    """Replay this trace (one key per line; plain, .gz or .xz), writing each key that misses."""
     rate: float | None = None
-    """Requests a second of all workers together, 0 for as many as they can; the write after a miss of a trace is not
-    counted. Left out: 1,500, or with a trace what replays it once, at most 2,000."""
+    """Total requests per second; 0 for no limit. Default: 1,500, or the rate that replays the trace once, up to 2,000.
+    """
     workers: int = 8
-    """Threads that send requests, each one request at a time."""
+    """Number of client threads."""
     keys: int = 10_000
-    """Keys to draw from."""
+    """Number of distinct keys."""
     zipf: float = 0.99
-    """Exponent of Zipf's law for the keys; 0 draws them evenly."""
+    """Zipf exponent of key popularity; 0 for uniform."""
     read_share: float = 0.8
-    """Share of reads."""
+    """Fraction of requests that are reads."""
     value_bytes: Annotated[int, SIZE] = 1024
     """Size of each value."""
     memory: str = "256MiB"
     """Memory limit of each node."""
     seed: int = 1
-    """Seed of keys and order."""
-    keep: Annotated[bool, Parameter(negative=())] = False
-    """Leave the cluster running and say how to use it."""
+    """Random seed."""
+    keep: Flag = False
+    """Leave the cluster running afterwards."""
     json: Path | None = None
-    """Write the figures to this file."""
+    """Write the results to this file as JSON."""
 
     def __attrs_post_init__(self) -> None:
-        """Check ranges."""
         parse_size(self.memory, "--memory")
-        for name, lowest, highest in (
-            ("nodes", _NODES_MINIMUM, _NODES_LIMIT),
-            ("seconds", _SECONDS_MINIMUM, 86_400.0),
-            ("rate", 0.0, 1e6),
-            ("workers", 1, 256),
-            ("keys", 1, 10_000_000),
-            ("zipf", 0.0, 10.0),
-            ("read_share", 0.0, 1.0),
-            ("value_bytes", 0, 1024 * 1024),
-        ):
-            value = getattr(self, name)
-            if value is not None and not lowest <= value <= highest:
-                raise InvalidOption(f"--{name.replace('_', '-')}: got {value}, expected {lowest} to {highest}")
+        check_ranges(
+            self, nodes=(3, 64), seconds=(1.0, 86_400.0), rate=(0.0, 1e6), workers=(1, 256), keys=(1, 10_000_000)
+        )
+        check_ranges(self, zipf=(0.0, 10.0), read_share=(0.0, 1.0), value_bytes=(0, 1024 * 1024))

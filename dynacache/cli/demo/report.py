@@ -1,12 +1,7 @@
-"""The demo's findings: as figures for a file, as a verdict for people.
+"""The results of the demo.
 
-What: `figures_of` gathers everything a run found into one map, `passed` judges it, `print_verdict` says it, and
-`print_how_to_use` tells how to go on with a cluster that is kept.
-
-Invariant: what decides the exit code is in the figures, so a script that reads the file comes to the same verdict.
-
-Definitions: *failed* is an error within the client's deadline, after its retries; *unknown* a write that may have been
-applied; *lost* as in `verdict`; *availability* the share of requests that were neither failed nor unknown.
+A request has *failed* if it raised after the client's retries, and is *unknown* if it was a write that may have been
+applied. *Availability* is the fraction of requests that were neither.
 """
 
 from collections.abc import Mapping
@@ -30,7 +25,7 @@ def figures_of(
     events: Mapping[str, float],
     crashes: list[str],
 ) -> dict[str, Any]:
-    """Everything the demo found, as it goes into the file of ``--json``."""
+    """Return the results, as ``--json`` writes them."""
     return {
         "requests": counts.requests,
         "failed": counts.failed,
@@ -60,20 +55,18 @@ def figures_of(
 
 
 def passed(figures: Mapping[str, Any]) -> bool:
-    """Whether nothing went wrong that must not."""
+    """Return whether the run succeeded."""
     zero = ("failed", "lost_acknowledged_writes", "wrong_values", "foreign_values", "refused_but_applied")
     return not any(figures[name] for name in zero) and not figures["crashes"]
 
 
 def print_verdict(figures: Mapping[str, Any]) -> None:
-    """Say what the figures mean."""
+    """Print a summary of the results."""
     print(
         f"{figures['requests']:,} requests in {figures['seconds']:.1f} s ({figures['requests_per_s']:,.0f}/s),"
         f" p50 {figures['p50_ms']:.2f} ms, p99 {figures['p99_ms']:.2f} ms, hit ratio {figures['hit_ratio']:.1%}"
     )
-    print(
-        f"availability {figures['availability']:.4%}: {figures['failed']} failed, {figures['unknown']} of unknown fate"
-    )
+    print(f"availability {figures['availability']:.4%}: {figures['failed']} failed, {figures['unknown']} unknown")
     print(
         f"{figures['acknowledged_writes']:,} acknowledged writes on {figures['keys_read_back']:,} keys read back at"
         f" quorum: {figures['lost_acknowledged_writes']} lost, {figures['evicted']} evicted"
@@ -85,11 +78,11 @@ def print_verdict(figures: Mapping[str, Any]) -> None:
         print(f"  {count} x {text}")
     for text in (*figures["losses"], *figures["crashes"]):
         print(f"  {text}")
-    print("VERDICT: nothing failed, nothing was lost" if passed(figures) else "VERDICT: NOT HELD")
+    print("VERDICT: nothing failed, nothing was lost" if passed(figures) else "VERDICT: FAILED")
 
 
 def print_how_to_use(cluster: LocalCluster, group: ProcessGroup) -> None:
-    """Tell how to use and how to end a cluster that keeps running."""
+    """Print how to use and stop the cluster after ``--keep``."""
     address = cluster.addresses[0]
     pids = " ".join(str(child.pid) for child in cluster.children)
     print(f"\nThe cluster keeps running on {', '.join(cluster.addresses)}; logs are in {group.folder}. Try:")

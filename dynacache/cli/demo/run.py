@@ -1,11 +1,6 @@
-"""The demo's script: start, agree, load, kill, restart, read back, judge.
+"""Run the demo: start a cluster, load it, kill and restart a node, then read every acknowledged write back at quorum.
 
-What: `run` carries out the options and returns the exit code; `Demo` holds the run. At a third of the time one node is
-killed with SIGKILL, at two thirds it is started again with an empty memory, and in the end every acknowledged write is
-read back at quorum. With ``--scale`` a node joins and leaves instead (`scaling`).
-
-Invariant: exit 0 only if no request failed, no acknowledged write was lost, every value read belonged to its key, and
-no node ended but the one that was killed. Children are ended whatever happens, unless ``--keep`` asked otherwise.
+The exit code is 0 only if no request failed, no acknowledged write was lost and no read returned a wrong value.
 """
 
 import json
@@ -30,25 +25,25 @@ from dynacache.harness.resources import resident_bytes
 from dynacache.harness.traces import read_trace
 from dynacache.harness.workload import Counts, Shape, Workload
 
-__all__ = ["run", "shape_of"]
+__all__ = ["demo", "shape_of"]
 
 _SNAPSHOT_INTERVAL_S = 0.5
 _TRACE_LIMIT = 1_000_000
 _RATE = 1500.0
+_DEFAULTS = DemoOptions()
 _TRACE_RATE_LIMIT = 2000.0
 
 
-def run(options: DemoOptions) -> int:
-    """Run the demo; return the exit code. Raises an error of the tree for bad options."""
+def demo(*, options: DemoOptions = _DEFAULTS) -> int:
+    """Run the demo and return the exit code."""
     shape = shape_of(options)
     if options.json is not None and not options.json.absolute().parent.is_dir():
-        raise InvalidOption(f"--json: got {options.json}, expected a file in a folder that exists")
+        raise InvalidOption(f"--json: got {options.json}, expected a file in an existing directory")
     with terminate_as_exit(), ProcessGroup() as group:
         cluster = LocalCluster(group, options.nodes, options.memory)
         try:
             with Screen() as screen:
-                demo = _Demo(options, shape, cluster, screen)
-                figures = demo.play()
+                figures = _Demo(options, shape, cluster, screen).play()
         except StartFailed as error:
             print(f"dynacache demo: {error}", file=sys.stderr)
             return 1
@@ -64,7 +59,7 @@ def run(options: DemoOptions) -> int:
 
 
 def shape_of(options: DemoOptions) -> Shape:
-    """The workload that the options describe; raises InvalidOption for a trace that cannot be read."""
+    """Return the workload that the options describe."""
     keys: dict[bytes, int] = {}
     trace: list[int] = []
     if options.trace is None:
@@ -115,7 +110,7 @@ class _Demo:
         """Carry out the script; return the figures."""
         self.screen.say(f"starting {self.options.nodes} nodes on {', '.join(self.cluster.addresses)}")
         self.cluster.start()
-        self.screen.say(f"all agree after {self.cluster.wait_until_agreed():.1f} s")
+        self.screen.say(f"cluster ready after {self.cluster.wait_until_agreed():.1f} s")
         client = self.cluster.connect()
         try:
             return self._load_and_judge(client)
@@ -133,7 +128,7 @@ class _Demo:
         counts = workload.counts()
         crashes = [worker.crash for worker in workload.workers if worker.crash]
         if not ended:
-            crashes.append("a worker did not end its last request in time")
+            crashes.append("a worker did not finish its last request in time")
         self._note_statistics()
         positions = acknowledged_keys(workload.journals)
         self.screen.say(f"reading back {len(positions):,} keys with acknowledged writes at quorum")
@@ -171,7 +166,7 @@ class _Demo:
         self.events["killed_at_s"] = round(elapsed, 3)
 
     def _restart(self, elapsed: float) -> None:
-        self.screen.say(f"starting {self.cluster.addresses[self.killed]} again, with an empty memory")
+        self.screen.say(f"restarting {self.cluster.addresses[self.killed]} with no data")
         self.cluster.restart(self.killed)
         self.down = False
         self.events["restarted_at_s"] = round(elapsed, 3)
@@ -180,12 +175,12 @@ class _Demo:
         for position, child in enumerate(self.cluster.children):
             leaves = self.scaling is not None and self.scaling.is_leaving and position == self.scaling.position
             if not child.running and not leaves and not (self.down and position == self.killed):
-                raise StartFailed(f"{child.name} ended with exit code {child.process.returncode}: {child.said()}")
+                raise StartFailed(f"{child.name} exited with code {child.process.returncode}: {child.said()}")
 
     def _note_statistics(self) -> None:
         for position in range(self.cluster.count):
-            if not (self.down and position == self.killed) and (told := self.cluster.report(position, "statistics")):
-                self.statistics[position] = {**told, **self.cluster.report(position, "ready")}
+            if not (self.down and position == self.killed) and (report := self.cluster.report(position, "statistics")):
+                self.statistics[position] = {**report, **self.cluster.report(position, "ready")}
 
     def _snapshot(self, workload: Workload, elapsed: float) -> Snapshot:
         counts = workload.counts()
@@ -214,16 +209,16 @@ class _Demo:
         rows = []
         for position, address in enumerate(self.cluster.addresses):
             killed = self.down and position == self.killed
-            told = {} if killed else self.statistics.get(position, {})
+            report = {} if killed else self.statistics.get(position, {})
             state = liveness.get(address, "unknown")
             rows.append(
                 NodeRow(
                     name=address,
                     liveness="killed" if killed and state == "alive" else state,
-                    entries=int(told.get("storage_entries", 0)),
+                    entries=int(report.get("storage_entries", 0)),
                     memory_bytes=0 if killed else resident_bytes(self.cluster.children[position].pid) or 0,
-                    hints=sum(told.get("hints", {}).values()),
-                    warming=int(told.get("warming_partitions", 0)),
+                    hints=sum(report.get("hints", {}).values()),
+                    warming=int(report.get("warming_partitions", 0)),
                 )
             )
         return rows

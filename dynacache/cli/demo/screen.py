@@ -1,13 +1,4 @@
-"""What the demo shows while it runs: a live table on a terminal, one line a second elsewhere.
-
-What: a `Snapshot` holds everything that is shown; `Screen` draws it. `figures_table` and `line_of` are pure.
-
-Invariant: a terminal is left as it was found, whatever ends the demo; output that is piped into a file has no control
-characters and stays readable.
-
-Why rich's `Live` without its own refresh thread: the demo takes a snapshot at its own pace, so a second clock would
-only draw the same thing again.
-"""
+"""The demo's display: a live table on a terminal, or one plain line per second otherwise."""
 
 import sys
 from types import TracebackType
@@ -40,7 +31,7 @@ class NodeRow:
 
 @attrs.frozen
 class Snapshot:
-    """The state of the demo at one moment; rates and percentiles are those since the snapshot before."""
+    """The state of the demo. Rates and percentiles cover the time since the previous snapshot."""
 
     elapsed_s: float
     seconds: float
@@ -107,10 +98,9 @@ def figures_table(snapshot: Snapshot) -> Table:
 
 
 class Screen:
-    """Draws snapshots and says sentences, as fits the stream."""
+    """Prints snapshots and messages."""
 
     def __init__(self, stream: TextIO | None = None) -> None:
-        """Use a stream; left out, standard output."""
         self._stream = stream or sys.stdout
         self._live: Live | None = None
         if self._stream.isatty():
@@ -142,6 +132,6 @@ class Screen:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """Give the terminal back."""
+        """Restore the terminal."""
         if self._live is not None:
             self._live.stop()

@@ -87,7 +87,7 @@ def test_a_missed_target_fails_the_run(resident, counts, complaint):
     periods = 10 * [Period("", 3, 1.0, 100, Counts(**good))] + [Period("", 3, 1.0, resident, Counts(**good | counts))]
     answer = churn_answer(periods, 100, {})
     assert answer.exit_code == bool(complaint)
-    assert complaint in answer.complaint
+    assert complaint in answer.error
 
 
 @pytest.mark.processes

@@ -17,7 +17,7 @@ STRETCHES = [Stretch("before", 5, 1000, 0, 0, 0.5, 2.0, 0), Stretch("3 to 4", 2,
 def test_what_is_kept_is_exit_code_0() -> None:
     counts = Counts(requests=1400)
     answer = trial_answer("t", {"keys": 5}, STRETCHES, kept_promises(counts, VERDICT), VERDICT, counts)
-    assert (answer.exit_code, answer.complaint) == (0, "")
+    assert (answer.exit_code, answer.error) == (0, "")
     said = io.StringIO()
     show(answer, "table", said)
     assert "1.5 MB" in said.getvalue()
@@ -32,7 +32,7 @@ def test_what_is_broken_is_spelled_out() -> None:
     promises = [*kept_promises(counts, lost), Promise("moved", 1.6, 1.5), Promise("p99", 3.0, 3.0)]
     answer = trial_answer("t", {}, STRETCHES, promises, lost, counts)
     assert answer.exit_code == 1
-    assert answer.complaint.split("\n") == [
+    assert answer.error.split("\n") == [
         "failed requests: 3, promised at most 0",
         "lost acknowledged writes: 1, promised at most 0",
         "moved: 1.6, promised at most 1.5",

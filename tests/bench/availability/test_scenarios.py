@@ -87,7 +87,7 @@ def test_one_that_is_not_filled_is_told(started: Started, monkeypatch: pytest.Mo
     monkeypatch.setattr(PretendedCluster, "restart", lambda self, position: setattr(self, "entries", 7))
     monkeypatch.setattr(PretendedCluster, "kill", lambda self, position: None)
     answer = restart_empty(trial, 0.1)
-    assert "entries that the filled node still lacks: 3" in answer.complaint
+    assert "entries that the filled node still lacks: 3" in answer.error
     cluster.entries = 0
     with pytest.raises(StartFailed, match="does not tell"):
         rolling(trial, 0.1)
@@ -105,7 +105,7 @@ def test_one_that_does_not_stop_well_is_told(started: Started) -> None:
     cluster.exit_code = 1
     answer = rolling(trial, 0.1)
     assert answer.exit_code == 1
-    assert "nodes that did not stop with exit code 0: 5" in answer.complaint
+    assert "nodes that did not stop with exit code 0: 5" in answer.error
 
 
 def test_only_what_is_asked_for_is_run(fake_client: FakeClient, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ MEMBERS = MemberFigures("set", 1_000, 43.5, 32.2, 215.0, 0)
 
 def test_without_redis_its_cells_are_empty() -> None:
     answer = types_answer(TypesFigures({"nodes": 3}, {16: [SPEED]}, [MEMBERS], []))
-    assert (answer.exit_code, answer.complaint) == (0, "")
+    assert (answer.exit_code, answer.error) == (0, "")
     assert answer.tables[0].rows[0][:7] == ("sorted set", "rank", "1,000", "2,000", "-", "-", "-")
     assert all(len(row) == len(table.columns) for table in answer.tables for row in table.rows)
     assert answer.record["operations"][0]["depth"] == 16
@@ -36,4 +36,4 @@ def test_beside_redis() -> None:
 def test_what_is_left_after_the_horizon_is_a_complaint() -> None:
     answer = types_answer(TypesFigures({}, {}, [attrs.evolve(MEMBERS, after_horizon=3)], []))
     assert answer.exit_code == 1
-    assert "set of 1,000" in answer.complaint
+    assert "set of 1,000" in answer.error

@@ -14,7 +14,7 @@ def found(**ratios: float) -> list[HitRatio]:
 def test_all_is_well() -> None:
     measured = found(s3fifo=0.54, lru=0.491)
     answer = hit_ratio_answer(measured)
-    assert (answer.exit_code, answer.complaint) == (0, "")
+    assert (answer.exit_code, answer.error) == (0, "")
     (row,) = answer.tables[0].rows
     assert row[:4] == ("web", "entries", "5%", "50")
     assert row[-2:] == ("-1.00", "-0.90")
@@ -26,8 +26,8 @@ def test_all_is_well() -> None:
 def test_what_is_behind_is_said() -> None:
     answer = hit_ratio_answer(found(s3fifo=0.52, lru=0.48))
     assert answer.exit_code == 1
-    assert "lru is 2.00 points behind the exact one" in answer.complaint
-    assert "our best is 3.00 points behind the best library" in answer.complaint
+    assert "lru is 2.00 points behind the exact one" in answer.error
+    assert "our best is 3.00 points behind the best library" in answer.error
 
 
 def test_without_a_library_there_is_nothing_to_be_behind() -> None:

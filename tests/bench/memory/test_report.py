@@ -19,7 +19,7 @@ EXPIRY = ExpiryFigures(1_000_000, LOAD, LOAD, 1.7, 0, 130, 4.9, TURNS)
 
 def test_a_soak_within_its_promises() -> None:
     answer = soak_answer(SOAK)
-    assert (answer.exit_code, answer.complaint) == (0, "")
+    assert (answer.exit_code, answer.error) == (0, "")
     assert answer.tables[0].rows[1][:3] == ("half full", "1,000", "50.0")
     assert answer.tables[1].rows[0] == ("above, against half full", "20 % and 20 %", "1.00", "1.00")
     assert answer.tables[2].rows[0] == ("filling", "95.0 %", "98.0 %", "101.0 %", 100)
@@ -33,7 +33,7 @@ def test_a_soak_that_breaks_them_all() -> None:
     filling = attrs.evolve(LOAD, longest_busy_ms=11.0)
     answer = soak_answer(attrs.evolve(SOAK, churn=churn, filling=filling, churn_memory=bad))
     assert answer.exit_code == 1
-    assert len(answer.complaint.split("\n")) == 7
+    assert len(answer.error.split("\n")) == 7
 
 
 def test_expiry_within_its_promises_and_not() -> None:
@@ -44,4 +44,4 @@ def test_expiry_within_its_promises_and_not() -> None:
     turns = attrs.evolve(TURNS, longest_turn_ms=5.1, late_s=1.1, left=1)
     answer = expiry_answer(attrs.evolve(EXPIRY, meanwhile=slow, late_s=2.1, left=1, pause_ms=5.1, turns=turns))
     assert answer.exit_code == 1
-    assert len(answer.complaint.split("\n")) == 8
+    assert len(answer.error.split("\n")) == 8

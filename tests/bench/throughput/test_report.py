@@ -54,7 +54,7 @@ def test_what_went_wrong_is_spelled_out() -> None:
     bad = attrs.evolve(OURS, failures=3, misses=2, unanswered=1)
     answer = report_answer({}, {"GET, depth 1": {"dynacache": [bad]}}, False)
     assert answer.exit_code == 1
-    assert answer.complaint.splitlines() == [
+    assert answer.error.splitlines() == [
         "GET, depth 1, dynacache: 3 requests failed",
         "GET, depth 1, dynacache: 2 requests missed",
         "GET, depth 1, dynacache: 1 requests were not answered",

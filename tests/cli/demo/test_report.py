@@ -44,7 +44,7 @@ def test_the_verdict_quotes_errors_and_losses(capsys: Any) -> None:
     verdict = attrs.evolve(VERDICT, lost_acknowledged_writes=2, examples=("b'k': 2 lost",))
     report.print_verdict(report.figures_of(DemoOptions(), counts, verdict, 10.0, 0, {}, ["a worker crashed"]))
     shown = capsys.readouterr().out
-    for text in ("7 x NotEnoughReplicas: 1 of 2", "b'k': 2 lost", "a worker crashed", "99.0000%", "NOT HELD", "2 lost"):
+    for text in ("7 x NotEnoughReplicas: 1 of 2", "b'k': 2 lost", "a worker crashed", "99.0000%", "FAILED", "2 lost"):
         assert text in shown
 
 

@@ -65,7 +65,7 @@ def options(tmp_path: Path, **changes: Any) -> DemoOptions:
 
 
 def test_a_demo_that_holds(played: list[str], cluster_client: FakeClient, tmp_path: Path, capsys: Any) -> None:
-    assert director.run(options(tmp_path)) == 0
+    assert director.demo(options=options(tmp_path)) == 0
     assert played == ["start", "kill 1", "restart 1"]
     figures = json.loads((tmp_path / "out.json").read_text())
     for name in WANTED:
@@ -80,15 +80,15 @@ def test_a_demo_that_holds(played: list[str], cluster_client: FakeClient, tmp_pa
 
 def test_a_demo_that_loses(played: list[str], cluster_client: FakeClient, tmp_path: Path, capsys: Any) -> None:
     cluster_client.unreadable = frozenset({b"demo:00000000"})
-    assert director.run(options(tmp_path)) == 1
+    assert director.demo(options=options(tmp_path)) == 1
     figures = json.loads((tmp_path / "out.json").read_text())
     assert figures["lost_acknowledged_writes"] > 0
-    assert "NOT HELD" in capsys.readouterr().out
+    assert "FAILED" in capsys.readouterr().out
 
 
 def test_a_demo_that_fails(played: list[str], cluster_client: FakeClient, tmp_path: Path, capsys: Any) -> None:
     cluster_client.errors["get"] = NotEnoughReplicas("1 of 2")
-    assert director.run(options(tmp_path)) == 1
+    assert director.demo(options=options(tmp_path)) == 1
     figures = json.loads((tmp_path / "out.json").read_text())
     assert figures["failed"] == figures["reads"] > 0
     assert 0 < figures["availability"] < 1
@@ -102,13 +102,13 @@ def test_a_node_that_ends_by_itself_ends_the_demo(
         raise StartFailed("node-1 ended with exit code 10: taken")
 
     monkeypatch.setattr(LocalCluster, "wait_until_agreed", check)
-    assert director.run(options(tmp_path)) == 1
+    assert director.demo(options=options(tmp_path)) == 1
     assert "exit code 10: taken" in capsys.readouterr().err
 
 
 def test_figures_that_could_not_be_written_are_refused_before_anything_starts(tmp_path: Path) -> None:
     with pytest.raises(InvalidOption, match="--json"):
-        director.run(options(tmp_path, json=tmp_path / "none" / "out.json"))
+        director.demo(options=options(tmp_path, json=tmp_path / "none" / "out.json"))
 
 
 def test_a_trace_becomes_positions(tmp_path: Path) -> None:

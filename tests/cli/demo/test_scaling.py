@@ -64,7 +64,7 @@ def test_a_node_comes_and_goes() -> None:
     assert cluster.done == []
     scaling.step(10.0)
     scaling.step(25.0)
-    assert (scaling.phase, cluster.done) == ("one node joins", ["add"])
+    assert (scaling.phase, cluster.done) == ("one node joining", ["add"])
     cluster.state = "normal"
     scaling.step(26.0)
     scaling.step(27.0)
@@ -85,7 +85,7 @@ def test_it_does_not_leave_before_its_time() -> None:
     scaling = scaling_of(cluster, [])
     for elapsed in (10.0, 11.0, 19.0):
         scaling.step(elapsed)
-    assert (scaling.phase, scaling.is_leaving) == ("one node more", False)
+    assert (scaling.phase, scaling.is_leaving) == ("one node added", False)
 
 
 @pytest.mark.parametrize("code", [1, -9])
@@ -102,5 +102,5 @@ def test_a_node_that_ends_in_another_way_ends_the_demo(code: int) -> None:
 def test_what_never_ends_is_told() -> None:
     scaling = scaling_of(PretendedCluster(), [])
     scaling.step(10.0)
-    with pytest.raises(StartFailed, match="one node joins: not over within"):
+    with pytest.raises(StartFailed, match="one node joining: not finished within"):
         scaling.step(31.0 + OVERTIME_S)

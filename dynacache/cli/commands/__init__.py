@@ -1,0 +1,1 @@
+"""One module per group of commands. `dynacache.cli.app` registers them."""

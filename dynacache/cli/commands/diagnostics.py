@@ -1,0 +1,138 @@
+"""Health checks and cluster-wide statistics: `ping`, `ready`, `hot` and `misses`.
+
+Each request is counted on one node only, so the sums over all nodes are the totals of the cluster.
+"""
+
+import time
+from collections import Counter
+from typing import Any
+
+from dynacache.cli.command import Context, cluster_command
+from dynacache.cli.members import Report, report_from_all
+from dynacache.cli.options import Flag, check_minimum
+from dynacache.cli.output import Result, Table, format_key, plural
+from dynacache.errors import (
+    NotReady,
+)
+
+__all__ = ["hot", "misses", "ping", "ready"]
+
+
+@cluster_command
+def ping(context: Context) -> Result:
+    """Check that the cluster responds.
+
+    Prints PONG, or exits with 4 if no node can be reached.
+    """
+    client = context.client
+    started = time.perf_counter()
+    client.ping()
+    return Result({"ok": True, "round_trip_ms": round((time.perf_counter() - started) * 1000, 3)}, text="PONG")
+
+
+@cluster_command
+def ready(context: Context, *, complete: Flag = False) -> Result:
+    """Check that a node is ready to serve requests.
+
+    Checks the first node of --server, and exits with 4 if it is not ready.
+
+    Parameters
+    ----------
+    complete
+        Also require that the node has received the data of all its partitions.
+    """
+    client = context.client
+    try:
+        report: Report = client.report("ready", address=context.connection.addresses[0])
+    except NotReady as error:
+        return _not_ready(str(error), {"ready": False})
+    if not report.get("ready"):
+        return _not_ready(report.get("reason") or "the node is stopping", report)
+    warming = report.get("warming_partitions", 0)
+    text = f"{plural(warming, 'partition')} warming"
+    return _not_ready(text, report) if complete and warming else Result(report, text=f"ready, {text}")
+
+
+@cluster_command
+def hot(context: Context, *, count: int = 20) -> Result:
+    """Show the most frequently read keys.
+
+    Parameters
+    ----------
+    count
+        Number of keys to show.
+    """
+    check_minimum("--count", count, 1)
+    replies = report_from_all(context, "hot")
+    totals: dict[bytes, tuple[float, float, int]] = {}
+    for report in replies.reports.values():
+        for key, reads_per_s, error_per_s in report.get("keys", ()):
+            rate, error, nodes = totals.get(key, (0.0, 0.0, 0))
+            totals[key] = rate + reads_per_s, error + error_per_s, nodes + 1
+    hottest = sorted(totals.items(), key=lambda item: (-item[1][0], item[0]))[:count]
+    keys = [_describe("key", key) | {"reads_per_s": rate, "error_per_s": error} for key, (rate, error, _) in hottest]
+    rows = tuple(
+        (_label(key), f"{rate:.1f}", f"{max(rate - error, 0):.1f}", nodes) for key, (rate, error, nodes) in hottest
+    )
+    title = "hot keys, estimated from 1 in 16 reads and weighted towards recent reads"
+    return Result(
+        {"keys": keys, "unanswered": replies.errors},
+        tables=(Table(title, ("key", "reads/s (max)", "reads/s (min)", "nodes"), rows),),
+        notes=(*(() if rows else ("no reads were sampled recently",)), *replies.error_notes()),
+    )
+
+
+@cluster_command
+def misses(context: Context, *, count: int = 20) -> Result:
+    """Show cache misses by reason and key prefix.
+
+    The prefix is the part of the key before `observability.prefix_delimiter`, a colon by default.
+
+    Parameters
+    ----------
+    count
+        Number of prefixes to show. The rest are added up.
+    """
+    check_minimum("--count", count, 1)
+    replies = report_from_all(context, "misses")
+    totals: Counter[str] = Counter()
+    other: Counter[str] = Counter()
+    prefixes: dict[bytes, Counter[str]] = {}
+    for report in replies.reports.values():
+        totals.update(report.get("by_reason", {}))
+        other.update(report.get("other", {}))
+        for prefix, by_reason, _ in report.get("prefixes", ()):
+            prefixes.setdefault(prefix, Counter()).update(by_reason)
+    ordered = sorted(prefixes.items(), key=lambda item: (-item[1].total(), item[0]))
+    for _, by_reason in ordered[count:]:
+        other.update(by_reason)
+    record = {
+        "by_reason": totals,
+        "prefixes": [_describe("prefix", prefix) | {"by_reason": counts} for prefix, counts in ordered[:count]],
+        "other": other,
+        "unanswered": replies.errors,
+    }
+    reasons = list(+totals)
+    labelled = [(_label(prefix) or "(no prefix)", counts) for prefix, counts in ordered[:count]]
+    labelled += [("(all others)", other), ("all", totals)]
+    rows = tuple((label, counts.total(), *(counts[reason] for reason in reasons)) for label, counts in labelled)
+    columns = ("prefix", "misses", *(reason.replace("_", " ") for reason in reasons))
+    return Result(record, tables=(Table("misses since the nodes started", columns, rows),), notes=replies.error_notes())
+
+
+def _not_ready(reason: str, report: Report) -> Result:
+    return Result({**report, "reason": reason}, error=f"not ready: {reason}", exit_code=NotReady.exit_code)
+
+
+def _describe(field: str, qualified: bytes) -> dict[str, Any]:
+    """Split a key or prefix, as nodes store it, into the application's part and the namespace."""
+    from dynacache.namespaces.names import namespace_of
+
+    if qualified[:1] != b"\0":
+        return {field: qualified, "namespace": ""}
+    return {field: qualified[2 + qualified[1] :], "namespace": namespace_of(qualified)}
+
+
+def _label(qualified: bytes) -> str:
+    key, namespace = _describe("key", qualified).values()
+    return f"{namespace}/{format_key(key)}" if namespace else format_key(key)

@@ -1,0 +1,122 @@
+"""`dynacache scan` and `dynacache watch`, which print keys as they arrive."""
+
+import itertools
+import json
+import sys
+import time
+from typing import Annotated, Any, Literal
+
+from cyclopts import Parameter
+
+from dynacache.cli.command import Context, key_command
+from dynacache.cli.options import (
+    DURATION,
+    LEVEL,
+    check_minimum,
+    encode_key,
+)
+from dynacache.cli.output import (
+    Result,
+    format_key,
+    format_timestamp,
+    jsonable,
+    plural,
+)
+
+__all__ = ["scan", "watch"]
+
+
+_Changes = Annotated[
+    tuple[Literal["set", "delete", "expire", "evict"], ...], Parameter(negative=(), show_default=False)
+]
+_POLL_S = 0.5
+
+
+@key_command
+def scan(
+    context: Context,
+    prefix: str = "",
+    *,
+    pattern: str | None = None,
+    level: Annotated[Literal["one", "quorum", "all"] | None, LEVEL] = None,
+    limit: int = 0,
+) -> Result:
+    """List the keys of a namespace, in no particular order.
+
+    Parameters
+    ----------
+    prefix
+        List only keys with this prefix.
+    pattern
+        List only keys that match this glob pattern, with `*`, `?` and `[a-z]`.
+    level
+        How many replicas to scan; a key found on any of them is listed. Default: one.
+    limit
+        Stop after this many keys; 0 for no limit.
+    """
+    check_minimum("--limit", limit, 0)
+    keys = context.client.scan(
+        encode_key(prefix), pattern=None if pattern is None else encode_key(pattern), level=level
+    )
+    found: list[bytes] = []
+    count = 0
+    for key in itertools.islice(keys, min(limit, sys.maxsize) or None):
+        count += 1
+        if context.output == "json":
+            found.append(key)
+        else:
+            print(format_key(key))
+    hint = f"no key starts with {prefix!r}; use --pattern for wildcards" if not count and "*" in prefix else ""
+    return Result({"keys": found, "count": count}, error=hint)
+
+
+@key_command
+def watch(
+    context: Context,
+    prefix: str = "",
+    *,
+    change: _Changes = (),
+    limit: int = 0,
+    seconds: Annotated[float | None, DURATION] = None,
+) -> Result:
+    """Print key events as they happen.
+
+    Key events must be enabled: see `namespaces set --key-events`. With `--output json`, prints one document per line
+    and the totals last.
+
+    Parameters
+    ----------
+    prefix
+        Watch only keys with this prefix.
+    change
+        Print only events of this kind; repeatable.
+    limit
+        Stop after this many events; 0 for no limit.
+    seconds
+        Stop after this long.
+    """
+    check_minimum("--limit", limit, 0)
+    count = lost = 0
+    with context.client.subscribe(encode_key(prefix), changes=list(change) or None) as events:
+        deadline_s = float("inf") if seconds is None else time.monotonic() + seconds
+        while (not limit or count < limit) and (left_s := deadline_s - time.monotonic()) > 0:
+            item: Any = events.get(min(left_s, _POLL_S))
+            if item is None:
+                continue
+            if hasattr(item, "change"):
+                count += 1
+                kind = item.change.name.lower()
+                record = {"change": kind, "key": item.key, "at": item.at, "node": item.node}
+                text = f"{format_timestamp(item.at * 1000)}  {kind:<6}  {format_key(item.key)}  ({item.node})"
+            else:
+                lost += item.count or 0
+                record = {"lost": item.count, "node": item.node}
+                text = _describe_loss(item.node, item.count)
+            print(json.dumps(jsonable(record)) if context.output == "json" else text, flush=True)
+    return Result({"events": count, "lost": lost})
+
+
+def _describe_loss(node: str, count: int | None) -> str:
+    if count is None:
+        return f"events from {node} may have been lost: the node was unreachable"
+    return f"lost {plural(count, 'event')} from {node}: they were not read fast enough"

@@ -1,0 +1,152 @@
+"""Connection options, secret files and session files."""
+
+import contextlib
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, Self
+
+import attrs
+from cyclopts import Group, Parameter
+
+from dynacache.cli.options import DURATION
+from dynacache.errors import InvalidOption, InvalidRequest
+from dynacache.parsing import format_address, parse_duration, parse_target
+from dynacache.server.text_files import read_text
+
+if TYPE_CHECKING:
+    from dynacache.client.io.blocking.client import Client
+
+__all__ = [
+    "DEFAULT_SERVER",
+    "Connection",
+    "KeyConnection",
+    "environment_secret",
+    "in_session",
+    "open_client",
+    "read_secret",
+]
+
+DEFAULT_SERVER = "127.0.0.1:7400"
+_SECRET_LIMIT_BYTES = 4096
+_DEFAULT_TIMEOUT_S = 5.0
+_GROUP = Group("Connection", sort_key=lambda *_: 1)
+
+
+def _unsplit(_: object, text: str, **__: object) -> list[str]:
+    """Leave splitting a variable to `parse_target`, which knows URLs."""
+    return [text] if text.strip() else []
+
+
+@Parameter(name="*", group=_GROUP)
+@attrs.frozen
+class Connection:
+    """Options of every command that connects to a cluster."""
+
+    server: Annotated[
+        tuple[str, ...],
+        Parameter(
+            name=["--server", "-s"],
+            env_var="DYNACACHE_SERVER",
+            env_var_split=_unsplit,
+            negative=(),
+            show_default=DEFAULT_SERVER,
+        ),
+    ] = attrs.field(default=(DEFAULT_SERVER,), repr=False)
+    """Nodes as `host[:port]`, separated by commas or spaces, or a dynacache:// URL; repeatable."""
+
+    secret_file: Path | None = None
+    """File whose first line is the cluster secret. Default: DYNACACHE_SECRET_FILE, or the secret in
+    DYNACACHE_SECRET."""
+
+    timeout: Annotated[float | None, DURATION] = None
+    """Timeout of each operation, such as 2 or 250ms. Default: DYNACACHE_TIMEOUT, or 5 seconds."""
+
+    secret: Annotated[str, Parameter(parse=False)] = attrs.field(default="", repr=False, kw_only=True)
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """The ``host:port`` of each node given."""
+        return tuple(format_address(*address) for address in parse_target(self.server, "--server").addresses)
+
+    @property
+    def view(self) -> str | None:
+        """The node to query for cluster state: the one given, or None (any node) if several were given."""
+        first, *others = self.addresses
+        return None if others else first
+
+    def resolved(self) -> Self:
+        """Fill in what no flag gave, from the URL and then from the environment.
+
+        The demo and the benchmarks skip this for clusters that they start, which have no secret.
+        """
+        url = parse_target(self.server, "--server")
+        timeout = self.timeout
+        if timeout is None and (text := url.options.get("timeout") or os.environ.get("DYNACACHE_TIMEOUT")):
+            timeout = parse_duration(text, "timeout")
+        secret = read_secret(self.secret_file) or url.secret or environment_secret()
+        return attrs.evolve(self, secret=secret, timeout=timeout)
+
+
+@Parameter(name="*", group=_GROUP)
+@attrs.frozen
+class KeyConnection(Connection):
+    """Options of every command that operates on keys."""
+
+    namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None
+    """Namespace of the keys. Default: DYNACACHE_NAMESPACE, or the default namespace."""
+
+    session: Annotated[Path | None, Parameter(env_var="DYNACACHE_SESSION")] = None
+    """File that keeps a session token; created if missing. Commands that share it get read-your-writes and monotonic
+    reads.
+    """
+
+    @property
+    def namespace_name(self) -> str:
+        """The namespace from the flag, the URL or the environment; empty for the default namespace."""
+        if self.namespace is not None:
+            return self.namespace
+        return parse_target(self.server, "--server").namespace or os.environ.get("DYNACACHE_NAMESPACE", "")
+
+
+def read_secret(path: Path | None, option: str = "--secret-file") -> str:
+    """Return the first non-blank line of a secret file, or "" without a file."""
+    if path is None:
+        return ""
+    content = read_text(path, f"{option}: cannot read {path}").encode()
+    secret = content[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip()
+    if not secret:
+        raise InvalidOption(f"{option}: {path} is empty, expected the cluster secret")
+    return secret.decode(errors="ignore")
+
+
+def environment_secret() -> str:
+    """The secret from DYNACACHE_SECRET_FILE, else from DYNACACHE_SECRET; empty without either."""
+    if name := os.environ.get("DYNACACHE_SECRET_FILE"):
+        return read_secret(Path(name), "DYNACACHE_SECRET_FILE")
+    return os.environ.get("DYNACACHE_SECRET", "")
+
+
+def open_client(connection: Connection) -> "Client":
+    """Connect to the cluster. The client is imported here to keep ``--help`` fast."""
+    from dynacache.client.io.blocking.client import Client
+
+    timeout = _DEFAULT_TIMEOUT_S if connection.timeout is None else connection.timeout
+    return Client(connection.addresses, secret=connection.secret or None, timeout=timeout)
+
+
+@contextlib.contextmanager
+def in_session(client: Any, path: Path) -> Iterator[Any]:
+    """Resume the session in a token file, and save the new token on exit."""
+    token = read_text(path, f"--session: cannot read {path}").strip() if path.exists() else None
+    try:
+        session = client.session(token)
+    except InvalidRequest as error:
+        raise InvalidRequest(f"--session: {path} does not contain a session token: {error}") from error
+    try:
+        yield session
+    finally:
+        try:
+            path.write_text(session.token + "\n", "ascii")
+        except OSError as error:
+            raise InvalidOption(f"--session: cannot write {path}: {error}") from error

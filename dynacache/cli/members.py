@@ -1,0 +1,124 @@
+"""List the members of a cluster and send a request to all of them.
+
+Each node reports only on itself, so the command line does the fan-out. A node that does not respond stays in the result
+with its error. Nodes that are known to be down are not contacted.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import attrs
+
+from dynacache.cli.command import Context
+from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.parsing import bracket_ipv6
+
+__all__ = ["ClusterView", "Member", "Replies", "Report", "cluster_view", "command_to_all", "report_from_all"]
+
+Report = Mapping[str, Any]
+_TIMEOUT_S = 3.0
+_THREADS = 16
+_GONE = ("left", "removed")
+
+
+@attrs.frozen
+class Member:
+    """One row of a node's status report."""
+
+    node: str
+    address: str
+    state: str
+    """Liveness, according to gossip."""
+    ring_state: str
+    """Ring membership, according to the member table."""
+    row: Report = attrs.field(repr=False)
+
+    @property
+    def is_down(self) -> bool:
+        """Whether the node is dead, stopped or no longer a member."""
+        return self.state in ("dead", "left") or self.ring_state in _GONE
+
+
+@attrs.frozen
+class ClusterView:
+    """The cluster as one node sees it."""
+
+    report: Report
+    members: tuple[Member, ...]
+
+    @property
+    def present(self) -> tuple[Member, ...]:
+        """The members that have neither left nor been removed."""
+        return tuple(member for member in self.members if member.ring_state not in _GONE)
+
+    def name_of(self, node: str) -> str:
+        """Translate a member's address to its name. Names take precedence, and other text is returned as it is."""
+        found = [member.node for member in self.present if member.address == node]
+        return found[0] if len(found) == 1 and all(member.node != node for member in self.members) else node
+
+    def member(self, node: str, command: str) -> Member:
+        """Find a member by name or address, or raise InvalidRequest."""
+        node = self.name_of(node)
+        for member in self.members:
+            if member.node == node:
+                return member
+        names = ", ".join(member.node for member in self.members)
+        hint = "; start a new node with --seed first" if command == "join" else ""
+        raise InvalidRequest(f"{command}: got {node!r}, expected one of {names}{hint}")
+
+
+@attrs.frozen
+class Replies:
+    """The outcome of a request to several nodes. Both maps are keyed by node name."""
+
+    reports: dict[str, Report]
+    errors: dict[str, str]
+
+    def to_json(self) -> dict[str, Report]:
+        """Return each node's report or error."""
+        return self.reports | {node: {"error": error} for node, error in self.errors.items()}
+
+    def error_notes(self) -> tuple[str, ...]:
+        """Return a line for each node that failed."""
+        return tuple(f"no reply from {node}: {error}" for node, error in self.errors.items())
+
+
+def cluster_view(context: Context, *, any_node: bool = False) -> ClusterView:
+    """Fetch the member list from the node given by ``--server``, or from any node."""
+    report: Report = context.client.report("status", address=None if any_node else context.connection.view)
+    members = tuple(
+        Member(row["node"], bracket_ipv6(row.get("address", "")), row.get("state", ""), row.get("place", ""), row)
+        for row in report.get("members", ())
+    )
+    return ClusterView(report, members)
+
+
+def report_from_all(
+    context: Context, topic: str, argument: Any = None, members: Sequence[Member] | None = None
+) -> Replies:
+    """Request a report from the given members, or from all of them."""
+    client = context.client
+    members = cluster_view(context).present if members is None else members
+    return _fan_out(members, lambda address: client.report(topic, argument, address=address, timeout=_TIMEOUT_S))
+
+
+def command_to_all(context: Context, name: str, arguments: Mapping[str, Any], members: Sequence[Member]) -> Replies:
+    """Send the same admin command to each of the members."""
+    client = context.client
+    return _fan_out(members, lambda address: client.command(name, arguments, address=address, timeout=_TIMEOUT_S))
+
+
+def _fan_out(members: Sequence[Member], request: Callable[[str], Report]) -> Replies:
+    replies = Replies({}, {})
+    with ThreadPoolExecutor(_THREADS) as pool:
+        futures = [None if member.is_down else pool.submit(request, member.address) for member in members]
+    for member, future in zip(members, futures, strict=True):
+        if future is None:
+            replies.errors[member.node] = f"{member.state}, not contacted"
+            continue
+        try:
+            replies.reports[member.node] = future.result()
+        except (DynacacheError, OSError) as error:
+            replies.errors[member.node] = " ".join(str(error).split()) or type(error).__name__
+    return replies

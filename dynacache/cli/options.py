@@ -1,0 +1,119 @@
+"""Option types that several commands share.
+
+`DURATION`, `SIZE` and `LEVEL` connect an option to `dynacache.parsing`, as in ``Annotated[float, DURATION]``.
+"""
+
+import contextlib
+import json
+from collections.abc import Callable, Sequence
+from typing import Annotated, Any, Final, Literal
+
+import cyclopts
+from cyclopts import Parameter, Token
+
+from dynacache.cli.output import Output
+from dynacache.errors import InvalidOption, InvalidRequest
+from dynacache.parsing import parse_duration, parse_level, parse_size
+
+__all__ = [
+    "DURATION",
+    "FILE_OR_STREAM",
+    "LEVEL",
+    "SIZE",
+    "Flag",
+    "LevelName",
+    "LevelOption",
+    "OutputOption",
+    "Repeated",
+    "TagOption",
+    "TtlOption",
+    "WaitOption",
+    "check_minimum",
+    "check_ranges",
+    "encode_key",
+    "parse_json",
+    "parse_version",
+]
+
+
+def _parameter(parse: Callable[[str, str], object], name: str) -> Parameter:
+    def convert(_: Any, tokens: Sequence[Token]) -> object:
+        return parse(tokens[0].value, tokens[0].keyword or name)
+
+    return Parameter(converter=convert, metavar=name.upper())
+
+
+def _level(kind: Any, tokens: Sequence[Token]) -> Any:
+    """Normalise the spelling, then let cyclopts check it against the levels that this option offers."""
+    token = tokens[0]
+    with contextlib.suppress(InvalidOption):
+        token = token.evolve(value=str(parse_level(token.value, "level")))
+    return cyclopts.convert(kind, [token])
+
+
+DURATION: Final = _parameter(parse_duration, "duration")
+SIZE: Final = _parameter(parse_size, "size")
+LEVEL: Final = Parameter(converter=_level)
+
+
+Flag = Annotated[bool, Parameter(negative=(), show_default=False)]
+Repeated = Annotated[tuple[str, ...], Parameter(negative=(), show_default=False)]
+LevelName = Literal["one", "quorum", "strict_quorum", "all"]
+LevelOption = Annotated[
+    LevelName | None,
+    LEVEL,
+    Parameter(help="Consistency level. Default: the namespace's, normally one for reads and quorum for writes."),
+]
+TtlOption = Annotated[
+    float | None,
+    DURATION,
+    Parameter(help="TTL in seconds or as a duration such as 10m; inf for none. Default: the namespace's TTL."),
+]
+TagOption = Annotated[Repeated, Parameter(help="Tag the value for `invalidate tag`; repeatable.")]
+WaitOption = Annotated[Flag, Parameter(help="Wait until it finishes. Ctrl-C only stops the waiting.")]
+OutputOption = Annotated[Output, Parameter(help="Output format.")]
+
+
+def check_ranges(options: object, **ranges: tuple[float, float]) -> None:
+    """Raise InvalidOption if one of the named attributes is outside its inclusive range."""
+    for name, (lowest, highest) in ranges.items():
+        given = getattr(options, name)
+        for value in given if isinstance(given, tuple) else (given,):
+            if value is not None and not lowest <= value <= highest:
+                raise InvalidOption(f"--{name.replace('_', '-')}: got {value}, expected {lowest} to {highest}")
+
+
+def parse_json(text: str) -> Any:
+    """Parse an argument given with ``--json``."""
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise InvalidRequest(f"--json: got {text!r:.80}, expected a JSON document: {error}") from error
+
+
+def parse_version(text: str, name: str) -> bytes:
+    """Parse a version as `fetch` prints it."""
+    try:
+        return bytes.fromhex(text)
+    except ValueError as error:
+        raise InvalidRequest(f"{name}: got {text!r:.80}, expected a version as printed by `dynacache fetch`") from error
+
+
+def check_minimum(name: str, value: int, minimum: int) -> None:
+    """Raise InvalidOption if an option is too small."""
+    if value < minimum:
+        raise InvalidOption(f"{name}: got {value}, expected at least {minimum}")
+
+
+def encode_key(text: str) -> bytes:
+    """Return the bytes of a command-line argument, even if they are not UTF-8."""
+    return text.encode("utf-8", "surrogateescape")
+
+
+def _reject_option(_: Any, value: str | None) -> None:
+    if value and value.startswith("--"):
+        raise ValueError("expected a file name, or - for a standard stream")
+
+
+FILE_OR_STREAM: Final = Parameter(allow_leading_hyphen=True, validator=_reject_option, metavar="FILE")
+"""Lets a lone ``-`` through, which cyclopts would otherwise take for an option."""

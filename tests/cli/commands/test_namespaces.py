@@ -1,0 +1,93 @@
+"""The namespace commands."""
+
+import pytest
+
+from dynacache.namespaces.names import qualify
+from dynacache.wire.messages import SET
+from tests.cli.conftest import Ran
+
+TOLD = {"name": "web", "version": 7, "settings": {"sliding": True}}
+
+
+def test_settings_become_one_order(command, fake_client):
+    fake_client.reports["namespace_set"] = TOLD
+    line = (
+        "--default-ttl",
+        "1.5",
+        "--sliding",
+        "--no-key-events",
+        "--eviction",
+        "lru",
+        "--version",
+        "3",
+        "--level",
+        "all",
+    )
+    assert command("namespaces", "set", "web", *line) == Ran(0, "web: sliding yes (version 7)\n", "")
+    options = {"default_ttl_ms": 1_500, "sliding": True, "key_events": False, "eviction": "lru"}
+    arguments = {"name": "web", "options": options, "write_level": 4, "version": 3}
+    assert fake_client.calls == [("command", "namespace_set", arguments, None)]
+
+
+def test_a_drop(command, fake_client):
+    fake_client.reports["namespace_drop"] = {**TOLD, "name": "", "settings": {}}
+    assert command("namespaces", "drop", ".") == Ran(0, ".: defaults (version 7); all values invalidated\n", "")
+    assert fake_client.calls == [("command", "namespace_drop", {"name": "", "write_level": 2}, None)]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        ("set", "web"),
+        ("set", "Web", "--sliding"),
+        ("set", "web", "--mode", "none"),
+        ("drop", ""),
+        ("set", "web", "--maximum-ttl", "inf"),
+    ],
+)
+def test_mistakes_end_in_one_sentence(command, fake_client, line: tuple[str, ...]):
+    ran = command("namespaces", *line)
+    assert (ran.code, ran.out, ran.err.count("\n")) == (2, "", 1)
+    assert fake_client.calls == []
+
+
+@pytest.mark.parametrize("line", [("get", "k"), ("set", "k", "v"), ("delete", "k"), ("increment", "c"), ("mget", "k")])
+def test_commands_on_keys_take_a_namespace(command, fake_client, line: tuple[str, ...], monkeypatch):
+    fake_client.values = {b"k": "v"}
+    assert command(*line, "--namespace", "web").code == 0
+    assert fake_client.calls[0] == ("namespace", "web")
+    fake_client.calls.clear()
+    monkeypatch.setenv("DYNACACHE_NAMESPACE", "shop")
+    assert command(*line).code == 0
+    assert fake_client.calls[0] == ("namespace", "shop")
+
+
+def test_list_and_show(command, cores):
+    assert command("namespaces set web --default-ttl 90 --sliding --level all").code == 0
+    cores.cluster.ask("n2", [SET, qualify("shop", b"a"), 1, b"value", 4])
+    cores.cluster.ask("n2", [SET, b"plain", 1, b"value", 4])
+    listed = command("namespaces list")
+    assert [row[:2] for row in listed.rows.values()] == [(".", 3), ("shop", 3), ("web", 0)]
+    assert listed.rows["web"][3] == "default_ttl 90 s, sliding yes"
+    shown = command("namespaces show web")
+    assert (shown.code, shown.record["settings"]["default_ttl_ms"]) == (0, 90_000)
+    assert shown.rows["default_ttl"] == ("default_ttl", "90 s", "none")
+    assert command("namespaces show shop").record["entries"] == 3
+    assert command("namespaces show unknown").code == 3
+
+
+def test_an_outdated_version_is_refused(command, cores):
+    version = command("namespaces set . --default-ttl 0.0004").record["version"]
+    assert command("namespaces show .").record["settings"]["default_ttl_ms"] == 1
+    assert command(f"namespaces set . --key-events --version {version - 1}").code == 2
+    assert command(f"namespaces drop . --version {version}").out.startswith(".: defaults")
+
+
+def test_outdated_and_unreachable_nodes_are_named(command, cores):
+    cores.cluster.cut_link("n1", "n3")
+    cores.cluster.cut_link("n2", "n3")
+    command("namespaces set web --sliding")
+    for line in ("namespaces list", "namespaces show web"):
+        assert "web: these settings have not reached n3 yet" in command(line).out
+    cores.cluster.kill("n3")
+    assert "n3" in command("namespaces list").record["silent"]

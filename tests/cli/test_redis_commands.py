@@ -1,0 +1,12 @@
+"""The suggestions for Redis commands name commands and options that exist."""
+
+from dynacache.cli.app import app
+from dynacache.cli.redis_commands import EQUIVALENTS
+
+
+def test_every_equivalent_exists():
+    for line in EQUIVALENTS.values():
+        _, apps, options = app.parse_commands(line.split())
+        names = {name for argument in apps[-1].assemble_argument_collection() for name in argument.names}
+        assert "--server" in names, line
+        assert set(options) <= names, line
