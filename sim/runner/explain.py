@@ -30,7 +30,7 @@ __all__ = ["Output", "explain", "folder_of", "register", "store_in"]
 
 Output = Literal["table", "json"]
 
-_CHECKOUT = Path(__file__).resolve().parent.parent
+_CHECKOUT = Path(__file__).resolve().parents[2]
 _STORE = cyclopts.Parameter(
     consume_multiple=(0, 1),
     negative=(),

@@ -55,13 +55,13 @@ def test_as_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
 
 
 def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
-    regression = loads((Path(__file__).parent / "regressions/seed-21-i2.json").read_text(encoding="utf-8"))
+    regression = loads((Path(__file__).parents[1] / "regressions/seed-21-i2.json").read_text(encoding="utf-8"))
     names = [store_in(tmp_path, regression).name for _ in range(3)]
     assert names == ["seed-21-i2.json", "seed-21-i2-2.json", "seed-21-i2-3.json"]
 
 
 def test_the_folder_of_a_checkout_is_the_default(tmp_path: Path) -> None:
-    assert folder_of(()) == Path(__file__).resolve().parent / "regressions"
+    assert folder_of(()) == Path(__file__).resolve().parents[1] / "regressions"
     with pytest.raises(InvalidOption, match="no folder of regressions; name one: --store PATH"):
         folder_of((), checkout=tmp_path)
     assert folder_of((tmp_path,), checkout=tmp_path) == tmp_path

@@ -15,8 +15,8 @@ from sim.runner.run import Scenario, draw_scenario, run, run_scenario
 from sim.workload.operations import Operation
 from tests.sim.restored import RESTORED
 
-FOLDER = Path(__file__).parent / "regressions"
-ROOT = Path(__file__).resolve().parents[2]
+FOLDER = Path(__file__).parents[1] / "regressions"
+ROOT = Path(__file__).resolve().parents[3]
 STORED = sorted(FOLDER.glob("*.json"), key=lambda path: path.name)
 SEEDS: tuple[int, ...] = (8, 16, 17, 21, 22, 28, 41, 45, 70, 101, 128, 307, 366, 411, 454, 464, 491, 507, 561, 673)
 SEEDS += (680, 683, 704, 833, 879, 904, 932, 994, 1094, 1147, 1272, 1301, 1326, 1411, 1886, 1948, 2092, 2100, 2101)
