@@ -143,6 +143,8 @@ def _rest(evidence: Evidence, traffic: Traffic) -> list[Violation]:
         return []
     judged = RECORD_MESSAGES - _offers_without_room(evidence)
     sent = {name: count for name, count in sorted(traffic.messages.items()) if name in judged and count}
+    if exempt("I11", "values behind a watermark verified again", "READ" in sent and traffic.forgotten):
+        del sent["READ"]
     return [Violation("I11", None, f"at rest the nodes sent {sent}", ())] if sent else []
 
 

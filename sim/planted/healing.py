@@ -118,12 +118,12 @@ def _always_admits(original: Callable[..., int]) -> Callable[..., int]:
 
 
 def _more_than_fits() -> Scenario:
-    """Full stores that have evicted different keys."""
-    small: dict[str, Any] = {"storage_limit_bytes": 140_000, "partition_count": 16}
-    script = Script.of(exchange_interval_s=1.0, confirm_s=0.2, young_ms=500, **small)
-    script.part(1.0, 3.0, [script.owners()[2]])
+    """Full stores that have evicted different keys. I11 allows each difference the bytes of one value."""
+    small: dict[str, Any] = {"storage_limit_bytes": 140_000, "partition_count": 16, "ghost_share": 0.25}
+    script = Script.of(exchange_interval_s=1.0, confirm_s=0.2, young_ms=500, value_bytes_maximum=750, **small)
+    script.part(1.0, 8.0, [script.owners()[2]])
     for step in range(120):
-        script.set(0.5 + step / 20, key=b"k%d" % (step % 60), size=3_000)
+        script.set(0.5 + step / 20, key=b"k%d" % (step % 30), size=6_000)
     return script.scenario(9.0)
 
 

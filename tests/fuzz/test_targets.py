@@ -4,6 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.events import Effects
 from dynacache.wire import messages as wire
 from tests.fuzz.targets import PEER, TARGETS, World, run_one, seeds
 
@@ -24,17 +25,10 @@ def test_any_bytes(target: int, data: bytes) -> None:
     run_one(bytes((target,)) + data)
 
 
-class Deaf:
-    """A gate that answers nobody."""
-
-    def serve(self, *_: object) -> None:
-        """Drop everything."""
-
-
-def test_a_node_that_would_not_serve_is_noticed() -> None:
+def test_a_node_that_would_not_serve_is_noticed(monkeypatch) -> None:
     here = World()
     here.still_serves()
-    here.node.gate = Deaf()  # type: ignore[assignment]
+    monkeypatch.setattr(type(here.node), "handle", lambda *_: Effects())
     with pytest.raises(AssertionError):
         here.still_serves()
 

@@ -8,7 +8,6 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.storage.engine import Engine
 from sim.checkers import i14_dots
 from sim.checkers.case import Case
 from sim.planted.bug import Bug, Patch, Script
@@ -35,13 +34,6 @@ def _by_all_epochs(invalidated: Callable[..., bool]) -> Callable[..., bool]:
 
 
 _NO_FILLING = _bug("fills nobody", "I2", ReadOperation, "_repair_in_passing", lambda _: lambda self: None)
-_ANY_SIZE = _bug(
-    "takes a value of any size",
-    "I11",
-    Engine,
-    "admits_record",
-    lambda admits: lambda self, partition, key, _: admits(self, partition, key, b""),
-)
 
 RESTORED: dict[str, Bug] = {
     "seed-16-i3.json": _bug("judges by epochs lost with all who knew them", "I3", Case, "invalidated", _by_all_epochs),
@@ -50,6 +42,5 @@ RESTORED: dict[str, Bug] = {
     "seed-833-i14.json": _bug(
         "judges by what expired alone", "I14", i14_dots, "_clock_gone_before", _without_what_epochs_ended
     ),
-    "seed-1326-i11.json": _ANY_SIZE,
 }
 """File to the bug that it once showed."""

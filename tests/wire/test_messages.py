@@ -32,6 +32,8 @@ KINDS = {
     "CATALOGUE_PULL": 27,
     "CATALOGUE_PAGE": 28,
     "TOUCHED": 29,
+    "LAG": 30,
+    "LAG_REPLY": 31,
     "GET": 32,
     "SET": 33,
     "DELETE": 34,
