@@ -5,7 +5,7 @@ and waits in its queue until the subscriber asks (``EVENTS``, a long poll that a
 what was not taken is sent again. A queue is bounded by count and by bytes; what it drops, the oldest, leaves a gap in
 the numbers, and that gap is what the subscriber is told to have lost.
 
-Invariants: while nobody subscribes nothing is done: ``Shared.happened`` and ``Engine.gone`` are None. One change is
+Invariants: while nobody subscribes nothing is done: ``Shared.happened`` and the engine's hook are None. One change is
 told by one node: a set or a delete by its coordinator, when it is minted there; an expiry or an eviction by the first
 owner, in the partition's order, that can be reached as far as this node sees, and only if its own copy is complete.
 

@@ -1,4 +1,4 @@
-"""How a replica reports its watermark (``storage.watermarks``) in the answers to reads and writes."""
+"""How a replica reports its watermark (``storage.eviction.watermarks``) in the answers to reads and writes."""
 
 from typing import Final
 

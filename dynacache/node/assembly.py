@@ -86,7 +86,7 @@ def engine_of(config: Config, table: MemberTable, random: Random) -> Engine:
     engine = Engine(config.storage, table.partition_count, random)
     for factor, _ in table.factors:
         engine.add_factor(factor)
-    engine.hash_seed = int.from_bytes(table.cluster_id[:4], "big")
+    engine.set_hash_seed(int.from_bytes(table.cluster_id[:4], "big"))
     settings = config.coordination
     in_flight_ms = max(settings.max_message_age_ms, 2 * settings.write_timeout_ms)
     engine.watermarks.trace_ms = in_flight_ms + 2 * settings.max_clock_skew_ms

@@ -27,9 +27,9 @@ import attrs
 from dynacache.config.memory import MemoryConfig
 from dynacache.coordinator.shared import Shared
 from dynacache.events import Input, MemoryMeasured, TrimMemory
-from dynacache.storage.compaction import Compaction
 from dynacache.storage.engine import Engine
-from dynacache.storage.governor import Governor
+from dynacache.storage.memory.compaction import Compaction
+from dynacache.storage.memory.governor import Governor
 from dynacache.types import Instant
 
 __all__ = [

@@ -386,7 +386,7 @@ class Node:
         exchange.ground.reconcile, exchange.ground.verify = reconciler.reconcile, reconciler.verify
         exchange.ground.has_heard = self.catalogue_sync.has_heard
         self.lag = LagWatch(self.shared, exchange.is_repaired)
-        engine.confirmed, engine.replicated_ms = exchange.is_clean, exchange.replicated_ms
+        engine.tombstones.confirmed, engine.tombstones.replicated_ms = exchange.is_clean, exchange.replicated_ms
         self.transfer.ended = exchange.synced
         self.ring = RingChange(
             port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave

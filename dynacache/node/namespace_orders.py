@@ -22,9 +22,9 @@ from dynacache.coordinator.shared import Shared
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.namespaces.names import DEFAULT, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
-from dynacache.storage.census import Tenant
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.storage.memory.census import Tenant
 from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 

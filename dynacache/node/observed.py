@@ -22,6 +22,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, HotKeys
 from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
+from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
 from dynacache.wire.messages import EVENTS, SUBSCRIBE, UNSUBSCRIBE
@@ -103,7 +104,7 @@ class Observed:
         }
 
     def _listen(self, tell: Callable[[int, bytes, int], None] | None) -> None:
-        self.engine.gone = tell
+        self.engine.listen("key events", None if tell is None else departures(tell))
 
     def _may_subscribe(self, prefix: bytes) -> bool:
         """Tell whether the namespace of a qualified prefix has key events on: by its settings, else by the node's."""

@@ -28,7 +28,7 @@ from dynacache.config import Config
 from dynacache.entropy import monotonic_now
 from dynacache.errors import InvalidOption
 from dynacache.events import Note
-from dynacache.storage.governor import first_limit
+from dynacache.storage.memory.governor import first_limit
 
 __all__ = [
     "BUFFERS_LIMIT_BYTES",

@@ -1,18 +1,21 @@
 """What a replica knows about keys that it does not hold.
 
-A ghost or a trace gives the exact timestamp of the version that went. Otherwise the partition's watermark gives an
-upper bound. Reads, merges and anti-entropy rest on these timestamps alone; ``why_gone`` only explains a miss to people.
+A ghost or a trace gives the exact timestamp of the version that was removed. Otherwise the partition's watermark gives
+an upper bound. Reads, merges and anti-entropy rely on these timestamps alone; ``why_gone`` only explains a miss.
 """
 
 from collections.abc import Iterable
 
 import attrs
+from pyroaring import BitMap
 
-from dynacache.storage.accounting import stored_bytes
-from dynacache.storage.contributions import DELETED, LEAVES_TOMBSTONE, key_hash
-from dynacache.storage.ghost_shard import Ghost
-from dynacache.storage.invalidation import Invalidation
+from dynacache.storage.changes import Cause
+from dynacache.storage.eviction.ghost_shard import Ghost
+from dynacache.storage.eviction.ghosts import Ghosts
+from dynacache.storage.eviction.watermarks import Watermarks
+from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE, REST_BITS, fingerprint, key_hash
 from dynacache.storage.records import read_times
+from dynacache.storage.store import Store
 from dynacache.types import MissReason
 
 __all__ = ["Absence"]
@@ -21,70 +24,70 @@ _FORGOTTEN = (MissReason.NEVER_WRITTEN, MissReason.NEVER_OR_LONG_AGO)
 
 
 @attrs.define(eq=False)
-class Absence(Invalidation):
-    """The store as it remembers what it does not hold."""
+class Absence:
+    """Answers questions about absent keys, and moves records and ghosts behind the watermark."""
+
+    _store: Store
+    _ghosts: Ghosts
+    _watermarks: Watermarks
+    witnessed: int = 0
+    unconfirmed_evicted: int = 0
+    tombstones_evicted: int = 0
+    _reasons_lost: BitMap = attrs.field(factory=BitMap)
+    """Partitions from which keys were removed without a recorded reason."""
+
+    # Questions.
 
     def missing(self, partition: int, key: bytes) -> int | None:
-        """Return why a key is not held: None if it was never seen to be evicted or is known to be deleted, else the
-        hybrid time of the version that was evicted, 0 if that is not remembered (the partition has a watermark)."""
+        """Return the timestamp of a key's evicted version, 0 if an eviction may have been forgotten, or None if the key
+        was deleted or never evicted."""
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
         if ghost is None:
-            return 0 if partition in self.watermarks.highest else None
+            return 0 if partition in self._watermarks.highest else None
         return None if ghost[2] & DELETED else ghost[1]
 
     def superseded_before(self, partition: int, key: bytes) -> int | None:
-        """Return the hybrid time of the version that this node remembers of a key it does not hold, evicted or deleted:
-        what is older was superseded by it. None if nothing is remembered."""
+        """Return the timestamp of a key's evicted or deleted version, or None if none is remembered."""
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
         if ghost is not None:
             return ghost[1]
-        if partition not in self.watermarks.highest:
+        if partition not in self._watermarks.highest:
             return None
-        return self.watermarks.trace(partition, self._fingerprint(key)) or None
+        return self._watermarks.trace(partition, self._store.index.fingerprint(key)) or None
 
     def may_have_held_until(self, partition: int, key: bytes) -> int:
-        """Return the newest timestamp that a key which is not held may have had here, or 0."""
-        number, watermarks = self._fingerprint(key), self.watermarks
-        ghost = self._ghosts.find(partition, number, self._now_ms // 1000)
+        """Return the newest timestamp that an absent key may have had here, or 0."""
+        number, watermarks = self._store.index.fingerprint(key), self._watermarks
+        ghost = self._ghosts.find(partition, number, self._store.now_ms // 1000)
         return max(watermarks.of(partition), watermarks.trace(partition, number)) if ghost is None else ghost[1]
 
     def watermark_of(self, partition: int, key: bytes) -> int:
-        """Return the timestamp below which this replica abstains on a key that it does not hold, or 0."""
-        if not (self._ghosts.count or self.watermarks.highest) or not self.may_evict(partition, key):
+        """Return the timestamp below which this replica abstains on an absent key, or 0."""
+        if not (self._ghosts.count or self._watermarks.highest) or not self._store.may_evict(partition, key):
             return 0
         return self.may_have_held_until(partition, key)
 
     def doubts(self, partition: int, key: bytes, record: bytes) -> bool:
-        """Return whether a record is below the watermark, and nothing is known here about its key."""
+        """Return whether a record is below the watermark and nothing is known here about its key."""
         return (
-            partition in self.watermarks.highest
-            and read_times(record)[0] < self.watermarks.of(partition)
-            and key not in self._tables[partition].entries
-            and key not in self._tombstones.tables[partition].entries
+            partition in self._watermarks.highest
+            and read_times(record)[0] < self._watermarks.of(partition)
+            and self._store.peek(partition, key) is None
             and self._ghost_of(partition, key) is None
-            and self.may_evict(partition, key)
+            and self._store.may_evict(partition, key)
         )
 
-    def evict(self, partition: int, key: bytes) -> None:
-        """Evict a value that may be outdated, without a ghost. Values of ``noeviction`` namespaces stay."""
-        record = self._tables[partition].entries.get(key)
-        if record is None or not self.may_evict(partition, key):
-            return
-        self._forget(partition, key, record)
-        self.watermarks.forget(partition, [(self._fingerprint(key), read_times(record)[0])], self._now_ms)
-        self._gone_keys.add(key, MissReason.EVICTED)
-        self._evicted([(partition, key, key_hash(key), record, stored_bytes(key, record))], [])
-        self.unconfirmed_evicted += 1
-
-    def _ghost_of(self, shard: int, key: bytes) -> Ghost | None:
-        return self._ghosts.find(shard, self._fingerprint(key), self._now_ms // 1000)
+    def doubts_ghost(self, partition: int, number: int, time: int) -> bool:
+        """As ``doubts``, for another replica's ghost of an absent key. A ghost votes in reads as its record would."""
+        if time >= max(self._watermarks.of(partition), self._watermarks.trace(partition, number)):
+            return False
+        return self._ghosts.find(partition, number, self._store.now_ms // 1000) is None
 
     def why_gone(self, partition: int, key: bytes) -> MissReason:
-        """Return why a key is not found that has left neither a tombstone nor the time of its eviction, as far as is
-        remembered."""
-        if key in self._tables[partition].entries:
+        """Return the reason for a miss that neither a tombstone nor ``missing`` explains."""
+        if key in self._store.tables[partition].entries:
             return MissReason.EXPIRED
-        reason = self._gone_keys.reason(key)
+        reason = self._store.gone_keys.reason(key)
         if reason not in _FORGOTTEN:
             return reason
         ghost = self._ghost_of(partition, key) if self._ghosts.count else None
@@ -92,29 +95,73 @@ class Absence(Invalidation):
             return MissReason.EXPIRED if ghost[2] & LEAVES_TOMBSTONE else MissReason.DELETED
         return MissReason.NEVER_OR_LONG_AGO if partition in self._reasons_lost else reason
 
-    def remembers(self, partition: int) -> bool:
-        """Tell whether a value is remembered here that was evicted or only witnessed."""
-        return self._ghosts.has_values(partition)
-
-    def has_forgotten(self, partition: int) -> bool:
-        """Tell whether a miss in a partition may be an eviction that is not remembered."""
-        return partition in self.watermarks.highest
-
     def watermark(self, partition: int) -> int:
-        """Return the watermark of a partition as other replicas see it, traces included."""
-        return self.watermarks.highest.get(partition, 0)
+        """Return a partition's watermark as other replicas see it, traces included; 0 if it has forgotten nothing."""
+        return self._watermarks.highest.get(partition, 0)
 
-    def inherit_watermark(self, partition: int, time: int) -> None:
-        """Take over the watermark of a state transfer's source."""
-        self.watermarks.raise_to(partition, time)
+    def _ghost_of(self, shard: int, key: bytes) -> Ghost | None:
+        store = self._store
+        return self._ghosts.find(shard, fingerprint(key, store.trees.prefix(key_hash(key))), store.now_ms // 1000)
+
+    # Changes.
+
+    def witness(self, partition: int, ghost: Ghost) -> bool:
+        """Keep a ghost of a version that another replica has; return False if it is already due or has no room."""
+        store, ghosts, now_s = self._store, self._ghosts, self._store.now_ms // 1000
+        held = ghosts.find(partition, ghost[0], now_s)
+        if held is not None and held[1] >= ghost[1]:
+            return True
+        if 0 < ghost[3] <= now_s:
+            return False
+        if held is None and not ghosts.has_room(partition, ghost[0]):
+            ghosts.note_forgotten(partition, ghost, now_s)
+            return False
+        store.budget.used_bytes += store.trees.toggle(partition, ghost[0] >> REST_BITS, ghost[2] & ~DELETED)
+        store.add_ghost(partition, ghost)
+        self.witnessed += 1
+        return True
+
+    def evict(self, partition: int, key: bytes) -> None:
+        """Evict a value that may be outdated, without a ghost. Values in ``noeviction`` namespaces stay."""
+        record = self._store.tables[partition].entries.get(key)
+        if record is not None and self._store.may_evict(partition, key):
+            self._forget(partition, key, read_times(record)[0])
+            self._store.gone_keys.add(key, MissReason.EVICTED)
+            self.unconfirmed_evicted += 1
+
+    def evict_tombstone(self, partition: int, key: bytes) -> None:
+        """Evict a tombstone and raise the watermark over it."""
+        # Add one tick, because the tombstone of an expiry has the timestamp of the value that it replaced.
+        self._forget(partition, key, read_times(self._store.tombstones.tables[partition].entries[key])[0] + 1)
         self._reasons_lost.add(partition)
+        self.tombstones_evicted += 1
+
+    def _forget(self, shard: int, key: bytes, time: int) -> None:
+        self._watermarks.forget(shard, [(self._store.index.fingerprint(key), time)], self._store.now_ms)
+        self._store.reduce(shard, key, None, Cause.EVICT)
 
     def drop_ghosts(self, partition: int, fingerprints: Iterable[int]) -> None:
-        """Discard ghosts behind the watermark."""
-        ghosts, now_s, before = self._ghosts, self._now_ms // 1000, self._ghosts.size_bytes
+        """Discard ghosts and raise the watermark over them."""
+        ghosts, now_s, before = self._ghosts, self._store.now_ms // 1000, self._ghosts.size_bytes
         for number in fingerprints:
             ghost = ghosts.find(partition, number, now_s)
             if ghost is not None:
                 ghosts.note_forgotten(partition, ghost, now_s)
             ghosts.discard(partition, number)
-        self._used_bytes += ghosts.size_bytes - before
+        self._store.budget.used_bytes += ghosts.size_bytes - before
+
+    def sweep_ghosts(self, shard: int) -> int:
+        """Remove a shard's ghosts that are due; return the work done."""
+        before = self._ghosts.size_bytes
+        looked = self._ghosts.sweep(shard, self._store.now_ms // 1000)
+        self._store.budget.used_bytes += self._ghosts.size_bytes - before
+        return looked >> 3
+
+    def inherit_watermark(self, partition: int, time: int) -> None:
+        """Adopt the watermark of a state transfer's source."""
+        self._watermarks.raise_to(partition, time)
+        self._reasons_lost.add(partition)
+
+    def clear(self, partition: int) -> None:
+        """Note that a partition starts empty again."""
+        self._reasons_lost.discard(partition)

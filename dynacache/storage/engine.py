@@ -1,30 +1,34 @@
-"""The engine: get, put, merge and forget packed records, within a limit in bytes.
+"""The storage engine: builds the parts, and implements reads, writes and merges on top of them.
 
-What: the calls that the node makes, over ``holdings``. Time is an argument; ``put`` has none, because what it stores
-was made at a time that an earlier call has told.
-
-Invariants: ``usage() == recount()``. The total exceeds the limit by no more than one entry, after every call. A
-record whose expiry has come is never returned: what ``packed.clean`` leaves of it is, a tombstone or nothing.
-Tombstones are reaped by age, or evicted behind a watermark. A key that is stored has no ghost.
-
-Why hot calls repeat lines of each other: a call to a helper costs a fifth of a whole read.
+An expired or invalidated record is never returned; what is left of it is. After every call, memory use exceeds the
+limit by at most one entry. The hot methods repeat a line or two of each other, because a call to a helper costs a fifth
+of a whole read.
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from array import array
+from collections.abc import Callable, Iterable, Iterator
+from random import Random
 
-import attrs
+from pyroaring import BitMap
 
-from dynacache.storage.accounting import Usage
-from dynacache.storage.compaction import Compaction
-from dynacache.storage.contributions import key_hash
-from dynacache.storage.evicting import EVICTION_COST
+from dynacache.config.storage import StorageSettings
+from dynacache.storage.absence import Absence
+from dynacache.storage.changes import Cause, Listener, combined
+from dynacache.storage.cleanup import Cleanup
+from dynacache.storage.eviction.evictor import Evictor
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.eviction.policy import READ_SAMPLE_SPAN
-from dynacache.storage.records import due_of, is_tombstone, read_times
+from dynacache.storage.expiry.expirer import Expirer
+from dynacache.storage.expiry.tombstones import TombstoneCollector
+from dynacache.storage.invalidation import Invalidation
+from dynacache.storage.memory.admission import Admission
+from dynacache.storage.memory.compaction import Compaction
+from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.records import due_of, is_tombstone, leaves_nothing, read_expiry, read_times
 from dynacache.storage.replica import Replica
-from dynacache.storage.shape import PENDING_BYTES
 from dynacache.storage.statistics import StorageStatistics
+from dynacache.storage.store import Store
 from dynacache.versioning import packed
 from dynacache.versioning.newest import keep_newest
 
@@ -33,165 +37,252 @@ __all__ = ["REFUSED", "TAKEN", "WITNESSED", "Engine"]
 TAKEN, WITNESSED, REFUSED = range(3)
 """Outcomes of ``Engine.merge_cold``."""
 
+_TRIM_LOOKS = 64
+"""Old tombstones that one delete may examine for eviction."""
+
 _VALUE, _MANY = packed.VALUE, packed.MANY
-# byte 0 and kind together (byte 0 clear: the kind alone), flags, entry_count, index, expire_ms, first actor, its n
-_read_single = struct.Struct(">HBBB8xQ8x12sI").unpack_from
+_WRITE, _MERGE = Cause.WRITE, Cause.MERGE
 _SINGLE_BYTES = packed.HEADER_BYTES + 16
 _VALUE_FLAGS = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
-_unpack_expiry = struct.Struct(">13xQ").unpack_from
 _merge = packed.merge
-_clean = packed.clean
+
+_read_single = struct.Struct(">HBBB8xQ8x12sI").unpack_from
+"""Return a record's first two bytes (the kind, if byte 0 is clear), flags, clock length, index, expiry, first actor and
+that actor's counter."""
 
 
-@attrs.define(eq=False)
-class Engine(Replica):
-    """The store of one node. ``partition`` is one of ``partitions``: from 0 below ``partition_count``, and as many for
-    each further replication factor (``add_factor``).
+class Engine:
+    """The storage of one node. Raises ``InvalidOption`` if the limit is less than twice the size of the empty store.
 
-    ``warming`` and ``stale`` (partitions that must not reap) and ``dirty`` (those that repair visits first) are the
-    caller's to set. Raises InvalidOption if the limit does not hold the empty store twice over.
+    A ``partition`` argument must be in ``partitions``. Repair updates the sets ``warming``, ``stale`` and ``dirty`` in
+    place: tombstones are not reaped in the first two, and anti-entropy visits the third first.
     """
 
-    # Hot calls. They repeat a line or two of each other rather than call a helper.
+    # The hot methods read these. The operations that the parts serve are in the instance dictionary.
+    __slots__ = (
+        "__dict__", "_deleted", "_groups", "_next_sample", "_tables", "admission", "hits", "invalidation", "misses",
+        "store",
+    )  # fmt: skip
+
+    def __init__(self, settings: StorageSettings, partition_count: int, random: Random) -> None:
+        self.store = store = Store(settings, partition_count, random)
+        self.absence = absence = Absence(store, store.ghosts, store.ghosts.watermarks)
+        self.tombstones = tombstones = TombstoneCollector(store, absence)
+        self.expirer = expirer = Expirer(store, tombstones)
+        self.invalidation = invalidation = Invalidation(store)
+        self.evictor = evictor = Evictor(store, expirer, invalidation)
+        self.admission = admission = Admission(store, store.budget, evictor)
+        self.cleanup = cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
+        self.replica = replica = Replica(store, absence, admission, cleanup)
+
+        self._tables, self._deleted, self._groups = store.tables, store.tombstones.tables, store.groups
+        self._listeners: dict[str, Listener] = {}
+        self._next_sample = self.hits = self.misses = self.discarded = 0
+        self.keeps_newest: Callable[[bytes], bool] | None = None
+        """Returns whether a key's namespace is last-write-wins. None if no namespace is."""
+
+        self.settings, self.partition_count, self.census = settings, partition_count, store.census
+        self.epochs, self.watermarks = invalidation.epochs, store.ghosts.watermarks
+        self.warming, self.stale, self.dirty = tombstones.warming, tombstones.stale, BitMap()
+
+        # Operations that one part serves alone. Binding them here saves a call each.
+        self.add_factor, self.may_evict = store.add_factor, store.may_evict
+        self.items, self.remove = store.items, store.remove
+        self.usage, self.recount = store.usage, store.recount
+        self.due_count, self.tree_level = store.wheel.due_count, store.trees.level
+        self.remembers = store.ghosts.has_values
+        self.take_touched, self.take_turnovers = store.groups.take_reads, store.groups.take_turnovers
+        self.touch = store.groups.touch
+
+        self.missing, self.why_gone = absence.missing, absence.why_gone
+        self.superseded_before, self.may_have_held_until = absence.superseded_before, absence.may_have_held_until
+        self.watermark, self.watermark_of = absence.watermark, absence.watermark_of
+        self.doubts, self.doubts_ghost = absence.doubts, absence.doubts_ghost
+        self.evict, self.inherit_watermark = absence.evict, absence.inherit_watermark
+
+        self.epochs_risen, self.epochs_dropped = invalidation.epochs_risen, invalidation.epochs_dropped
+        self.left, self.has_swept = invalidation.left, invalidation.has_swept
+        self.has_just_ended, self.ended_until = invalidation.has_just_ended, invalidation.ended_until
+
+        self.make_reserve, self.evict_one = evictor.make_reserve, evictor.evict_one
+        self.at_once, self.admits, self.room = admission.at_once, admission.admits, admission.room
+        self.collect, self.sweep, self.next_deadline_ms = cleanup.collect, cleanup.sweep, cleanup.next_deadline_ms
+
+        self.root, self.take_changed, self.check_trees = replica.root, replica.take_changed, replica.check_trees
+        self.leaf_digests, self.leaf_entries = replica.leaf_digests, replica.leaf_entries
+        self.witness_many, self.take_ghosts = replica.witness_many, replica.take_ghosts
+        self.discard_older, self.discard_entries = replica.discard_older, replica.discard_entries
+        self.snapshot, self.evict_unlisted, self.clear = replica.snapshot, replica.evict_unlisted, replica.clear
+
+    def listen(self, name: str, listener: Listener | None) -> None:
+        """Set a listener for the change hook (see ``changes``) under a name, or remove it with None."""
+        self._listeners.pop(name, None)
+        if listener is not None:
+            self._listeners[name] = listener
+        self.store.on_change = combined(list(self._listeners.values()))
+
+    # Reading.
 
     def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
-        """Return the record, live or tombstone, and mark it as used; None if there is none."""
+        """Return a key's live record or tombstone, or None. A hit counts as a use."""
         record = self._tables[partition].entries.get(key)
         if record is None:
             self.misses += 1
-            return self._tombstones.tables[partition].entries.get(key)
-        (expire_ms,) = _unpack_expiry(record)
-        if 0 < expire_ms <= now_ms:
+            return self._deleted[partition].entries.get(key)
+        (expire_ms,) = read_expiry(record)
+        if expire_ms and expire_ms <= now_ms:
             self.misses += 1
-            return self._meet_expired(partition, key, record, now_ms)
-        if self._unswept and (left := self._meet(partition, key, record)) is not record:
+            return self._expire(partition, key, record, now_ms)
+        if self.invalidation.unswept and (left := self.invalidation.check(partition, key, record)) is not record:
             self.misses += 1
             return left
         self.hits = hits = self.hits + 1
-        policy = self._policy if not self._grouped or key[0] else self._groups.policy_of(partition, key)
+        policy = self._groups.default if not self._groups.routed or key[0] else self._groups.policy_of(partition, key)
         cells, hashed = policy.cells, key_hash(key)
         slot = hashed & policy.mask
         cell = cells[slot]
         cells[slot] = policy.steps[cell]
         if hits >= self._next_sample:
             policy.reads.append(partition << 32 | hashed)
-            self._next_sample = hits + 1 + int(self.random.random() * READ_SAMPLE_SPAN)
+            self._next_sample = hits + 1 + int(self.store.random.random() * READ_SAMPLE_SPAN)
         elif policy.news[cell]:
             policy.reads.append(partition << 32 | hashed)
         return record
 
     def peek(self, partition: int, key: bytes) -> bytes | None:
-        """Return the record as it is held, expired or not, without marking it as used."""
+        """Return the record or tombstone as it is held, expired or not, without counting a use."""
         record = self._tables[partition].entries.get(key)
-        return self._tombstones.tables[partition].entries.get(key) if record is None else record
+        return self._deleted[partition].entries.get(key) if record is None else record
 
-    def put(self, partition: int, key: bytes, record: bytes) -> None:
+    def keys_behind(
+        self, partition: int, prefix: bytes, after: bytes, now_ms: int
+    ) -> tuple[Iterator[bytes], int] | None:
+        """Return a partition's keys in order, as ``KeyOrders.behind`` does. Some of them may no longer be held."""
+        return self.store.key_orders.behind(partition, self._tables[partition].entries, prefix, after, now_ms)
+
+    def fingerprint(self, partition: int, key: bytes) -> int:
+        """Return the number that identifies a key in listings and ghosts."""
+        return self.store.index.fingerprint(key)
+
+    def _expire(self, shard: int, key: bytes, record: bytes, now_ms: int) -> bytes | None:
+        """Return what is left of an expired record. One that leaves nothing stays until its second; see ``expirer``."""
+        if leaves_nothing(record):
+            return None
+        left = self.expirer.expire(shard, key, record, now_ms)
+        self.admission.shrink(key)
+        return left
+
+    # Writing.
+
+    def put(self, partition: int, key: bytes, record: bytes, cause: Cause = _WRITE) -> None:
         """Store a record in place of whatever is held.
 
-        Raises OutOfMemory if there is no room and nothing may be evicted for it, InvalidRequest if the value is too
-        large; then the key is as it was.
+        Raises ``OutOfMemory`` if no room can be made, or ``InvalidRequest`` if the value is too large. The key is then
+        unchanged.
         """
-        if self._judging and (left := self.epochs.left(key, record)) is not record:
-            left = self._put_dead(partition, key, left)
+        if self.invalidation.active and (left := self.invalidation.epochs.left(key, record)) is not record:
+            self.invalidation.count_arrival(key)
             if left is None:
+                self.store.remove(partition, key, Cause.INVALIDATE)
                 return
-            record = left
-        if record[1] == _MANY:
-            record = packed.held(self.newest_alone(key, record))
-        if record[1] != _VALUE and is_tombstone(record):
-            return self._put_tombstone(partition, key, record)
+            record, cause = left, Cause.INVALIDATE
+        if record[1] != _VALUE:
+            if record[1] == _MANY:
+                record = packed.held(self.newest_alone(key, record))
+            if is_tombstone(record):
+                self._put_tombstone(partition, key, record, cause)
+                return
         old = self._tables[partition].entries.get(key)
         if old is None:
-            return self._insert(partition, key, record, key in self._tombstones.tables[partition].entries)
-        return self._replace(partition, key, old, record)
+            self.store.insert(partition, key, record, cause, self.admission, key in self._deleted[partition].entries)
+        else:
+            self.store.replace(partition, key, old, record, cause, self.admission)
+
+    def insert(self, partition: int, key: bytes, record: bytes) -> None:
+        """As ``put``, for a caller whose ``peek`` has just returned None."""
+        if record[1] == _VALUE and not self.invalidation.active:
+            self.store.insert(partition, key, record, _WRITE, self.admission)
+        else:
+            self.put(partition, key, record)
+
+    def replace(self, partition: int, key: bytes, old: bytes, record: bytes) -> None:
+        """As ``put``, for a caller whose ``peek`` has just returned ``old``."""
+        if record[1] == _VALUE == old[1] and not (self.invalidation.active and self.epochs.is_dead(key, record)):
+            self.store.replace(partition, key, old, record, _WRITE, self.admission)
+        else:
+            self.put(partition, key, record)
+
+    def _put_tombstone(self, shard: int, key: bytes, record: bytes, cause: Cause) -> None:
+        """Values are evicted for tombstones up to the tombstones' share of memory, and older tombstones beyond it."""
+        self.admission.admit_tombstone(shard, key, record)
+        self.store.put_tombstone(shard, key, record, cause)
+        self.tombstones.trim(_TRIM_LOOKS, key)
+        self.admission.shrink(key)
+
+    def newest_alone(self, key: bytes, record: bytes) -> bytes:
+        """Return the siblings to keep: the newest in a last-write-wins namespace, otherwise all of them."""
+        if self.keeps_newest is None or not self.keeps_newest(key):
+            return record
+        record, lost = keep_newest(record)
+        self.discarded += lost
+        return record
+
+    # Merging.
 
     def merge(self, partition: int, key: bytes, incoming: bytes, now_ms: int) -> bytes | None:
-        """Merge a record from elsewhere into what is held; return what is held then.
+        """Merge another node's record into what is held, and return the result. Raises as ``put``.
 
-        What has expired by ``now_ms``, on either side, counts as what it leaves: None if that is nothing at all. Raises
-        as ``put``; then the key is as it was.
+        An expired record, on either side, counts as what is left of it.
         """
-        self._now_ms = now_ms
-        if self._judging:
-            if self._unswept:
-                self._meet_held(partition, key)
-            if self.epochs.left(key, incoming) is not incoming:
-                held, left = self._merge_dead(partition, key, incoming, now_ms)
-                if left is not None and left != held:
-                    self.put(partition, key, left)
-                elif left is None and held is not None:
-                    self.remove(partition, key)
-                return left
+        self.store.now_ms = now_ms
+        if self.invalidation.active:
+            invalidation = self.invalidation
+            if invalidation.unswept and (held := self.peek(partition, key)) is not None:
+                invalidation.check(partition, key, held)
+            if invalidation.epochs.left(key, incoming) is not incoming:
+                return self._merge_invalidated(partition, key, incoming, now_ms)
         held = self._tables[partition].entries.get(key)
         if held is not None:
-            (expire_ms,) = _unpack_expiry(held)
-            if 0 < expire_ms <= now_ms:
-                held = self._meet_expired(partition, key, held, now_ms)
+            (expire_ms,) = read_expiry(held)
+            if expire_ms and expire_ms <= now_ms:
+                held = self._expire(partition, key, held, now_ms)
         if held is None:
-            held = self._tombstones.tables[partition].entries.get(key)
-        (expire_ms,) = _unpack_expiry(incoming)
-        if 0 < expire_ms <= now_ms:
-            left = _clean(incoming, now_ms)
+            held = self._deleted[partition].entries.get(key)
+        (expire_ms,) = read_expiry(incoming)
+        if expire_ms and expire_ms <= now_ms:
+            left = packed.clean(incoming, now_ms)
             if left is None:
-                return None if held is None else self._merge_expired(partition, key, held, incoming, now_ms)
+                return None if held is None else self.expirer.merge_expired(partition, key, held, incoming, now_ms)
             incoming = left
         if held is None:
             if incoming[1] == _MANY:
                 incoming = packed.held(self.newest_alone(key, incoming))
-            self.put(partition, key, incoming)
+            self.put(partition, key, incoming, _MERGE)
             return incoming
         merged = _merge(held, incoming)
         if merged[1] == _MANY:
             merged = self.newest_alone(key, merged)
         if merged is not held:
             if merged[1] == _VALUE and held[1] == _VALUE:
-                self._replace(partition, key, held, merged)
+                self.store.replace(partition, key, held, merged, _MERGE, self.admission)
             else:
-                self.put(partition, key, merged)
+                self.put(partition, key, merged, _MERGE)
         return merged
 
-    def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
-        """Merge what repair or a transfer brings; return ``TAKEN``, or if there is no room ``WITNESSED``: a ghost of it
-        was left instead, so that nothing in use has to go, or ``REFUSED`` if there is no room for a ghost either.
-
-        Tombstones, and what comes for a key that is held, are always merged. Raises as ``merge``.
-        """
-        self._now_ms = now_ms
-        ends = self._judging and self.epochs.left(key, record) is not record
-        if (
-            ends
-            or self.peek(partition, key) is not None
-            or is_tombstone(record)
-            or self.admits_record(partition, key, record)
-        ):
-            self.merge(partition, key, record, now_ms)
-            return TAKEN
-        time, expire_ms = read_times(record)
-        if 0 < expire_ms <= now_ms:
-            return TAKEN
-        second = due_of(record) if record[1] == _VALUE else 0
-        ghost = self._fingerprint(key), time, self._contribution(key, record), second
-        return WITNESSED if self._witness(partition, ghost) else REFUSED
-
-    def insert(self, partition: int, key: bytes, record: bytes) -> None:
-        """As ``put``, for a caller that has just peeked and found nothing, not even a tombstone."""
-        if record[1] == _VALUE and not self._judging:
-            self._insert(partition, key, record)
-        else:
-            self.put(partition, key, record)
-
-    def replace(self, partition: int, key: bytes, old: bytes, record: bytes) -> None:
-        """As ``put``, for a caller that has just peeked ``old`` in the default namespace."""
-        if record[1] == _VALUE and old[1] == _VALUE and not (self._judging and self.epochs.is_dead(key, record)):
-            self._replace(partition, key, old, record)
-        else:
-            self.put(partition, key, record)
+    def _merge_invalidated(self, shard: int, key: bytes, incoming: bytes, now_ms: int) -> bytes | None:
+        held = self.peek(shard, key)
+        left = self.invalidation.merged(key, held, incoming, now_ms)
+        if left is None:
+            self.store.remove(shard, key, Cause.INVALIDATE)
+        elif left != held:
+            self.put(shard, key, left, Cause.INVALIDATE)
+        return left
 
     def merge_newer(self, partition: int, key: bytes, incoming: object, now_ms: int) -> bool:
-        """Merge the commonest record there is; False, and nothing done, for any other.
+        """Merge the most common record and return True, or do nothing and return False for any other.
 
-        That is one live value that follows the one live value held, minted by the same actor, neither expired. The
-        checks are those of ``is_well_formed`` and of merging as far as they concern such a record.
+        That record is a single unexpired value that follows the single unexpired value held, from the same actor.
+        ``incoming`` need not have been validated.
         """
         if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES:
             return False
@@ -211,166 +302,145 @@ class Engine(Replica):
             or flags & ~_VALUE_FLAGS
             or (expire_ms and expire_ms <= now_ms)
             or (held_expire_ms and held_expire_ms <= now_ms)
-            or (self._judging and self.epochs.left(key, incoming) is not incoming)
+            or (self.invalidation.active and self.invalidation.epochs.left(key, incoming) is not incoming)
         ):
             return False
-        self._replace(partition, key, held, incoming)
+        self.store.replace(partition, key, held, incoming, _MERGE, self.admission)
         return True
 
-    def newest_alone(self, key: bytes, record: bytes) -> bytes:
-        """Return what is kept of several versions: in a namespace where the last write wins the newest, and the others
-        are counted; elsewhere all of them."""
-        if self.keeps_newest is None or not self.keeps_newest(key):
-            return record
-        record, lost = keep_newest(record)
-        self.discarded += lost
-        return record
+    def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
+        """Merge a record from repair or state transfer and return ``TAKEN``. Raises as ``merge``.
 
-    def held(self) -> tuple[int, int]:
-        """Return how many entries are live, and the bytes of their keys and records."""
-        return self._live.count, self._live_bytes
-
-    def _merge_expired(self, shard: int, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bytes | None:
-        """Let a record that leaves nothing take with it what it has superseded; return what is held then."""
-        if is_tombstone(held) or _clean(_merge(held, incoming), now_ms) is not None:
-            return held
-        self._forget(shard, key, held)
-        self.expired += 1
-        return None
-
-    def keys_behind(
-        self, partition: int, prefix: bytes, after: bytes, now_ms: int
-    ) -> tuple[Iterator[bytes], int] | None:
-        """Return keys of a partition in order, as ``KeyOrders.behind`` does; ``peek`` tells which are still there."""
-        return self._key_orders.behind(partition, self._tables[partition].entries, prefix, after, now_ms)
-
-    def remove(self, partition: int, key: bytes) -> bool:
-        """Drop the record without a trace, as for a partition that moved away; False if there was none."""
-        record = self._tables[partition].entries.get(key)
-        if record is not None:
-            self._forget(partition, key, record)
-        elif key in self._tombstones.tables[partition].entries:
-            self._toggle(partition, key, self._contribution(key, self._drop_tombstone(partition, key)))
-        else:
-            return False
-        return True
-
-    def items(self, partition: int) -> list[tuple[bytes, bytes]]:
-        """Return every (key, record) of a partition, tombstones last: a copy, in the same order on every machine that
-        saw the same calls."""
-        return [*self._tables[partition].entries.items(), *self._tombstones.tables[partition].entries.items()]
-
-    def collect(self, now_ms: int, budget_count: int | None = None) -> int:
-        """Do a slice of clean-up: expire what is due, reap tombstones, tend trees and wheel, evict down to a lowered
-        limit or share.
-
-        Looks at about ``budget_count`` entries (``settings.collect_count`` by default) and returns how many it was;
-        fewer than the budget means that nothing is left to do before ``next_deadline_ms``.
+        Nothing is evicted for the value of a key that is not held. If it does not fit, the result is ``WITNESSED`` (a
+        ghost was kept instead) or ``REFUSED`` (there was no room for a ghost either).
         """
-        budget = self.settings.collect_count if budget_count is None else budget_count
-        self._now_ms = now_ms
-        self._key_orders.tend(now_ms)
-        self.watermarks.tend(now_ms)
-        done = self._collect_expired(now_ms, budget)
-        for step in (self._reap, self._tend, self._divide):
-            if done < budget:
-                done += step(now_ms, budget - done)
-        if done < budget and self._unswept:
-            done += self._sweep_dead(now_ms, budget - done)
-        if done < budget and self._used_bytes > self._limit_bytes:
-            most = max(1, (budget - done) // EVICTION_COST)
-            done += EVICTION_COST * self._evict(None, self._limit_bytes, most)
-        if self._grouped:
-            done += self._trim_groups(budget - done)
-        evicted = self.tombstones_evicted
-        self._trim_tombstones(budget - done)
-        done += EVICTION_COST * (self.tombstones_evicted - evicted)
-        return done
+        self.store.now_ms = now_ms
+        if (
+            self.left(key, record) is not record
+            or self.peek(partition, key) is not None
+            or is_tombstone(record)
+            or self.admission.admits_record(partition, key, record)
+        ):
+            self.merge(partition, key, record, now_ms)
+            return TAKEN
+        time, expire_ms = read_times(record)
+        if 0 < expire_ms <= now_ms:
+            return TAKEN
+        index, second = self.store.index, due_of(record) if record[1] == _VALUE else 0
+        ghost = index.fingerprint(key), time, index.contribution(key, record), second
+        return WITNESSED if self.replica.witness(partition, ghost) else REFUSED
 
-    def next_deadline_ms(self) -> int | None:
-        """Return when ``collect`` will have work; None if nothing is foreseen."""
-        if self._used_bytes > self._limit_bytes and self.evictable_bytes:
-            return self._now_ms
-        if self._trees.has_work or (self._grouped and (self._groups.is_moving or self._above_share() is not None)):
-            return self._now_ms
-        instants = (self._wheel.next_due_ms(), self._reaper.next_ms, self._sweep_due_ms())
-        return min((instant for instant in instants if instant is not None), default=None)
-
-    def evict_one(self) -> bool:
-        """Evict an entry though there is room; False if nothing may go. For measurements by number of entries."""
-        return self._evict(None, 0, 1) > 0
+    # Settings.
 
     def set_groups(self, groups: Iterable[GroupSettings], policy: str | None = None) -> None:
-        """Set which prefixes of keys have a policy or a share of the memory of their own, and everybody's policy if one
-        is given; ``collect`` moves what is held. Raises InvalidOption for an unknown policy, and nothing changes."""
-        name = policy or self._groups.policy_name
-        self._change_groups(lambda held: held.change(name, groups))
+        """Set the namespaces that have their own eviction policy or memory share, and optionally the default policy.
 
-    def compaction(self) -> Compaction:
-        """Begin a pass that closes the gaps between records in the heap."""
-        return Compaction([each.tables[shard] for each in (self._live, self._tombstones) for shard in each.occupied])
+        ``collect`` then moves the entries. Raises ``InvalidOption`` for an unknown policy.
+        """
+        name = policy or self._groups.policy_name
+        self.store.change_groups(lambda held: held.change(name, groups))
 
     def set_limit(self, limit_bytes: int) -> None:
-        """Change the limit in force, as when resident memory does not follow the account; ``collect`` evicts down."""
-        self._limit_bytes = limit_bytes
+        """Change the memory limit in force. ``collect`` then evicts down to it."""
+        self.store.budget.limit_bytes = limit_bytes
+
+    def set_hash_seed(self, seed: int) -> None:
+        """Set the cluster's 32-bit seed for Merkle hashes, before anything is stored."""
+        self.store.index.hash_seed = seed
+
+    def compaction(self) -> Compaction:
+        """Start a pass that closes the gaps between records in the heap."""
+        sets = self.store.live, self.store.tombstones
+        return Compaction([each.tables[shard] for each in sets for shard in each.occupied])
+
+    # State.
+
+    @property
+    def partitions(self) -> list[range]:
+        """The partition numbers in use: ``partition_count`` of them for each replication factor."""
+        return self.store.partitions()
+
+    @property
+    def shard_count(self) -> int:
+        """A number above every partition's."""
+        return len(self._tables)
+
+    @property
+    def roots(self) -> "array[int]":
+        """The Merkle roots of all partitions, to be compared after ``sweep`` has returned True."""
+        return self.replica.roots
+
+    @property
+    def is_swept(self) -> bool:
+        """Whether every invalidated record has been removed."""
+        return not self.invalidation.unswept
+
+    @property
+    def is_sweeping(self) -> bool:
+        """Whether an invalidation sweep is running."""
+        return self.invalidation.is_sweeping
 
     @property
     def limit_bytes(self) -> int:
-        """The limit in force."""
-        return self._limit_bytes
+        """The memory limit in force."""
+        return self.store.budget.limit_bytes
 
     @property
     def used_bytes(self) -> int:
         """The total of ``usage``."""
-        return self._used_bytes
+        return self.store.budget.used_bytes
 
-    def due_count(self, now_ms: int) -> int:
-        """Return how many entries wait for ``collect`` because they have expired."""
-        return self._wheel.due_count(now_ms)
+    @property
+    def evictable_bytes(self) -> int:
+        """The bytes of all entries that may be evicted."""
+        return self._groups.evictable_bytes
 
-    def usage(self) -> Usage:
-        """Return the bytes in use by share, as counted along the way."""
-        return Usage(
-            base_bytes=self._base_bytes(),
-            entries_bytes=self._live_bytes + self._live.size_bytes,
-            tombstones_bytes=self._tombstone_bytes + self._tombstones.size_bytes,
-            expiry_bytes=self._wheel.size_bytes,
-            ghosts_bytes=self._ghosts.size_bytes,
-            trees_bytes=self._trees.size_bytes + PENDING_BYTES * len(self._pending),
-        )
+    @property
+    def promised_bytes(self) -> int:
+        """Memory kept free for deletes in ``noeviction`` namespaces."""
+        return self.admission.promised_bytes
 
-    def recount(self) -> Usage:
-        """Return the bytes in use by share, by visiting everything: slow, for checkers."""
-        return Usage(
-            base_bytes=self._base_bytes(),
-            entries_bytes=self._live.contents_bytes(),
-            tombstones_bytes=self._tombstones.contents_bytes(),
-            expiry_bytes=self._wheel.recount_bytes(),
-            ghosts_bytes=self._ghosts.recount_bytes(),
-            trees_bytes=self._trees.recount_bytes() + PENDING_BYTES * len(self._pending),
-        )
+    @property
+    def reserve_bytes(self) -> int:
+        """Memory kept free for the next writes."""
+        return self.evictor.reserve_bytes
+
+    @property
+    def evicted(self) -> int:
+        """The number of values evicted so far."""
+        return self.evictor.evicted + self.absence.unconfirmed_evicted
+
+    @property
+    def expired(self) -> int:
+        """The number of records expired so far."""
+        return self.expirer.expired + self.evictor.expired
+
+    def held(self) -> tuple[int, int]:
+        """Return the number of live entries, and the bytes of their keys and records."""
+        return self.store.live.count, self.store.live_bytes
 
     def statistics(self) -> StorageStatistics:
-        """Return counts, bytes and outcomes."""
+        """Return the current counts and memory use."""
+        store, absence = self.store, self.absence
         return StorageStatistics(
-            entries=self._live.count,
-            tombstones=self._tombstones.count,
-            ghosts=self._ghosts.count,
-            expiring=self._wheel.count,
-            usage=self.usage(),
-            limit_bytes=self._limit_bytes,
-            tombstone_limit_bytes=self._tombstone_limit_bytes,
+            entries=store.live.count,
+            tombstones=store.tombstones.count,
+            ghosts=store.ghosts.count,
+            expiring=store.wheel.count,
+            usage=store.usage(),
+            limit_bytes=store.budget.limit_bytes,
+            tombstone_limit_bytes=store.tombstone_limit_bytes,
             hits=self.hits,
             misses=self.misses,
             evicted=self.evicted,
             expired=self.expired,
-            reaped=self.reaped,
-            reaped_early=self.reaped_early,
-            invalidated=self.invalidated,
-            witnessed=self.witnessed,
-            refused=self.refused,
+            reaped=self.tombstones.reaped,
+            reaped_early=self.tombstones.reaped_early,
+            invalidated=self.invalidation.invalidated,
+            witnessed=absence.witnessed,
+            refused=self.admission.refused,
             discarded=self.discarded,
             forgetful_partitions=len(self.watermarks.highest),
-            tombstones_evicted=self.tombstones_evicted,
-            unconfirmed_evicted=self.unconfirmed_evicted,
+            tombstones_evicted=absence.tombstones_evicted,
+            unconfirmed_evicted=absence.unconfirmed_evicted,
         )

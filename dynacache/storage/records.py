@@ -18,6 +18,7 @@ from dynacache.versioning.packed import clean
 
 __all__ = [
     "EXPIRY",
+    "HEAD",
     "NEVER",
     "deleted_ms",
     "deleted_s",
@@ -25,9 +26,13 @@ __all__ = [
     "expired_before",
     "is_tombstone",
     "leaves_nothing",
+    "read_expiry",
     "read_times",
     "value_bytes",
 ]
+
+HEAD = slice(1, 4)
+"""The bytes of a record that hold its kind, flags and clock length."""
 
 EXPIRY = slice(13, 21)
 """The bytes of a record that hold its expiry."""
@@ -38,8 +43,9 @@ NEVER = bytes(8)
 _unpack_times = struct.Struct(">QQQ").unpack_from
 _TIMES_AT = 5
 _unpack_time_and_expiry = struct.Struct(">QQ").unpack_from
-_unpack_expiry = struct.Struct(">Q").unpack_from
-_EXPIRY_AT = EXPIRY.start
+
+read_expiry = struct.Struct(">13xQ").unpack_from
+"""Return a tuple that holds a record's expiry in milliseconds, or 0."""
 
 
 def expired_before(record: bytes, successor: bytes) -> bool:
@@ -58,7 +64,7 @@ def read_times(record: bytes) -> tuple[int, int]:
 def due_of(record: bytes) -> int:
     """Return the second at which a record goes by itself, the first that begins when it has expired; 0 if it has no
     expiry. It is the same on every replica, whenever that took the record."""
-    (expire_ms,) = _unpack_expiry(record, _EXPIRY_AT)
+    (expire_ms,) = read_expiry(record)
     second: int = -(-expire_ms // 1000)
     return second
 

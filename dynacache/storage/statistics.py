@@ -9,7 +9,7 @@ Why a record: metrics, alerts and checkers read the same figures (STYLE 24).
 
 import attrs
 
-from dynacache.storage.accounting import Usage
+from dynacache.storage.memory.accounting import Usage
 
 __all__ = ["StorageStatistics"]
 

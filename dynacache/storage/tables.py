@@ -21,7 +21,7 @@ from typing import Generic, TypeVar
 
 import attrs
 
-from dynacache.storage.accounting import capacity, dictionary_bytes, grown_dictionary_bytes, stored_bytes
+from dynacache.storage.memory.accounting import capacity, dictionary_bytes, grown_dictionary_bytes, stored_bytes
 
 __all__ = ["HOLES_FREE", "TABLE_BYTES", "Table", "TableSet"]
 

@@ -17,8 +17,8 @@ full (``storage.replica``) a store takes no key from repair that it does not hol
 what is used here. The same goes for a namespace that has nearly all of its share.
 """
 
+from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.records import is_tombstone
-from dynacache.storage.replica import ADMIT_SHARE
 from dynacache.versioning import packed
 
 from ..recording.evidence import Evidence, NodeSnapshot, Violation

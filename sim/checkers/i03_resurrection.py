@@ -5,7 +5,7 @@ What: five things are breaches. A node takes back a version that it had seen sup
 the fault model. A read returns a value well after the longest life it was ever given. A read returns bytes that nobody
 wrote. A store drops a value as expired well before its time.
 
-Invariant kept by: ``versioning.kernel`` (merge, expire, touch), ``storage.expiry``, ``storage.reaper``.
+Invariant kept by: ``versioning.kernel`` (merge, expire, touch), ``storage.expiry.wheel``, ``storage.expiry.reaper``.
 
 Slack: clocks differ by what the options and the faults say, and a coordinator accepts ``max_clock_skew`` on top, so a
 life may end that much later in true time.

@@ -3,8 +3,8 @@
 What: wherever a gauge or a snapshot carries both figures they are equal: bytes of the store, bytes of hints; and
 every tree equals one that is built afresh (``Engine.check_trees``).
 
-Invariant kept by: ``storage.holdings`` (``usage() == recount()``), ``repair.hints.store`` (``recount_bytes``),
-``storage.trees``.
+Invariant kept by: ``storage.store`` (``usage() == recount()``), ``repair.hints.store`` (``recount_bytes``),
+``storage.merkle.trees``.
 
 Why at random moments: a figure that is right at the end may have been wrong while it mattered.
 """

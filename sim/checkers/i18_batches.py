@@ -5,7 +5,7 @@ that was refused has minted none, one that was acknowledged all. And when a node
 it holds, or has seen superseded, every version of it from then on, or it took none of them.
 
 Invariant kept by: ``coordinator.write.batch``, ``coordinator.write.batch_group``, ``coordinator.replica``,
-``storage.reserving``.
+``storage.memory.admission``.
 
 Why by the message and not by the state of a store at any time: what repair, a hint or a transfer brings to a copy that
 missed a batch comes key by key, and nobody promises more. Versions are found by their values, which no other operation

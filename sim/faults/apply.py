@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 import attrs
 
 from dynacache.cluster.placement.table import MemberState
-from dynacache.storage.ghosts import GHOST_BYTES
+from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
 from ..scenario.draws import Draws
 from ..world.heap import Heap

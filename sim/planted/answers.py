@@ -12,7 +12,7 @@ from dynacache.coordinator.dispatch.key_order import KeyOrder
 from dynacache.coordinator.update import conditional
 from dynacache.coordinator.update.minting import Prepared
 from dynacache.errors import OutOfMemory
-from dynacache.storage.engine import Engine
+from dynacache.storage.memory.admission import Admission
 from dynacache.types import Level
 
 from ..recording.history import OperationKind
@@ -41,10 +41,10 @@ WITHOUT_READ = Patch(conditional, "needs_read", _reads_as_at_quorum)
 
 
 def _refusing(original: Callable[..., None]) -> Callable[..., None]:
-    def admit(engine: Engine, *given: Any) -> None:
-        if engine.statistics().tombstones >= 50:
+    def admit(self: Admission, *given: Any) -> None:
+        if self._store.tombstones.count >= 50:
             raise OutOfMemory("no room for another tombstone")
-        original(engine, *given)
+        original(self, *given)
 
     return admit
 
@@ -91,7 +91,7 @@ BUGS = (
     Bug(
         "deletes are refused for lack of room", "I21",
         "a store with 50 tombstones refuses the next one instead of evicting",
-        (Patch(Engine, "_admit_tombstones", _refusing),), _many_deletes,
+        (Patch(Admission, "admit_tombstone", _refusing),), _many_deletes,
     ),
 )  # fmt: skip
 """Bugs in order, strict writes and admission."""

@@ -16,7 +16,7 @@ from dynacache.repair.anti_entropy.context import ExchangeGround
 from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.anti_entropy.responder import ExchangeAnswers
 from dynacache.repair.hints.replay import HintReplay
-from dynacache.storage.ghosts import Ghosts
+from dynacache.storage.eviction.ghosts import Ghosts
 from dynacache.versioning import packed
 
 from ..recording.history import OperationKind

@@ -45,11 +45,12 @@ def _every_other(original: Callable[..., int]) -> Callable[..., int]:
 
 def _unjudged(original: Callable[..., Any]) -> Callable[..., Any]:
     def wrapped(self: Engine, *given: Any) -> Any:
-        judging, self._judging = self._judging and self._unswept, False
+        invalidation = self.invalidation
+        judging, invalidation.active = invalidation.active and invalidation.unswept, False
         try:
             return original(self, *given)
         finally:
-            self._judging = judging or bool(self.epochs)
+            invalidation.active = judging or bool(self.epochs)
 
     return wrapped
 
@@ -337,7 +338,7 @@ BUGS = (
     Bug(
         "a lock is given that is over", "I3",
         "a condition holds for a write that an epoch ahead of the clocks has ended already",
-        (Patch(Engine, "has_just_ended", _never),), _just_after,
+        (Patch(Invalidation, "has_just_ended", _never),), _just_after,
     ),
     Bug(
         "an epoch is dated by one clock", "I3",

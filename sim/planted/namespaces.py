@@ -13,9 +13,10 @@ from dynacache.coordinator.key_events import KeyEvents, Subscription
 from dynacache.coordinator.read.sliding_ttl import Slider, life_of
 from dynacache.coordinator.write.writer import Writer
 from dynacache.namespaces.names import qualify
-from dynacache.storage.engine import Engine
+from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.invalidation import Invalidation
-from dynacache.storage.replica import Replica
+from dynacache.storage.memory.admission import Admission
+from dynacache.storage.store import Store
 from dynacache.versioning.attachments import value_start
 from dynacache.versioning.packed import SLIDING, TAGGED
 from dynacache.wire.messages import DONE
@@ -72,10 +73,14 @@ def _untagged(original: Callable[..., None]) -> Callable[..., None]:
     return write
 
 
+def _haunt(store: Store, shard: int, key: bytes) -> None:
+    store.add_ghost(shard, (store.index.fingerprint(key), (store.now_ms + _AHEAD_MS) << 16, 0, 0))
+
+
 def _haunted(original: Callable[..., None]) -> Callable[..., None]:
-    def bury(self: Any, shard: int, key: bytes, record: bytes, left: bytes | None) -> None:
-        original(self, shard, key, record, left)
-        self._leave_ghost(shard, (self._fingerprint(key), (self._now_ms + _AHEAD_MS) << 16, 0, 0))
+    def bury(self: Any, shard: int, key: bytes, left: bytes | None) -> None:
+        original(self, shard, key, left)
+        _haunt(self._store, shard, key)
 
     return bury
 
@@ -84,7 +89,7 @@ def _all_haunted(original: Callable[..., None]) -> Callable[..., None]:
     def bury(self: Any, shard: int, keys: list[bytes], records: list[bytes]) -> None:
         original(self, shard, keys, records)
         for key in keys:
-            self._leave_ghost(shard, (self._fingerprint(key), (self._now_ms + _AHEAD_MS) << 16, 0, 0))
+            _haunt(self._store, shard, key)
 
     return bury
 
@@ -198,7 +203,7 @@ BUGS = (
     Bug(
         "group share not enforced", "I10",
         "a namespace takes what memory there is, whatever its share",
-        (Patch(Engine, "_keep_share", _nothing), Patch(Replica, "_trim_groups", _nothing)), _greedy,
+        (Patch(Admission, "_keep_share", _nothing), Patch(Cleanup, "_trim_groups", _nothing)), _greedy,
     ),
     Bug(
         "tag dropped on overwrite", "I3",
@@ -208,7 +213,7 @@ BUGS = (
     Bug(
         "ghost of an invalidated entry blocks a newer one", "I21",
         "the sweep leaves ghosts that are newer than what is written next",
-        (Patch(Invalidation, "_bury", _haunted), Patch(Invalidation, "_bury_plain", _all_haunted)), _written_after,
+        (Patch(Invalidation, "_reduce", _haunted), Patch(Invalidation, "_remove_plain", _all_haunted)), _written_after,
     ),
     Bug(
         "sliding renewal beyond the maximum", "I3",

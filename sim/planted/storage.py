@@ -9,10 +9,12 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.repair.hints.store import HintStore
-from dynacache.storage.accounting import object_bytes
 from dynacache.storage.engine import Engine
-from dynacache.storage.holdings import Holdings
-from dynacache.storage.reaper import Reaper
+from dynacache.storage.eviction.evictor import Evictor
+from dynacache.storage.expiry.reaper import Reaper
+from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.memory.admission import Admission
+from dynacache.storage.store import Store
 from dynacache.storage.tables import TableSet
 from dynacache.versioning import packed
 
@@ -95,12 +97,12 @@ def _more_than_fits() -> Scenario:
 
 
 def _forget_growth(original: Callable[..., None]) -> Callable[..., None]:
-    def replace(self: Holdings, shard: int, key: bytes, old: bytes, record: bytes) -> None:
-        original(self, shard, key, old, record)
+    def replace(self: Store, shard: int, key: bytes, old: bytes, record: bytes, *given: Any) -> None:
+        original(self, shard, key, old, record, *given)
         growth = object_bytes(len(record)) - object_bytes(len(old))
         if growth > 0:
-            self._live_bytes -= growth
-            self._used_bytes -= growth
+            self.live_bytes -= growth
+            self.budget.used_bytes -= growth
 
     return replace
 
@@ -131,12 +133,12 @@ BUGS = (
     Bug(
         "memory limit ignored", "I10",
         "the store takes entries without making room for them",
-        (Patch(Holdings, "_make_room", _admit_all), Patch(Holdings, "_evict", _evict_nothing)), _more_than_fits,
+        (Patch(Admission, "_make_room", _admit_all), Patch(Evictor, "evict", _evict_nothing)), _more_than_fits,
     ),
     Bug(
         "growth is not accounted", "I15",
         "an entry that grows is accounted at its old size",
-        (Patch(Holdings, "_replace", _forget_growth),), _growing_values,
+        (Patch(Store, "replace", _forget_growth),), _growing_values,
     ),
 )  # fmt: skip
 """Bugs in storage."""

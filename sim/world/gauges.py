@@ -18,10 +18,10 @@ from dynacache.coordinator.key_events import SUBSCRIPTIONS_LIMIT
 from dynacache.namespaces.names import namespace_of, with_factor, without_factor
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node import Node
-from dynacache.storage.accounting import object_bytes
 from dynacache.storage.engine import Engine
+from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.records import is_tombstone
-from dynacache.storage.replica import ADMIT_SHARE
 from dynacache.storage.statistics import StorageStatistics
 from dynacache.versioning.layout import decode
 
@@ -144,7 +144,7 @@ def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
         return total_bytes
     return sum(
         object_bytes(len(key)) + object_bytes(len(record))
-        for table in engine._tombstones.tables
+        for table in engine.store.tombstones.tables
         for key, record in table.entries.items()
         if not any(is_spent(version) for version in decode(record).dots.values())
     )

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import attrs
 
-from dynacache.errors import DynacacheError, OutOfMemory
+from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
 from dynacache.versioning import packed
@@ -19,7 +19,6 @@ from dynacache.versioning.layout import decode
 
 from ..recording.evidence import BatchTaken, CatalogueEvent, Discarded, KeyHappening, NodeReport
 from ..recording.history import StoreCause, StoreEvent
-from .causes import During
 from .counts import Counts
 from .recorder import Recorder
 
@@ -28,14 +27,13 @@ __all__ = ["Observer"]
 
 @attrs.define(eq=False, repr=False)
 class Observer:
-    """What the observed classes of one process share: the present cause, and what each place holds."""
+    """What the observed classes of one process share: what each place holds."""
 
     node_id: str
     node: Node
     recorder: Recorder
     counts: Counts | None = None
     """What clients ask of the node, if that is counted."""
-    cause: StoreCause = StoreCause.PUT
     held: dict[tuple[str, bytes], bytes] = attrs.field(factory=dict)
     refused: set[bytes] = attrs.field(factory=set)
     """Keys of which the store has refused a merge for want of room, and has not changed since."""
@@ -59,29 +57,19 @@ class Observer:
             held[name] = after
         self._tell(place, key, before, after, cause)
 
-    def replaced(self, key: bytes, record: bytes) -> None:
+    def replaced(self, key: bytes, record: bytes, cause: StoreCause) -> None:
         """Tell a replacement, and before it, if what was replaced had ended, its expiry: a plain value stays in the
         store until its second, and what comes after its expiry follows nothing."""
         held = self.held.get(("", key))
         if held is not None and packed.clean(held, self.node.shared.now_ms) is None:
             self.changed("", key, None, StoreCause.EXPIRE)
-        self.changed("", key, record, self.cause)
+        self.changed("", key, record, cause)
 
     def note_witnessed(self, versions: Iterable[tuple[int, int, int, int, bool]]) -> None:
         """Take note of what repair asked of a full store (seed 4225)."""
         for fingerprint, _, time, _, _ in versions:
             self.witnessed.add(fingerprint)
             self.recorder.witnessed.setdefault(fingerprint, set()).add(time)
-
-    @contextmanager
-    def merging(self, key: bytes) -> Iterator[None]:
-        """Let what changes within be a merge, and take note if there is no room for it."""
-        try:
-            with self.during(StoreCause.MERGE):
-                yield
-        except OutOfMemory:
-            self.refused.add(key)
-            raise
 
     @contextmanager
     def unless_refused(self, key: bytes) -> Iterator[None]:
@@ -96,10 +84,6 @@ class Observer:
             if held is not None:
                 self.held["", key] = held
             raise
-
-    def during(self, cause: StoreCause) -> During:
-        """Let what changes within have a cause."""
-        return During(self, cause)
 
     def lost(self, cause: StoreCause = StoreCause.LOST) -> None:
         """Tell that the process is gone with its memory."""

@@ -75,7 +75,7 @@ def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:
     cluster.run(30.0)
     assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
     cluster.run(20.0)
-    sweeps = node.engine.sweeps
+    sweeps = node.engine.invalidation.sweeps
     cluster.run(35.0)
     assert [name for name, _ in node.shared.catalogue.entries.items()] == [epoch_name(TAG, b"", b"u")]
-    assert node.engine.sweeps == sweeps
+    assert node.engine.invalidation.sweeps == sweeps

@@ -295,10 +295,10 @@ def test_a_lost_connection_loses_nothing_but_the_question() -> None:
 def test_who_asks_no_more_is_forgotten_and_nothing_is_done_for_nobody() -> None:
     cluster, numbers = watched()
     node = cluster.nodes["n1"]
-    assert (node.shared.happened is None, node.engine.gone is None) == (False, False)
+    assert (node.shared.happened is None, node.engine.store.on_change is None) == (False, False)
     cluster.run(IDLE_LIMIT_S + 2)
     assert len(node.observed.key_events) == 0
-    assert (node.shared.happened is None, node.engine.gone is None) == (True, True)
+    assert (node.shared.happened is None, node.engine.store.on_change is None) == (True, True)
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[2:] == [None, 0, []]
 
 
@@ -309,7 +309,7 @@ def test_whoever_unsubscribes_frees_the_place_at_once_and_may_do_so_again() -> N
     waiting = cluster.next_rid - 1
     assert cluster.ask("n1", [UNSUBSCRIBE, number], 0.0)[0::2] == [DONE, True]
     assert cluster.replies[waiting] == [[HAPPENED, waiting, None, 0, []]], "the question under way ends, too"
-    assert (node.shared.happened is None, node.engine.gone is None) == (True, True)
+    assert (node.shared.happened is None, node.engine.store.on_change is None) == (True, True)
     for unknown in (number, 12):
         assert cluster.ask("n1", [UNSUBSCRIBE, unknown], 0.0)[0::2] == [DONE, False]
     assert len(cluster.nodes["n2"].observed.key_events) == 1

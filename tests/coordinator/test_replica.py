@@ -240,7 +240,7 @@ def test_what_was_deleted_and_reaped_does_not_come_back() -> None:
     node.engine.remove(partition, b"key")
     time = packed.HEADER.unpack_from(record)[5] + 1
     fingerprint = node.engine.fingerprint(partition, b"key")
-    node.engine.witness(partition, fingerprint, 4, time, node.shared.now_ms // 1000 + 1_000, True)
+    node.engine.witness_many(partition, [(fingerprint, 4, time, node.shared.now_ms // 1000 + 1_000, True)])
     message = [WRITE, 9, _clock(cluster), node.shared.digest, 100, None, [b"key", record]]
     ((*_, exceptions),) = _deliver(cluster, message)
     assert exceptions is None, "it counts as taken: something newer was witnessed"

@@ -12,7 +12,7 @@ from dynacache.events import MemoryMeasured, Note, TrimMemory
 from dynacache.node.cleaning import DRAIN_S, EXPIRY_COUNT, EXPIRY_SLICE_S, PATIENCE_S, SLICE_S, STEP_BYTES, Cleaning
 from dynacache.node.core import Node
 from dynacache.storage.engine import Engine
-from dynacache.storage.governor import Governor
+from dynacache.storage.memory.governor import Governor
 from tests.fake_cluster import FakeCluster
 from tests.storage.builders import key_of, value
 

@@ -52,7 +52,7 @@ def test_a_delete_an_eviction_and_a_miss_are_told() -> None:
     cluster.ask("n1", [SET, b"gone", RAW, b"value", Level.ALL])
     engine = cluster.nodes["n1"].engine
     engine.set_limit(engine.usage().total_bytes - 1)
-    engine.collect(engine._now_ms)
+    engine.collect(engine.store.now_ms)
     copy = explain(cluster.nodes["n1"], b"gone")["copy"]
     assert (copy["held"], copy["evicted"]) == (False, True)
     assert copy["evicted_version_ms"] > 0

@@ -302,11 +302,11 @@ def test_that_a_namespace_was_dropped_is_forgotten_in_time() -> None:
 
 def test_a_policy_and_a_share_of_a_namespace_reach_every_store() -> None:
     cluster = cluster_of()
-    assert not cluster.nodes["n2"].engine._grouped
+    assert not cluster.nodes["n2"].engine.store.groups.routed
     set_up(cluster, eviction="lfu", memory_share=0.25)
     cluster.run(1.0)
     for node in cluster.nodes.values():
-        groups = {group.settings.prefix: group.settings for group in node.engine._groups.groups()}
+        groups = {group.settings.prefix: group.settings for group in node.engine.store.groups.groups()}
         assert groups[KEY[:5]].policy == "lfu"
         assert groups[KEY[:5]].memory_share == 0.25
         assert groups[b""].policy == "s3fifo"
@@ -314,4 +314,4 @@ def test_a_policy_and_a_share_of_a_namespace_reach_every_store() -> None:
     set_up(cluster, eviction="", memory_share=0.0)
     cluster.run(3.0)
     for node in cluster.nodes.values():
-        assert [group.settings.policy for group in node.engine._groups.groups()] == ["lru"]
+        assert [group.settings.policy for group in node.engine.store.groups.groups()] == ["lru"]

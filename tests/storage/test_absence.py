@@ -1,7 +1,7 @@
 """What a store says of keys that it does not hold, while it remembers them and after."""
 
-from dynacache.storage.contributions import DELETED, LEAVES_TOMBSTONE
 from dynacache.storage.engine import Engine
+from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE
 from dynacache.types import MissReason
 from tests.storage.builders import START_MS, engine_of, key_of, value
 
@@ -12,7 +12,7 @@ def overflowing(count: int = 1_300, ttl_ms: int = 0) -> Engine:
     engine.collect(START_MS)
     for number in range(count):
         engine.put(0, key_of(number), value(500, now_ms=START_MS + number, ttl_ms=ttl_ms))
-    assert engine.has_forgotten(0)
+    assert engine.watermark(0)
     return engine
 
 
@@ -65,7 +65,7 @@ def test_the_ghost_of_a_tombstone_tells_what_that_stood_for() -> None:
     engine = engine_of(1)
     second = START_MS // 1000 + 100
     for key, mark in ((b"deleted", 0), (b"expired", LEAVES_TOMBSTONE)):
-        engine.witness(0, engine.fingerprint(0, key), 16 | mark | DELETED, START_MS << 16, second, True)
+        engine.witness_many(0, [(engine.fingerprint(0, key), 16 | mark | DELETED, START_MS << 16, second, True)])
     assert engine.why_gone(0, b"deleted") == MissReason.DELETED
     assert engine.why_gone(0, b"expired") == MissReason.EXPIRED
 

@@ -92,7 +92,7 @@ class AgainstModel(RuleBasedStateMachine):
             actual = self.engine.peek(self.partition(key), key)
             if key == written or actual == record:
                 continue
-            left = packed.clean(record, self.engine._now_ms)
+            left = packed.clean(record, self.engine.store.now_ms)
             if actual is None and left is not None and not is_tombstone(left):
                 expire_ms = int.from_bytes(left[13:21], "big") if left[1] == packed.VALUE else 0
                 self.evicted_keys[key] = (int.from_bytes(left[5:13], "big"), expire_ms)
@@ -213,7 +213,7 @@ class AgainstModel(RuleBasedStateMachine):
     def the_account_is_what_a_recount_finds(self) -> None:
         usage = self.engine.usage()
         assert usage == self.engine.recount()
-        assert self.engine._used_bytes == usage.total_bytes
+        assert self.engine.store.budget.used_bytes == usage.total_bytes
 
     @invariant()
     def the_trees_are_what_a_rebuild_finds(self) -> None:
@@ -241,7 +241,7 @@ class AgainstModel(RuleBasedStateMachine):
             for key, record in self.model.items()
             if due_of(record) and not is_tombstone(record)
         }
-        assert self.engine._wheel.contents() == expected
+        assert self.engine.store.wheel.contents() == expected
 
     @invariant()
     def evicted_keys_are_told_from_absent_ones(self) -> None:
@@ -249,7 +249,7 @@ class AgainstModel(RuleBasedStateMachine):
         for key, (time, expire_ms) in self.evicted_keys.items():
             answer = self.engine.missing(self.partition(key), key)
             is_forgotten = answer == 0 and self.partition(key) in forgot
-            is_over = answer is None and 0 < expire_ms <= self.engine._now_ms
+            is_over = answer is None and 0 < expire_ms <= self.engine.store.now_ms
             assert answer == time or is_forgotten or is_over
         assert self.engine.statistics().refused == self.refusals
         for number in range(self.KEYS):

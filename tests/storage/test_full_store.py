@@ -8,9 +8,9 @@ from hypothesis import strategies as st
 
 from dynacache.errors import OutOfMemory
 from dynacache.namespaces.names import prefix
-from dynacache.storage.accounting import stored_bytes
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.storage.memory.accounting import stored_bytes
 from dynacache.storage.records import is_tombstone
 from dynacache.wire.epoch_names import FLUSH
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
@@ -118,7 +118,7 @@ def test_repair_brings_nothing_into_the_room_for_deletes() -> None:
     engine, _ = full_engine(300, tombstone_share=0.4)
     assert engine.used_bytes < 0.7 * LIMIT_BYTES
     assert not engine.admits()
-    assert not engine.admits_record(0, b"new", value(300))
+    assert not engine.admission.admits_record(0, b"new", value(300))
 
 
 steps = st.lists(
@@ -146,7 +146,7 @@ def test_a_delete_is_refused_only_where_it_needs_room_that_neither_share_nor_sto
         except OutOfMemory:
             assert engine.usage() == before
             if kind == "delete":
-                growth = engine._tombstones.tables[number % 4].next_growth_bytes() + stored_bytes(key, record)
+                growth = engine.store.tombstones.tables[number % 4].next_growth_bytes() + stored_bytes(key, record)
                 assert before.tombstones_bytes + growth > engine.statistics().tombstone_limit_bytes
                 assert held is None or is_tombstone(held) or stored_bytes(key, held) < stored_bytes(key, record)
         assert engine.used_bytes <= 100_000 + GROWTH_OF_A_DICTIONARY

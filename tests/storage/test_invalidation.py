@@ -59,7 +59,7 @@ def test_what_has_ended_is_not_read_before_the_sweep_nor_held_after_it() -> None
     assert engine.get(1, key_of(1), START_MS) is not None
     sound(engine)
     assert sweep(engine, START_MS) > 0
-    assert (engine.statistics().entries, engine.statistics().ghosts, engine.invalidated) == (200, 0, 200)
+    assert (engine.statistics().entries, engine.statistics().ghosts, engine.invalidation.invalidated) == (200, 0, 200)
     assert all(engine.get(number % 4, key_of(number), START_MS) is None for number in range(0, 400, 2))
     sound(engine)
 
@@ -73,7 +73,7 @@ def test_slices_are_bounded_and_the_next_sweep_waits_its_turn() -> None:
     first = invalidate(engine, TAG, b"t")
     assert engine.next_deadline_ms() is not None
     engine.collect(START_MS, 100)
-    assert 0 < engine.invalidated <= 100 + 64, "a slice goes by its budget"
+    assert 0 < engine.invalidation.invalidated <= 100 + 64, "a slice goes by its budget"
     sweep(engine, START_MS)
     engine.put(0, b"new", tagged(b"t", time_ms=START_MS + 5))
     second = invalidate(engine, TAG, b"t", START_MS + 5)
@@ -81,9 +81,9 @@ def test_slices_are_bounded_and_the_next_sweep_waits_its_turn() -> None:
     assert (engine.has_swept(first), engine.has_swept(second)) == (True, False)
     assert engine.peek(0, b"new") is not None, "it rests"
     assert engine.get(0, b"new", START_MS + 6) is None, "and nothing is shown meanwhile"
-    assert engine.sweeps == 1
+    assert engine.invalidation.sweeps == 1
     engine.collect(START_MS + SWEEP_REST_MS)
-    assert (engine.is_swept, engine.sweeps) == (True, 2)
+    assert (engine.is_swept, engine.invalidation.sweeps) == (True, 2)
     assert engine.has_swept(second)
 
 
@@ -96,17 +96,17 @@ def test_epochs_that_are_dropped_start_no_sweep_nor_end_one() -> None:
     invalidate(engine, TAG, b"other")
     invalidate(engine, TAG, b"t")
     engine.collect(START_MS, 64)
-    assert 0 < engine.invalidated < 500
+    assert 0 < engine.invalidation.invalidated < 500
     engine.epochs.drop(TAG, b"", b"other")
     engine.epochs.measure()
     engine.epochs_dropped()
     sweep(engine, START_MS + SWEEP_REST_MS)
-    assert (engine.invalidated, engine.sweeps) == (500, 1)
+    assert (engine.invalidation.invalidated, engine.invalidation.sweeps) == (500, 1)
     invalidate(engine, TAG, b"other")
     sweep(engine, START_MS + 2 * SWEEP_REST_MS)
     engine.epochs.drop(TAG, b"", b"other")
     engine.epochs_dropped()
-    assert (engine.is_swept, engine.sweeps) == (True, 2)
+    assert (engine.is_swept, engine.invalidation.sweeps) == (True, 2)
     engine.epochs.drop(TAG, b"", b"t")
     engine.epochs_dropped()
     assert not engine.epochs
@@ -139,7 +139,7 @@ def test_an_evicted_value_that_has_ended_leaves_no_ghost() -> None:
         engine.put(number % 4, key_of(number), tagged(time_ms=START_MS + 1))
         if engine.evicted:
             break
-    assert engine.invalidated > 0
+    assert engine.invalidation.invalidated > 0
     sound(engine)
 
 
@@ -355,10 +355,10 @@ def test_plain_values_with_and_without_an_end_are_swept_together_with_all_others
         for key, _ in single.items(shard):
             single.get(shard, key, START_MS)
     assert [dict(swept.items(shard)) for shard in range(2)] == [dict(single.items(shard)) for shard in range(2)]
-    assert (swept.invalidated, swept.roots) == (single.invalidated, single.roots)
-    assert [group.policy.count for group in swept._groups.groups()] == [
-        group.policy.count for group in single._groups.groups()
+    assert (swept.invalidation.invalidated, swept.roots) == (single.invalidation.invalidated, single.roots)
+    assert [group.policy.count for group in swept.store.groups.groups()] == [
+        group.policy.count for group in single.store.groups.groups()
     ]
-    assert swept._wheel.contents() == single._wheel.contents()
+    assert swept.store.wheel.contents() == single.store.wheel.contents()
     assert swept.why_gone(1, key_of(1)) == MissReason.INVALIDATED
     sound(swept)

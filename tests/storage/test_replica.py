@@ -5,9 +5,10 @@ from typing import Any
 import pytest
 from pyroaring import BitMap
 
-from dynacache.storage.contributions import DELETED
+from dynacache.storage.cleanup import SWEEP_COUNT
 from dynacache.storage.engine import REFUSED, TAKEN, WITNESSED, Engine
-from dynacache.storage.replica import ADMIT_SHARE, SWEEP_COUNT
+from dynacache.storage.memory.admission import ADMIT_SHARE
+from dynacache.storage.merkle.contributions import DELETED
 from dynacache.storage.snapshot import pack_ghosts
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -35,7 +36,7 @@ def full(store: Engine) -> Engine:
 
 def sound(store: Engine) -> bool:
     trees = all(store.check_trees(partition) for partition in range(4))
-    return trees and store.usage() == store.recount() and store._used_bytes == store.usage().total_bytes
+    return trees and store.usage() == store.recount() and store.store.budget.used_bytes == store.usage().total_bytes
 
 
 # Comparing.
@@ -43,7 +44,7 @@ def sound(store: Engine) -> bool:
 
 def test_a_seed_of_the_cluster_changes_every_root() -> None:
     first, second = store_of(), store_of()
-    second.hash_seed = 7
+    second.set_hash_seed(7)
     for store in (first, second):
         store.put(1, b"key", packed.strip_local(value(issuer=ActorIssuer(5))))
     assert first.root(1) != second.root(1)
@@ -158,7 +159,7 @@ def test_keys_are_found_by_their_fingerprints() -> None:
     for number in range(20):
         store.put(1, key_of(number), tombstone() if number % 2 else value())
     wanted = {store.fingerprint(1, key_of(number)) for number in (3, 4, 99)}
-    assert sorted(store.find_fingerprint(1, wanted).values()) == [key_of(3), key_of(4)]
+    assert sorted(store.replica.find_fingerprint(1, wanted).values()) == [key_of(3), key_of(4)]
 
 
 # Tombstones.
@@ -177,7 +178,7 @@ def test_a_confirmed_tombstone_is_reaped_early_and_still_recognises_what_it_supe
         asked.append((partition, prefix))
         return True
 
-    early.confirmed = confirmed
+    early.tombstones.confirmed = confirmed
     early.collect(START_MS + EARLY_MS)
     assert early.statistics().tombstones == 1, "too young"
     early.collect(START_MS + EARLY_MS + 2_000)
@@ -203,7 +204,7 @@ def test_incomplete_copies_do_not_reap_even_for_a_comparison(which: str) -> None
     store = store_of()
     store.put(1, b"key", tombstone())
     getattr(store, which).add(1)
-    store.confirmed = lambda partition, prefix: True
+    store.tombstones.confirmed = lambda partition, prefix: True
     store.collect(START_MS + 2 * GRACE_MS)
     assert store.sweep(START_MS + 2 * GRACE_MS)
     assert store.root(1) != 0
@@ -215,8 +216,8 @@ def test_incomplete_copies_do_not_reap_even_for_a_comparison(which: str) -> None
 
 def test_without_room_for_their_ghosts_tombstones_wait() -> None:
     store = store_of(limit_bytes=60_000, ghost_share=0.1)
-    room = store._ghosts.shard_limit
-    store.confirmed = lambda partition, prefix: True
+    room = store.store.ghosts.shard_limit
+    store.tombstones.confirmed = lambda partition, prefix: True
     for number in range(room):
         store.put(1, key_of(number), tombstone())
     root = store.root(1)
@@ -264,7 +265,7 @@ def test_a_full_store_takes_tombstones_what_it_holds_already_and_what_has_expire
 def test_without_room_for_a_ghost_a_version_is_refused_and_nothing_is_forgotten_for_it() -> None:
     store = store_of(limit_bytes=60_000, ghost_share=0.1)
     full(store)
-    room = store._ghosts.shard_limit
+    room = store.store.ghosts.shard_limit
     for number in range(room):
         assert store.merge_cold(1, key_of(number), value(), START_MS) == WITNESSED
     assert store.missing(1, b"never") is None
@@ -279,13 +280,13 @@ def test_without_room_for_a_ghost_a_version_is_refused_and_nothing_is_forgotten_
 def test_of_two_witnessed_versions_the_newer_stays() -> None:
     store = store_of()
     for version_hash, time in ((16, 5), (32, 9), (64, 7)):
-        store.witness(1, 77 << 50, version_hash, time, 0, False)
+        store.witness_many(1, [(77 << 50, version_hash, time, 0, False)])
         assert sound(store)
     assert store.root(1) == 32
     store.sweep(START_MS)
-    store.witness(1, 77 << 50, 128, 20, START_MS // 1000, True)
+    store.witness_many(1, [(77 << 50, 128, 20, START_MS // 1000, True)])
     assert store.root(1) == 32, "what has ended is not witnessed"
-    store.drop_ghosts(1, [77 << 50])
+    store.absence.drop_ghosts(1, [77 << 50])
     assert store.root(1) == 0
     assert sound(store)
 
@@ -316,7 +317,7 @@ def test_ghosts_travel_with_a_partition_and_malformed_ones_change_nothing() -> N
         source.put(1, key_of(number), packed.strip_local(value(ttl_ms=60_000 * (number % 2))))
     for number in range(6):
         evict(source, 1, key_of(number))
-    ghosts = pack_ghosts(list(source._ghosts.of(1)))
+    ghosts = pack_ghosts(list(source.store.ghosts.of(1)))
     with pytest.raises(ValueError, match="ghosts"):
         target.take_ghosts(1, ghosts[:-1])
     assert target.statistics().ghosts == 0
@@ -350,7 +351,7 @@ def test_a_copy_that_was_away_too_long_keeps_the_young_and_forgets_the_rest_with
     assert left == packed.since(both, young_ms << 16)
     assert left is not None
     assert left[3] == 1, "its context is that of the young dot alone"
-    assert [ghost[0] for ghost in store._ghosts.of(1)] == [2 << 50]
+    assert [ghost[0] for ghost in store.store.ghosts.of(1)] == [2 << 50]
     assert len(store.items(2)) == 5
     assert sound(store)
 
@@ -361,8 +362,8 @@ def test_a_cleared_partition_leaves_no_trace() -> None:
         store.put(1, key_of(number), tombstone() if number % 5 == 0 else value(ttl_ms=60_000 * (number % 2)))
     evict(store, 1, key_of(1))
     store.put(2, b"other", value())
-    store._trees.start_growth(1, 8, store._all_contributions(1))
-    store._used_bytes = store.usage().total_bytes
+    store.store.trees.start_growth(1, 8, store.store.contributions(1))
+    store.store.budget.used_bytes = store.usage().total_bytes
     store.take_changed()
     store.clear(1)
     assert store.items(1) == []
@@ -380,14 +381,14 @@ def test_trees_that_are_wrong_are_found() -> None:
     store = store_of()
     store.put(1, b"key", value())
     assert store.check_trees(1)
-    store._trees.leaves[1][0] ^= 1
+    store.store.trees.leaves[1][0] ^= 1
     assert not store.check_trees(1)
 
 
 def test_the_mark_of_a_tombstone_never_reaches_a_tree() -> None:
     store = store_of()
     store.put(1, b"key", tombstone())
-    store._reap_one(1, b"key", True)
+    store.tombstones._reap_one(1, b"key", True)
     assert not store.root(1) & DELETED
-    (ghost,) = store._ghosts.of(1)
+    (ghost,) = store.store.ghosts.of(1)
     assert ghost[2] == store.root(1) | DELETED

@@ -135,7 +135,7 @@ class Replicas(RuleBasedStateMachine):
     @rule(budget=st.sampled_from([1, 7, 1_000]), confirms=st.booleans(), engine=st.booleans())
     def collect(self, budget: int, confirms: bool, engine: bool) -> None:
         chosen = self.small if engine else self.large
-        chosen.confirmed = lambda partition, prefix: confirms
+        chosen.tombstones.confirmed = lambda partition, prefix: confirms
         chosen.collect(self.now_ms, budget)
 
     @rule(engine=st.booleans(), step_ms=st.sampled_from([20_000, 60_000]))
@@ -150,13 +150,14 @@ class Replicas(RuleBasedStateMachine):
 
     @rule(partition=st.integers(0, PARTITIONS - 1), level=st.integers(3, 8), budget=st.integers(1, 9))
     def change_level(self, partition: int, level: int, budget: int) -> None:
-        trees = self.small._trees
+        trees = self.small.store.trees
         if trees.is_growing:
-            self.small._used_bytes += trees.grow(budget)[0]
+            self.small.store.budget.used_bytes += trees.grow(budget)[0]
         elif trees.leaves[partition] and level > trees.level(partition):
-            self.small._used_bytes += trees.start_growth(partition, level, self.small._all_contributions(partition))
+            contributions = self.small.store.contributions(partition)
+            self.small.store.budget.used_bytes += trees.start_growth(partition, level, contributions)
         elif level < trees.level(partition):
-            self.small._used_bytes += trees.shrink(partition, level)
+            self.small.store.budget.used_bytes += trees.shrink(partition, level)
 
     @rule()
     def compare_both(self) -> None:
@@ -202,12 +203,12 @@ class Replicas(RuleBasedStateMachine):
         for engine in (self.small, self.large):
             assert all(map(engine.check_trees, range(PARTITIONS)))
             assert engine.usage() == engine.recount()
-            assert engine._used_bytes == engine.usage().total_bytes
+            assert engine.store.budget.used_bytes == engine.usage().total_bytes
 
     @invariant()
     def nothing_stored_has_a_ghost(self) -> None:
         for partition in range(PARTITIONS):
-            ghosts = {ghost[0] for ghost in self.small._ghosts.of(partition)}
+            ghosts = {ghost[0] for ghost in self.small.store.ghosts.of(partition)}
             assert not ghosts & {self.small.fingerprint(partition, key) for key, _ in self.small.items(partition)}
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.ghost_shard import Ghost
+from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.snapshot import PACKED_GHOST_BYTES, Snapshot, pack_ghosts, unpack_ghosts
 from dynacache.versioning import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
@@ -98,7 +98,7 @@ def test_what_is_evicted_or_reaped_early_between_two_pages_is_in_a_later_one() -
     source, target = engine_of(gc_grace_min_ms=1_000), engine_of()
     for number in range(6):
         source.put(1, key_of(number), packed.strip_local(value() if number else tombstone()))
-    source.confirmed = lambda partition, prefix: True
+    source.tombstones.confirmed = lambda partition, prefix: True
     snapshot = source.snapshot(1)
     while source.peek(1, key_of(3)) is not None:
         source.evict_one()
@@ -121,7 +121,7 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
     source.put(1, b"key", packed.strip_local(value(now_ms=START_MS + 10)))
     while source.peek(1, b"key") is not None:
         source.evict_one()
-    ghosts = pack_ghosts(list(source._ghosts.of(1)))
+    ghosts = pack_ghosts(list(source.store.ghosts.of(1)))
     if ghosts_first:
         target.take_ghosts(1, ghosts)
         before = target.superseded_before(1, b"key")
@@ -139,7 +139,7 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
 @pytest.mark.parametrize("deleted", [False, True])
 def test_a_ghost_that_is_dropped_raises_the_watermark(deleted: bool) -> None:
     store = engine_of()
-    store.witness(1, 77 << 50, 16, 5, 0, deleted)
-    store.drop_ghosts(1, [77 << 50])
+    store.witness_many(1, [(77 << 50, 16, 5, 0, deleted)])
+    store.absence.drop_ghosts(1, [77 << 50])
     assert store.missing(1, b"key") == 0
     assert (store.watermark(1), store.watermark(2)) == (5, 0)

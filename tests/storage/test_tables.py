@@ -5,7 +5,7 @@ import sys
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.accounting import capacity, dictionary_bytes, object_bytes
+from dynacache.storage.memory.accounting import capacity, dictionary_bytes, object_bytes
 from dynacache.storage.tables import HOLES_FREE, TABLE_BYTES, Table, TableSet
 
 OPERATIONS = st.lists(st.tuples(st.sampled_from(["insert", "remove", "rotate"]), st.integers(0, 120)), max_size=400)

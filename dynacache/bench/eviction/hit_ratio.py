@@ -28,8 +28,9 @@ from dynacache.bench.eviction.libraries import LIBRARIES, Library
 from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.config.storage import StorageSettings
 from dynacache.harness.traces import read_sized_trace
+from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
-from dynacache.storage.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES
+from dynacache.storage.eviction.ghosts import GHOST_BYTES, GHOST_SHARD_BYTES
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 
@@ -173,7 +174,7 @@ def play_engine(requests: Sequence[Request], capacity: int, policy: str, seed: i
         nonlocal used
         used -= sizes.pop(key)
 
-    engine.gone = went
+    engine.listen("sizes", departures(went))
     for place, (key, size) in enumerate(requests):
         partition = partition_of(key_hash(key), _PARTITIONS)
         if engine.get(partition, key, _NOW_MS) is not None:

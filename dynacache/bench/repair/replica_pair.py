@@ -152,11 +152,11 @@ class ReplicaPair:
         storage = StorageSettings(limit_bytes=self.limit_bytes)
         for position, name in enumerate(names):
             engine = Engine(storage, PARTITIONS, Random(name))
-            engine.hash_seed = _HASH_SEED
+            engine.set_hash_seed(_HASH_SEED)
             issuer = ActorIssuer(position + 1)
             replica = Replica(self, name, engine, issuer, Random(f"r{name}"), placement, position * SKEW_MS)
             replica.exchange = Exchange(replica, self.repair, engine, replica.fresh, storage.gc_grace_max_ms)
-            engine.confirmed = replica.exchange.is_clean
+            engine.tombstones.confirmed = replica.exchange.is_clean
             self.replicas.append(replica)
 
     def write_both(self, key: bytes, value: bytes, ttl_ms: int = 0) -> None:

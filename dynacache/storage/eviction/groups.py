@@ -23,12 +23,12 @@ import attrs
 
 from dynacache.errors import InvalidOption
 from dynacache.namespaces.settings import GROUPS_LIMIT
-from dynacache.storage.accounting import stored_bytes
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.drawing import Drawn
 from dynacache.storage.eviction.policy import READS_LIMIT, EvictionPolicy, NoEviction, Victim, cell_limit, first_cells
 from dynacache.storage.eviction.queues import LFU, S3FIFO, TwoQueues
 from dynacache.storage.eviction.recency import BucketLru, SampledLru
+from dynacache.storage.memory.accounting import stored_bytes
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.tables import TableSet
 
 __all__ = ["WORN_FACTOR", "Group", "GroupSettings", "Groups", "make_policy"]
@@ -112,7 +112,7 @@ class Groups:
 
     def policy_of(self, shard: int, key: bytes) -> EvictionPolicy:
         """Return the policy that counts a key."""
-        return self._group_of(shard, key).policy
+        return self._group_of(shard, key).policy if self.routed else self.default
 
     def _group_of(self, shard: int, key: bytes) -> Group:
         before = self._before
@@ -301,8 +301,9 @@ class Groups:
         """Return and forget which keys were sampled when read, by the prefix of their group."""
         found = []
         for group in self.groups():
-            found.append((group.settings.prefix, group.policy.reads))
-            group.policy.reads = deque(maxlen=READS_LIMIT)
+            if group.policy.reads:
+                found.append((group.settings.prefix, group.policy.reads))
+                group.policy.reads = deque(maxlen=READS_LIMIT)
         return found
 
     def take_turnovers(self) -> float:
@@ -314,9 +315,9 @@ class Groups:
             policy.evicted = 0
         return turnovers
 
-    def policy_of_prefix(self, prefix: bytes) -> EvictionPolicy:
-        """Return the policy of a group, everybody's where there is none."""
-        return self._now.named.get(prefix, self._now.default).policy
+    def touch(self, prefix: bytes, hashes: Iterable[int]) -> None:
+        """Count a use of a group's keys that were read on another replica."""
+        self._now.named.get(prefix, self._now.default).policy.touch(hashes)
 
     @property
     def is_moving(self) -> bool:

@@ -23,11 +23,11 @@ from math import inf
 
 import attrs
 
-from dynacache.storage.accounting import stored_bytes
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.lines import KeyLine, ShardLine
 from dynacache.storage.eviction.policy import Cells, Owner, Victim
 from dynacache.storage.eviction.recency import any_but
+from dynacache.storage.memory.accounting import stored_bytes
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.tables import HOLES_FREE, TableSet
 
 __all__ = ["LFU", "LOOKS_COUNT", "S3FIFO", "SMALL", "Tuning", "TwoQueues"]

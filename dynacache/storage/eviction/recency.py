@@ -21,9 +21,9 @@ from random import Random
 
 import attrs
 
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.lines import KeyLine
 from dynacache.storage.eviction.policy import Cells, Owner
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.tables import TableSet
 
 __all__ = ["DRAW_COUNT", "POOL_COUNT", "BucketLru", "SampledLru", "any_but", "first_owned"]

@@ -77,7 +77,7 @@ def test_an_eviction(command, cores):
     write(cores)
     for node in cores.cluster.nodes.values():
         node.engine.set_limit(node.engine.usage().total_bytes - 1)
-        node.engine.collect(node.engine._now_ms)
+        node.engine.collect(node.engine.store.now_ms)
     answer = command("explain key").result
     assert str(row(answer, "n1")[2]).startswith("evicted (version written 2023-")
     assert "now: evicted on" in answer.record["verdict"]

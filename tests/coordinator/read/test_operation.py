@@ -346,7 +346,7 @@ def _evict(cluster: FakeCluster, name: str, key: bytes) -> None:
     engine = cluster.nodes[name].engine
     limit_bytes = engine.statistics().limit_bytes
     engine.set_limit(engine.usage().total_bytes - 1)
-    engine.collect(engine._now_ms)
+    engine.collect(engine.store.now_ms)
     engine.set_limit(limit_bytes)
     assert name not in cluster.holders(key)
 

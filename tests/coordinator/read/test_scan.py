@@ -129,7 +129,7 @@ def test_a_scan_does_not_sweep_a_partition_in_one_turn() -> None:
     cursor, found = page(cluster, "n1", pack_cursor(partition))
     assert found == []
     assert cursor != pack_cursor(partition)
-    assert cluster.nodes["n1"].engine.invalidated < 10_000
+    assert cluster.nodes["n1"].engine.invalidation.invalidated < 10_000
 
 
 def test_what_is_invalidated_is_not_returned() -> None:

@@ -41,7 +41,7 @@ class FakeStore:
 
 
 def uses(cluster: FakeCluster, name: str, key: bytes) -> int:
-    policy = cluster.nodes[name].engine._policy
+    policy = cluster.nodes[name].engine.store.groups.default
     return policy.cells[key_hash(key) & policy.mask] & 0x7F
 
 

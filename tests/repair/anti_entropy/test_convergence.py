@@ -265,7 +265,7 @@ def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy() -> None:
     for name in "bc":
         full = world.owners[name].engine
         full.admits = lambda: False  # type: ignore[method-assign]
-    world.owners["c"].engine._ghosts.shard_limit = 0
+    world.owners["c"].engine.store.ghosts.shard_limit = 0
     for index in range(20):
         world.write(b"key%d" % index, b"value", "a", ())
     world.run(300)

@@ -229,14 +229,14 @@ def test_warming_copies_are_left_out_on_both_sides_and_compared_anew_afterwards(
     world = World()
     for index in range(100):
         world.write(b"key%d" % index, b"value", "a", reaches=())
-    world.owners["b"].engine.warming = BitMap(range(8))
+    world.owners["b"].engine.warming |= BitMap(range(8))
     world.run(60)
     a, b = world.owners["a"].engine, world.owners["b"].engine
     assert all(a.roots[p] == b.roots[p] for p in range(8, 16))
     assert not any(b.roots[p] for p in range(8))
     sync_ms = _exchange(world, "a").last_sync_ms
     assert sync_ms(3) < sync_ms(12)
-    b.warming = BitMap()
+    b.warming.clear()
     _exchange(world, "b").synced(3, world.owners["b"].now_ms)
     assert _exchange(world, "b").last_sync_ms(3) == world.owners["b"].now_ms
     world.run(60)

@@ -81,7 +81,7 @@ def test_nodes_deeper_than_our_tree_name_its_level() -> None:
 
 def test_other_sets_and_unfinished_expiry_are_said() -> None:
     _, owner, replies = _world()
-    owner.engine.warming = BitMap([3])
+    owner.engine.warming |= BitMap([3])
     _compare(owner, [TOP], [1])
     assert (replies[0][3], replies[0][4]) == (pack_state(BitMap([3]), BitMap()), OTHER_SET)
     _compare(owner, [TOP], [1], out=pack_partitions(BitMap([3])))
@@ -95,7 +95,7 @@ def test_other_sets_and_unfinished_expiry_are_said() -> None:
 
 def test_a_stale_copy_is_compared_with_a_stale_asker_only() -> None:
     _, owner, replies = _world()
-    owner.engine.stale = BitMap([3])
+    owner.engine.stale |= BitMap([3])
     node = owner.exchange.ground.forest.node(3, 0, 0)
     _compare(owner, [node], [1])
     assert replies[0][4] == OTHER_SET
@@ -108,7 +108,7 @@ def test_a_stale_copy_is_compared_with_a_stale_asker_only() -> None:
 
 def test_entries_of_a_partition_that_may_not_be_compared_are_for_later() -> None:
     _, owner, replies = _world()
-    owner.engine.warming = BitMap([3])
+    owner.engine.warming |= BitMap([3])
     part = [3, 3, pack_numbers("H", [2]), pack_numbers("I", [0]), b""]
     owner.exchange.handlers[ENTRIES](1, "a", (ENTRIES, 7, owner.hybrid, owner.digest, 5, [part]))
     assert replies[0][0] == DIFFERENCES
@@ -157,7 +157,7 @@ def test_wanted_records_are_given_in_order_and_the_rest_counted() -> None:
 
 def test_a_copy_that_may_not_be_compared_gives_nothing() -> None:
     _, owner, replies = _world()
-    owner.engine.stale = BitMap([owner.partition(b"key1")])
+    owner.engine.stale |= BitMap([owner.partition(b"key1")])
     _records(owner, [], [b"key1"])
     assert replies[0][4:] == ([], 1)
     owner.engine.stale.clear()

@@ -5,8 +5,9 @@ from random import Random
 from dynacache.config.storage import StorageSettings
 from dynacache.repair.anti_entropy import store_port as exchange_store
 from dynacache.repair.anti_entropy.store_port import ExchangeStore
-from dynacache.storage import listing, replica
+from dynacache.storage import replica
 from dynacache.storage.engine import Engine
+from dynacache.storage.merkle import listing
 
 
 def test_the_engine_is_such_a_store() -> None:

@@ -165,11 +165,11 @@ class World:
     def start(self, name: str, incarnation: int) -> Owner:
         """Start an owner with an empty store."""
         engine = Store(self.storage, self.partitions, Random(name))
-        engine.hash_seed = 77
+        engine.set_hash_seed(77)
         owner = Owner(self, name, engine, ActorIssuer(incarnation), Random(f"{self.seed}{name}"))
         owner.placement = Placement.from_table(self.table)
         owner.exchange = Exchange(owner, self.repair, engine, owner.fresh, self.storage.gc_grace_max_ms)
-        engine.confirmed = owner.exchange.is_clean
+        engine.tombstones.confirmed = owner.exchange.is_clean
         self.owners[name] = owner
         return owner
 

@@ -145,7 +145,7 @@ def test_a_hint_that_this_owner_knows_to_be_overwritten_ends_as_superseded() -> 
     time = packed.HEADER.unpack_from(hint.record)[5] + 1
     node.engine.remove(partition, key)
     fingerprint = node.engine.fingerprint(partition, key)
-    node.engine.witness(partition, fingerprint, 2, time, (node.shared.now_ms // 1000) + 10_000, True)
+    node.engine.witness_many(partition, [(fingerprint, 2, time, (node.shared.now_ms // 1000) + 10_000, True)])
     cluster.heal()
     cluster.run(6.0)
     assert _ends(cluster, "n1") == {"superseded": 1}

@@ -65,9 +65,9 @@ def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> No
     seen = gauge(machine, machine.node, 0.0, recount=False)
     assert engine.statistics().usage.tombstones_bytes > seen.tombstone_limit_bytes
     assert (seen.tombstone_bytes, seen.largest_entry_bytes) == (0, 0)
-    engine._tombstone_limit_bytes = 1 << 30
+    engine.store.tombstone_limit_bytes = 1 << 30
     engine.put(1, b"deleted", packed.delete(None, issuer, now_ms << 16, now_ms)[0])
-    engine._tombstone_limit_bytes = 1
+    engine.store.tombstone_limit_bytes = 1
     engine.set_limit(1)
     seen = gauge(machine, machine.node, 0.0, recount=False)
     assert 0 < seen.tombstone_bytes < 300

@@ -355,9 +355,9 @@ def test_what_a_full_store_cannot_remember_is_told(says_so: bool, monkeypatch: p
     node, _, observer = watched()
     node.engine.put(4, b"large", record(ActorIssuer(9), payload=bytes(1 << 20))[0])
     node.engine.set_limit(node.engine.usage().total_bytes)
-    node.engine._ghosts.limit_bytes = 0
+    node.engine.store.ghosts.limit_bytes = 0
     if not says_so:
-        monkeypatch.setattr(Engine, "has_forgotten", lambda *_: False)
+        monkeypatch.setattr(node.engine, "watermark", lambda _: 0)
     assert node.engine.merge_cold(3, KEY, record(ActorIssuer(8))[1], NOW_MS) == REFUSED
     assert observer.refused == {KEY}
     assert list(observer.recorder.witnessed.values()) == ([{NOW_MS << 16}] if says_so else [])

@@ -3,11 +3,11 @@
 import random
 import sys
 
-from dynacache.storage.accounting import object_bytes
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.groups import make_policy
 from dynacache.storage.eviction.policy import PATIENCE_COUNT, EvictionPolicy, Owner
 from dynacache.storage.eviction.queues import TwoQueues
+from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.tables import TableSet
 
 __all__ = ["POLICIES", "Store"]

@@ -8,12 +8,12 @@ from hypothesis import strategies as st
 
 from dynacache.errors import InvalidOption
 from dynacache.namespaces.settings import GROUPS_LIMIT
-from dynacache.storage.accounting import object_bytes
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.groups import WORN_FACTOR, Group, Groups, GroupSettings, make_policy
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.eviction.queues import TwoQueues
 from dynacache.storage.eviction.recency import BucketLru
+from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.tables import TableSet
 
 RECORD = bytes(100)

@@ -4,9 +4,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.policy import LEAST_CELLS, MOST_CELLS, cell_limit, first_cells
 from dynacache.storage.eviction.queues import LFU, TwoQueues
+from dynacache.storage.merkle.contributions import key_hash
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import POLICIES, Store
 

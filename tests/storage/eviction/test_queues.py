@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.contributions import key_hash
 from dynacache.storage.eviction.queues import LFU, LOOKS_COUNT, S3FIFO, SMALL, Tuning, TwoQueues
+from dynacache.storage.merkle.contributions import key_hash
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
 

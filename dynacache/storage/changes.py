@@ -1,0 +1,78 @@
+"""The change hook: one report for every record that is stored, replaced or removed.
+
+A listener is called with (partition, key, before, after, cause) once the change is complete. ``before`` and ``after``
+are packed records, live or tombstones; None means that the key is not held. Applying the reports in order to an empty
+dictionary reproduces the store. A listener must not raise or change the store.
+"""
+
+import enum
+from collections.abc import Callable, Sequence
+
+from dynacache.storage.records import expired_before, is_tombstone
+from dynacache.types import KeyChange
+
+__all__ = ["Cause", "Listener", "combined", "departures"]
+
+
+class Cause(enum.Enum):
+    """Why a record changed."""
+
+    WRITE = "write"
+    """Stored as given."""
+
+    MERGE = "merge"
+    """Merged from another node. ``after`` is None if an expired record superseded the one held."""
+
+    EXPIRE = "expire"
+    """Its TTL passed. ``after`` is what remains: unexpired siblings, a tombstone or nothing."""
+
+    INVALIDATE = "invalidate"
+    """An invalidation covers it, or covers the record that was to replace it. ``after`` is what remains."""
+
+    EVICT = "evict"
+    """A value or tombstone was evicted, to free memory or because it may be outdated."""
+
+    REAP = "reap"
+    """A tombstone reached the end of its grace period, or every owner is known to hold it."""
+
+    DISCARD = "discard"
+    """Repair found its versions too old to trust. ``after`` has the newer ones."""
+
+    REMOVE = "remove"
+    """Removed by ``Engine.remove``."""
+
+    CLEAR = "clear"
+    """Removed with its whole partition."""
+
+
+Listener = Callable[[int, bytes, bytes | None, bytes | None, Cause], None]
+
+
+def combined(listeners: Sequence[Listener]) -> Listener | None:
+    """Return one listener that calls all of these in order, or None if there are none."""
+    if len(listeners) < 2:
+        return listeners[0] if listeners else None
+
+    def report(partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
+        for listener in listeners:
+            listener(partition, key, before, after, cause)
+
+    return report
+
+
+def departures(notify: Callable[[int, bytes, int], None]) -> Listener:
+    """Return a listener that calls ``notify(partition, key, KeyChange)`` when a value expires or is evicted."""
+
+    def report(partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
+        if before is None:
+            return
+        if cause is Cause.EVICT:
+            change, is_gone = KeyChange.EVICT, True
+        elif cause is Cause.EXPIRE:
+            change, is_gone = KeyChange.EXPIRE, after is None or is_tombstone(after)
+        else:  # An expired value may be overwritten before cleanup reaches it.
+            change, is_gone = KeyChange.EXPIRE, after is not None and expired_before(before, after)
+        if is_gone and not is_tombstone(before):
+            notify(partition, key, change)
+
+    return report

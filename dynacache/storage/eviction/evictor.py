@@ -1,0 +1,103 @@
+"""Eviction: removes the victims that the policies choose until enough memory is free.
+
+A victim that turns out to be expired or invalidated is removed for that reason instead, so that it leaves the same
+tombstone as on the other replicas.
+"""
+
+import sys
+
+import attrs
+
+from dynacache.storage.eviction.policy import PATIENCE_COUNT, EvictionPolicy
+from dynacache.storage.expiry.expirer import Expirer
+from dynacache.storage.invalidation import Invalidation
+from dynacache.storage.records import due_of, leaves_nothing, read_expiry
+from dynacache.storage.store import Store
+
+__all__ = ["EVICTION_COST", "EVICT_COUNT", "RESERVE_BYTES", "RESERVE_COUNT", "Evictor"]
+
+EVICTION_COST = 8
+"""Work units for one eviction. Examining an entry costs 1."""
+
+EVICT_COUNT = 64
+"""Most entries evicted in one batch."""
+
+RESERVE_BYTES = 1024 * 1024
+"""Memory kept free for the next writes, or 1/256 of the limit if that is less."""
+
+RESERVE_COUNT = 32
+"""Most entries evicted for the reserve in one turn."""
+
+_RESERVE_LOG = 8
+
+
+@attrs.define(eq=False)
+class Evictor:
+    """Evicts records and counts them. ``expired`` counts victims that had expired but were not yet due."""
+
+    _store: Store
+    _expirer: Expirer
+    _invalidation: Invalidation
+    evicted: int = 0
+    expired: int = 0
+
+    def evict(
+        self,
+        spared: bytes | None,
+        goal_bytes: int,
+        most_count: int = sys.maxsize,
+        writer: EvictionPolicy | None = None,
+        within: EvictionPolicy | None = None,
+    ) -> int:
+        """Evict until usage is down to ``goal_bytes`` or no victim is left; return the number of victims.
+
+        The key ``spared`` is never chosen. For ``writer`` and ``within`` see ``Groups.take``.
+        """
+        store, budget, groups, done = self._store, self._store.budget, self._store.groups, 0
+        (groups if groups.routed else groups.default).patience = PATIENCE_COUNT
+        while (wanted_bytes := budget.used_bytes - goal_bytes) > 0 and done < most_count:
+            victims = store.take_victims(spared, min(EVICT_COUNT, most_count - done), wanted_bytes, writer, within)
+            if not victims:
+                break
+            done += len(victims)
+            if store.wheel.count or self._invalidation.unswept:
+                victims = [victim for victim in victims if not self._remove_if_dead(*victim)]
+            expired = store.finish_eviction(victims)
+            self.evicted += len(victims) - expired
+            self.expired += expired
+        return done
+
+    def _remove_if_dead(self, shard: int, key: bytes, hashed: int, record: bytes, size: int) -> bool:
+        """Hand an expired or invalidated victim to the part that removes those; return whether it was one."""
+        invalidation = self._invalidation
+        if invalidation.unswept and invalidation.epochs.left(key, record) is not record:
+            self._store.put_back(shard, key, hashed, record, size)
+            invalidation.check(shard, key, record)
+            return True
+        now_ms = self._store.now_ms
+        if 0 < read_expiry(record)[0] <= now_ms and (not leaves_nothing(record) or due_of(record) * 1000 <= now_ms):
+            self._store.put_back(shard, key, hashed, record, size)
+            self._expirer.expire(shard, key, record, now_ms)
+            return True
+        return False
+
+    def evict_one(self) -> bool:
+        """Evict one entry even if there is room; return False if nothing may be evicted."""
+        return self.evict(None, 0, 1) > 0
+
+    @property
+    def reserve_bytes(self) -> int:
+        """Memory kept free for the next writes. Eviction groups have none, because it matters who needs the room."""
+        groups = self._store.groups
+        if groups.routed or not groups.default.evicts:
+            return 0
+        return min(RESERVE_BYTES, self._store.budget.limit_bytes >> _RESERVE_LOG)
+
+    def make_reserve(self) -> None:
+        """Evict a few entries if a quarter of the reserve is in use. Call it once per turn.
+
+        Freeing a megabyte for one large value takes hundreds of evictions. The reserve spreads them over many turns.
+        """
+        reserve, budget = self.reserve_bytes, self._store.budget
+        if reserve and budget.used_bytes > budget.limit_bytes - reserve + (reserve >> 2):
+            self.evict(None, budget.limit_bytes - reserve, RESERVE_COUNT)

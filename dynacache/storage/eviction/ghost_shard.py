@@ -1,0 +1,134 @@
+"""The ghosts of one shard, or of a part of a large one, in the order of their arrival.
+
+What: ``GhostShard`` holds a ghost's fingerprint in one array of bytes, ``numbers``, and its time, contribution and
+second in another, ``rows``, at the same place.
+
+Invariants: both have the same number of rows; ``deleted`` and ``earliest_s`` speak of all of them. Two
+different keys with one fingerprint may both have a ghost.
+
+Why in no order: the shard of a victim is any of a thousand, so all that is touched comes from main memory, and beyond
+the limit nearly every write leaves a ghost and looks for another. To append is to touch two places; to search a few
+hundred fingerprints for eight bytes is one call and takes no longer than to halve a sorted column, which would have to
+be kept sorted. ``ghosts`` divides shards that would grow larger.
+"""
+
+import struct
+from array import array
+from collections.abc import Iterable
+
+import attrs
+
+from dynacache.storage.merkle.contributions import DELETED
+
+__all__ = ["NEVER_S", "Ghost", "GhostShard"]
+
+NEVER_S = 2**32 - 1
+"""A second that does not come: ``earliest_s`` of a shard in which nothing ends."""
+
+Ghost = tuple[int, int, int, int]
+"""(fingerprint, hybrid time, contribution with the bit ``DELETED``, second at which it goes or 0)."""
+
+_NUMBER = struct.Struct("=Q")
+_pack_number, _unpack_number = _NUMBER.pack, _NUMBER.unpack_from
+_ROW = struct.Struct("=QQI")
+_ROW_BYTES = _ROW.size
+_pack_row, _unpack_row = _ROW.pack, _ROW.unpack_from
+_TIME_OF_ROW = struct.Struct("=Q12x")
+
+
+@attrs.define(eq=False)
+class GhostShard:
+    """The rows. The caller counts bytes and keeps trees."""
+
+    earliest_s: int = NEVER_S
+    """No ghost here goes before it."""
+
+    deleted: int = 0
+    """How many of the ghosts are marked ``DELETED``."""
+
+    numbers: bytearray = attrs.field(factory=bytearray)
+    rows: bytearray = attrs.field(factory=bytearray)
+
+    @property
+    def count(self) -> int:
+        """How many ghosts there are."""
+        return len(self.numbers) >> 3
+
+    def leave(self, number: int, time: int, contribution: int, second: int) -> int:
+        """Add a ghost; return how many there are."""
+        numbers, rows = self.numbers, self.rows
+        numbers += _pack_number(number)
+        rows += _pack_row(time, contribution, second)
+        if contribution & DELETED:
+            self.deleted += 1
+        if second and second < self.earliest_s:
+            self.earliest_s = second
+        return len(numbers) >> 3
+
+    def find(self, number: int) -> Ghost | None:
+        """Return a ghost by its fingerprint."""
+        at = self._offset_of(number)
+        return None if at < 0 else self.ghost(at >> 3)
+
+    def take(self, number: int) -> int:
+        """Delete a ghost by its fingerprint; return its contribution with its mark, 0 if there is none."""
+        numbers = self.numbers
+        at = numbers.find(_pack_number(number))
+        if at > 0 and at & 7:  # eight bytes across two of them: rare
+            at = self._offset_of(number)
+        if at < 0:
+            return 0
+        rows, row_at = self.rows, (at >> 3) * _ROW_BYTES
+        contribution: int = _unpack_row(rows, row_at)[1]
+        del numbers[at : at + 8]
+        del rows[row_at : row_at + _ROW_BYTES]
+        if contribution & DELETED:
+            self.deleted -= 1
+        return contribution
+
+    def _offset_of(self, number: int) -> int:
+        """Return where a fingerprint begins, -1 if it is not there: not every eight bytes that look like it are one."""
+        numbers, packed = self.numbers, _pack_number(number)
+        at = numbers.find(packed)
+        while at >= 0 and at & 7:
+            at = numbers.find(packed, at + 1)
+        return at
+
+    # Rows.
+
+    def ghost(self, place: int) -> Ghost:
+        """Return a row."""
+        time, contribution, second = _unpack_row(self.rows, place * _ROW_BYTES)
+        return _unpack_number(self.numbers, 8 * place)[0], time, contribution, second
+
+    def ghosts(self) -> list[Ghost]:
+        """Return all rows."""
+        numbers, rows = _NUMBER.iter_unpack(self.numbers), _ROW.iter_unpack(self.rows)
+        return [(number, *row) for (number,), row in zip(numbers, rows, strict=True)]
+
+    def change(self, place: int, contribution: int, second: int) -> None:
+        """Give a ghost another contribution and another second."""
+        time, before, _ = _unpack_row(self.rows, place * _ROW_BYTES)
+        _ROW.pack_into(self.rows, place * _ROW_BYTES, time, contribution, second)
+        self.deleted += (contribution & DELETED) - (before & DELETED)
+
+    def drop(self, places: Iterable[int]) -> None:
+        """Delete rows, each named once. Those that stay are moved as bytes, never unpacked."""
+        numbers, rows = self.numbers, self.rows
+        for place in sorted(places, reverse=True):
+            at, row_at = place * 8, place * _ROW_BYTES
+            if self.deleted:
+                self.deleted -= _unpack_row(rows, row_at)[1] & DELETED
+            del numbers[at : at + 8]
+            del rows[row_at : row_at + _ROW_BYTES]
+        # Copies, as an array keeps the memory of what is deleted from it, which the account takes to be free.
+        self.numbers, self.rows = numbers.copy(), rows.copy()
+
+    def take_oldest(self, count: int) -> tuple[list[int], list[int], list[int]]:
+        """Delete the ghosts of the oldest versions; return their fingerprints, contributions and timestamps."""
+        numbers, rows = array("Q", self.numbers), self.rows
+        times = [time for (time,) in _TIME_OF_ROW.iter_unpack(rows)]
+        oldest = sorted(range(len(times)), key=times.__getitem__)[:count]
+        contributions = [_unpack_row(rows, place * _ROW_BYTES)[1] for place in oldest]
+        self.drop(oldest)
+        return [numbers[place] for place in oldest], contributions, [times[place] for place in oldest]

@@ -1,0 +1,300 @@
+"""Ghosts: what this node remembers of entries that it no longer holds.
+
+What: for each shard (``ghost_shard``) rows of four numbers: the fingerprint of a key, the hybrid time of the version
+that went, its contribution to the repair tree, and the second at which that contribution goes. A ghost is left by an
+eviction, by an entry that a full node witnessed but did not take, and, marked ``DELETED``, by a tombstone that was
+reaped early and by a value that was evicted between its expiry and its second.
+
+Invariants: a key that is stored has no ghost. A ghost's contribution is in its tree from the moment it is there until
+the moment it is not; ``Ghosts`` takes it out when it drops one. At its second a ghost goes, as the entry would have; if
+the entry would have left a tombstone, the ghost becomes one that is ``DELETED`` and goes with that. A shard holds at
+most ``shard_limit`` ghosts and all together ``limit_bytes``; one more makes its shard drop the quarter whose versions
+are oldest, expired ones first, tombstones last. A ghost that is dropped before its time raises the shard's watermark.
+``gone_keys`` remembers for longer why the key went. What the first ghost of a shard
+takes is counted from the beginning.
+
+Why: a reader must tell "was never here" from "was thrown out", repair must not pour back what
+memory pressure threw out (section 8), and an old version that arrives late must be recognised after its successor, even
+a delete, has gone. Rows take 28 bytes a ghost where a dictionary of numbers takes over 150. Why shards are paid for
+in advance: an eviction would cost more than it frees while most shards have no ghost yet, so that the first one would
+drag thousands after it. Why large shards have parts, by the first bits of fingerprints: a ghost is searched for among
+all of a part.
+"""
+
+from collections.abc import Iterable, Iterator
+
+import attrs
+
+from dynacache.storage.eviction.ghost_shard import NEVER_S, Ghost, GhostShard
+from dynacache.storage.eviction.gone import GoneKeys
+from dynacache.storage.eviction.watermarks import Watermarks
+from dynacache.storage.merkle.contributions import DELETED, LEAVES_TOMBSTONE, PREFIX_BITS
+from dynacache.storage.merkle.trees import Trees
+from dynacache.types import MissReason
+
+__all__ = ["GHOST_BYTES", "GHOST_SHARD_BYTES", "PART_COUNT", "Ghosts", "ShardGhost"]
+
+GHOST_BYTES = 30
+"""Bytes of one ghost: 8 + 8 + 8 + 4 and what arrays keep in reserve."""
+
+GHOST_SHARD_BYTES = 400
+"""Bytes of a part that has ghosts, beside the ghosts; counted for every one that may ever have any."""
+
+PART_COUNT = 256
+"""Ghosts of a part, at most."""
+
+ShardGhost = tuple[int, int, int, int, int]
+"""A shard, and the parts of a ``Ghost`` that is left there."""
+
+_PREFIX_SHIFT = 64 - PREFIX_BITS
+
+
+@attrs.define(eq=False)
+class Ghosts:
+    """The ghosts of every shard. ``count`` is their number, ``grace_s`` how long a tombstone is kept."""
+
+    trees: Trees
+    gone_keys: GoneKeys
+    shard_limit: int
+    limit_bytes: int
+    grace_s: int = 0
+    count: int = 0
+    watermarks: Watermarks = attrs.field(factory=Watermarks)
+
+    _parts: dict[int, GhostShard] = attrs.field(factory=dict)
+    """By ``shard << _part_bits | first bits of the fingerprint``."""
+
+    _part_bits: int = attrs.field(init=False)
+    _part_shift: int = attrs.field(init=False)
+    _absent: int = -1
+    """A fingerprint that was looked for in vain: a write asks first, and takes then."""
+
+    _absent_shard: int = -1
+
+    _extent: int = 0
+    """Shards that are counted."""
+
+    def __attrs_post_init__(self) -> None:
+        self._part_bits = _part_bits(self.shard_limit)
+        self._part_shift = 64 - self._part_bits
+
+    @classmethod
+    def of_share(
+        cls, trees: Trees, gone_keys: GoneKeys, limit_bytes: int, partition_count: int, grace_s: int
+    ) -> "Ghosts":
+        """Return an empty store of ghosts in which each partition may have its part of ``limit_bytes``."""
+        share_bytes = limit_bytes // partition_count
+        parts_bytes = GHOST_SHARD_BYTES << _part_bits(share_bytes // GHOST_BYTES)
+        return cls(trees, gone_keys, max(0, (share_bytes - parts_bytes) // GHOST_BYTES), limit_bytes, grace_s)
+
+    def extend(self, shards: int) -> None:
+        """Count so many more shards."""
+        if self.shard_limit:
+            self._extent += shards
+
+    @property
+    def size_bytes(self) -> int:
+        """What the ghosts occupy, and the parts in which there may ever be any."""
+        return self._extent_bytes + GHOST_BYTES * self.count
+
+    @property
+    def _extent_bytes(self) -> int:
+        return self._extent * GHOST_SHARD_BYTES << self._part_bits
+
+    def leave(self, left: Iterable[ShardGhost], now_s: int) -> int:
+        """Remember entries that go; return the growth in bytes. Their contributions are in the tree already,
+        and are taken out if they cannot be kept."""
+        parts, part_bits, part_shift = self._parts, self._part_bits, self._part_shift
+        part_limit, count_limit = self.shard_limit >> part_bits, (self.limit_bytes - self._extent_bytes) // GHOST_BYTES
+        before = count = self.count
+        self._absent = -1
+        for shard, number, time, contribution, second in left:
+            place = shard << part_bits | number >> part_shift
+            held = parts.get(place)
+            if held is None:
+                if not self.shard_limit:
+                    self._forget(shard, (number, time, contribution, second), now_s)
+                    continue
+                parts[place] = held = GhostShard()
+            count += 1
+            if held.leave(number, time, contribution, second) > part_limit or count > count_limit:
+                count -= self._forget_oldest(shard, place, held, now_s)
+        self.count = count
+        return (count - before) * GHOST_BYTES
+
+    def add(self, shard: int, ghost: Ghost, now_s: int) -> int:
+        """As ``leave``, in place of a ghost that may be there; that one is taken out of the tree."""
+        replaced = self.discard(shard, ghost[0])
+        return self.leave([(shard, *ghost)], now_s) - (GHOST_BYTES if replaced else 0)
+
+    def find(self, shard: int, number: int, now_s: int) -> Ghost | None:
+        """Return a ghost as it is at a second, None if there is none or it has gone."""
+        held = self._parts.get(shard << self._part_bits | number >> self._part_shift)
+        ghost = None if held is None else held.find(number)
+        if ghost is None:
+            self._absent, self._absent_shard = number, shard
+            return None
+        return self._at(ghost, now_s)
+
+    def has_values(self, shard: int) -> bool:
+        """Tell whether a shard has a ghost of a value, not only of deletes."""
+        return any(held.deleted < held.count for _, held in self._parts_of(shard))
+
+    def has_room(self, shard: int, number: int) -> bool:
+        """Tell whether a shard can have one more ghost, of a fingerprint, without forgetting any."""
+        held = self._parts.get(shard << self._part_bits | number >> self._part_shift)
+        count = 0 if held is None else held.count
+        return count + 1 << self._part_bits <= self.shard_limit and self.size_bytes + GHOST_BYTES <= self.limit_bytes
+
+    def has_room_for_deleted(self, shard: int, number: int) -> bool:
+        """Tell whether a shard can have one more ghost of a tombstone: they take half of it at most, so that what is
+        forgotten for want of room is evictions."""
+        held = self._parts.get(shard << self._part_bits | number >> self._part_shift)
+        has_half = held is None or 2 * held.deleted << self._part_bits < self.shard_limit
+        return has_half and self.has_room(shard, number)
+
+    def take(self, shard: int, number: int) -> int:
+        """Forget the ghost of a key that is stored again, say; return its contribution, 0 if there was none. That is
+        still in the tree: the caller takes it out."""
+        if number == self._absent and shard == self._absent_shard:
+            return 0
+        place = shard << self._part_bits | number >> self._part_shift
+        held = self._parts.get(place)
+        if held is None or not (contribution := held.take(number)):
+            return 0
+        self.count -= 1
+        if not held.numbers:
+            del self._parts[place]
+        return contribution & ~DELETED
+
+    def discard(self, shard: int, number: int) -> bool:
+        """Forget a ghost, its contribution with it; False if there was none."""
+        contribution = self.take(shard, number)
+        if contribution:
+            self.trees.toggle(shard, number >> _PREFIX_SHIFT, contribution)
+        return contribution != 0
+
+    def clear(self, shard: int) -> None:
+        """Forget all of a shard, including its watermark. The trees are the caller's to change."""
+        for place, held in self._parts_of(shard):
+            del self._parts[place]
+            self.count -= held.count
+        self.watermarks.clear(shard)
+
+    def count_of(self, shard: int) -> int:
+        """Return the number of ghosts of a shard."""
+        return sum([held.count for _, held in self._parts_of(shard)])
+
+    def of(self, shard: int) -> Iterator[Ghost]:
+        """Yield the ghosts of a shard as they are now, in the order of their fingerprints."""
+        for _, held in self._parts_of(shard):
+            yield from sorted(held.ghosts())
+
+    def _parts_of(self, shard: int) -> list[tuple[int, GhostShard]]:
+        """Return the parts of a shard that have ghosts, in order, each with its place."""
+        parts, first = self._parts, shard << self._part_bits
+        if not parts:
+            return []
+        return [(place, parts[place]) for place in range(first, first + (1 << self._part_bits)) if place in parts]
+
+    # Time.
+
+    def due_shards(self, now_s: int) -> list[int]:
+        """Return the shards in which a ghost may have reached its second."""
+        bits = self._part_bits
+        due = [place >> bits for place, held in self._parts.items() if held.earliest_s <= now_s]
+        return list(dict.fromkeys(due)) if bits else due
+
+    def sweep(self, shard: int, now_s: int) -> int:
+        """Let the ghosts of a shard go that have reached their second; return how many were looked at."""
+        return sum(
+            [
+                self._sweep_part(shard, place, held, now_s)
+                for place, held in self._parts_of(shard)
+                if held.earliest_s <= now_s
+            ]
+        )
+
+    def _sweep_part(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
+        looked, gone, earliest_s = held.count, [], NEVER_S
+        for place, ghost in enumerate(held.ghosts()):
+            if 0 < ghost[3] <= now_s:
+                later = self._at(ghost, now_s)
+                if later is None:
+                    self._forget(shard, ghost, now_s)
+                    gone.append(place)
+                    continue
+                held.change(place, later[2], later[3])
+                ghost = later
+            if ghost[3]:
+                earliest_s = min(earliest_s, ghost[3])
+        held.earliest_s = earliest_s
+        if gone:
+            held.drop(gone)
+            self.count -= len(gone)
+            if not held.numbers:
+                del self._parts[part]
+        return looked
+
+    def _at(self, ghost: Ghost, now_s: int) -> Ghost | None:
+        """Return what a ghost is at a second."""
+        number, time, contribution, second = ghost
+        if not 0 < second <= now_s:
+            return ghost
+        if contribution & LEAVES_TOMBSTONE and not contribution & DELETED:
+            ghost = number, time, contribution | DELETED, min(second + self.grace_s, NEVER_S)
+            return ghost if ghost[3] > now_s else None
+        return None
+
+    # Room.
+
+    def note_forgotten(self, shard: int, ghost: Ghost, now_s: int) -> None:
+        """Cover a ghost that is not kept with the watermark."""
+        self.watermarks.forget(shard, [ghost[:2]], now_s * 1000)
+        if not ghost[2] & DELETED:
+            self.gone_keys.add_numbers([ghost[0]], MissReason.EVICTED)
+
+    def recount_bytes(self) -> int:
+        """Return ``size_bytes`` by visiting every shard."""
+        held = sum(len(held.numbers) for held in self._parts.values()) // 8
+        return self._extent_bytes + GHOST_BYTES * held
+
+    def _toggle(self, shard: int, ghost: Ghost, marked: bool = True) -> None:
+        self.trees.toggle(shard, ghost[0] >> _PREFIX_SHIFT, ghost[2] & ~DELETED, marked)
+
+    def _forget(self, shard: int, ghost: Ghost, now_s: int) -> None:
+        """Take a ghost out of its tree, and raise the watermark if it goes before its time."""
+        later = self._at(ghost, now_s)
+        self._toggle(shard, ghost, later is not None)
+        if later is not None:
+            self.note_forgotten(shard, later, now_s)
+        if later is not ghost and not ghost[2] & DELETED:  # by now it would have expired, had there been room for it
+            self.gone_keys.add_numbers([ghost[0]], MissReason.EXPIRED)
+
+    def _forget_oldest(self, shard: int, part: int, held: GhostShard, now_s: int) -> int:
+        """Forget a quarter of a part; return how many those were, for the caller to count."""
+        dropped = max(1, held.count // 4)
+        if held.deleted or held.earliest_s <= now_s:
+            ghosts = held.ghosts()
+
+            def age(place: int) -> tuple[bool, int, int]:
+                ghost = ghosts[place]
+                return self._at(ghost, now_s) is not None, ghost[2] & DELETED, ghost[1]
+
+            gone = sorted(range(len(ghosts)), key=age)[:dropped]
+            for place in gone:
+                self._forget(shard, ghosts[place], now_s)
+            held.drop(gone)
+        else:
+            numbers, contributions, times = held.take_oldest(dropped)
+            self.trees.toggle_many(shard, [number >> _PREFIX_SHIFT for number in numbers], contributions)
+            self.watermarks.forget(shard, zip(numbers, times, strict=True), now_s * 1000)
+            self.gone_keys.add_numbers(numbers, MissReason.EVICTED)
+        if not held.numbers:
+            del self._parts[part]
+        return dropped
+
+
+def _part_bits(shard_limit: int) -> int:
+    """Return how many bits of a fingerprint tell the parts of a shard apart that may have so many ghosts."""
+    return (max(0, shard_limit - 1) // PART_COUNT).bit_length()

@@ -1,0 +1,96 @@
+"""Why keys went lately: what lets a miss say *expired* or *evicted* after everything else of the entry is gone.
+
+What: a fixed array of cells; a key has one cell, by the lowest bits of its hash. A cell is a number of four places of
+16 bits: 14 bits of the same hash and the reason. A key that goes takes the first place, those in it move on by one, and
+the fourth is forgotten.
+
+Invariants: whoever is found did go here for that reason, but for one look-up in 4,096 at most (four places of 14 bits).
+Whoever is not found, in a cell with a place left, never went: *never written*. In a full cell it may have gone before
+the others: *never or long ago*, which is all that anybody can know in constant memory.
+
+Why: a plain value that no older version can outlive leaves no tombstone, and most of what a cache holds is that. A
+ghost tells of evictions, but ghosts stand in the repair trees and cost 30 bytes, so there are few, and those that are
+dropped for newer ones go on here, for two bytes. The hash is that of ghosts' fingerprints, since that is all that a
+ghost knows of its key. Four places in one number cost a key that goes one load, one shift and one store. Of half as
+many keys as there are places 4 % are forgotten, of as many 20 %; with a slot for each hash it would be 21 and 37 %. A
+256th of the limit pays for it: half a million places for 256 MiB.
+"""
+
+from array import array
+from collections.abc import Iterable
+from itertools import repeat
+
+import attrs
+
+from dynacache.storage.merkle.contributions import REST_BITS, digest
+from dynacache.types import MissReason
+
+__all__ = ["PLACES", "GoneKeys", "cells_of"]
+
+PLACES = 4
+"""Keys that a cell remembers."""
+
+_BYTES_A_CELL = 2_048
+_LEAST_CELLS = 1 << 5
+_MOST_CELLS = 1 << 22
+
+_PLACE_BITS = 16
+_PRINT_MASK = 0xFFFC
+_PRINT_SHIFT = REST_BITS - _PLACE_BITS
+"""The print is the highest bits that a fingerprint has of its key's digest; the cell's number is the lowest."""
+
+_NEWER_MASK = (1 << _PLACE_BITS * (PLACES - 1)) - 1
+_OLDEST_SHIFT = _PLACE_BITS * (PLACES - 1)
+_REASONS = (None, MissReason.EXPIRED, MissReason.EVICTED, MissReason.INVALIDATED)
+"""By the last two bits of a place; an empty one is 0."""
+
+
+def cells_of(limit_bytes: int) -> int:
+    """Return the number of cells kept under a limit: a power of two, 8 bytes each."""
+    wanted = max(_LEAST_CELLS, min(_MOST_CELLS, limit_bytes // _BYTES_A_CELL))
+    return 1 << (wanted.bit_length() - 1)
+
+
+@attrs.define(eq=False)
+class GoneKeys:
+    """The memory."""
+
+    cells: int
+    _cells: "array[int]" = attrs.field(init=False, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        assert self.cells & (self.cells - 1) == 0, "cells are addressed by mask"
+        assert self.cells <= 1 << _PRINT_SHIFT, "a print says nothing that the cell has said"
+        self._cells = array("Q", bytes(8 * self.cells))
+
+    def add(self, key: bytes, reason: MissReason) -> None:
+        """Remember why a key is not there any more."""
+        self.add_numbers((digest(key, 0),), reason)
+
+    def add_many(self, keys: Iterable[bytes], reason: MissReason) -> None:
+        """Remember why some keys are not there any more."""
+        self.add_numbers(map(digest, keys, repeat(0)), reason)
+
+    def add_numbers(self, numbers: Iterable[int], reason: MissReason) -> None:
+        """As ``add_many``, by the fingerprints of the keys."""
+        cells, mask, code = self._cells, self.cells - 1, _REASONS.index(reason)
+        for number in numbers:
+            at = number & mask
+            cells[at] = (cells[at] & _NEWER_MASK) << _PLACE_BITS | number >> _PRINT_SHIFT & _PRINT_MASK | code
+
+    def reason(self, key: bytes) -> MissReason:
+        """Return why a key went last; ``NEVER_WRITTEN`` if it did not, ``NEVER_OR_LONG_AGO`` if that is not known."""
+        number = digest(key, 0)
+        cell = left = self._cells[number & self.cells - 1]
+        wanted = number >> _PRINT_SHIFT & _PRINT_MASK
+        while left:
+            found = _REASONS[left & 3]
+            if found is not None and left & _PRINT_MASK == wanted:
+                return found
+            left >>= _PLACE_BITS
+        return MissReason.NEVER_OR_LONG_AGO if cell >> _OLDEST_SHIFT else MissReason.NEVER_WRITTEN
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory it occupies; constant."""
+        return 8 * self.cells

@@ -1,0 +1,1 @@
+"""Removal by time: the expiry wheel, the expirer, and the reaping of tombstones."""

@@ -1,0 +1,216 @@
+"""Admission control: makes room for a write before it is stored, or refuses it.
+
+A refusal changes nothing but may follow some evictions. If evicting everything would not be enough, the write is
+refused before anything is evicted. Deletes of held keys are never refused, and repair never evicts to make room.
+"""
+
+import sys
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import attrs
+
+from dynacache.errors import InvalidRequest, OutOfMemory
+from dynacache.storage.eviction.evictor import EVICT_COUNT, Evictor
+from dynacache.storage.eviction.policy import EvictionPolicy
+from dynacache.storage.memory.accounting import Budget, grown_dictionary_bytes, object_bytes, stored_bytes
+from dynacache.storage.records import is_tombstone, value_bytes
+from dynacache.storage.store import Store
+from dynacache.storage.tables import Table
+
+__all__ = ["ADMIT_SHARE", "FILL_SHARE", "Admission"]
+
+ADMIT_SHARE = 0.85
+"""Above this share of the limit, records from repair are kept only as ghosts."""
+
+FILL_SHARE = 0.95
+"""One record from repair may fill the store up to this share of the limit. The rest is for its table to grow."""
+
+_AHEAD_LOG = 10
+"""A write frees 1/1024 of the limit more than it needs, because evicting in batches is cheaper."""
+
+_OVERHEAD_BYTES = 64
+"""What an entry may add to the wheel and to its policy's queues."""
+
+_Records = Sequence[tuple[bytes, bytes]]
+
+
+@attrs.define(eq=False)
+class Admission:
+    """Decides whether writes fit, and counts those that it refuses."""
+
+    _store: Store
+    _budget: Budget
+    _evictor: Evictor
+    refused: int = 0
+
+    @property
+    def entries_limit_bytes(self) -> int:
+        """The memory that live entries may use, given everything else."""
+        return max(0, self._budget.limit_bytes - self._budget.used_bytes + self._store.live_bytes)
+
+    @property
+    def promised_bytes(self) -> int:
+        """Memory kept free for the tombstones of ``noeviction`` entries, as far as eviction could not supply it."""
+        evictable_bytes = self._store.groups.evictable_bytes
+        return 0 if evictable_bytes == self._store.live_bytes else max(0, self._tombstone_room() - evictable_bytes)
+
+    def _tombstone_room(self) -> int:
+        """Return the unused part of the tombstones' share, and at least enough for their tables to double."""
+        store, tables_bytes = self._store, self._store.tombstones.size_bytes
+        return max(tables_bytes, store.tombstone_limit_bytes - store.tombstone_bytes - tables_bytes)
+
+    # Single writes.
+
+    def admit(self, shard: int, key: bytes, record: bytes, growth: int, table_growth: int) -> None:
+        """Make room for a live record. Raises ``InvalidRequest`` if it is too large, or ``OutOfMemory``."""
+        store = self._store
+        if len(record) > store.settings.largest_value_bytes:
+            self._check_size(record)
+        groups = store.groups
+        if groups.routed and growth > 0:
+            self._keep_share(shard, key, growth)
+        growth += table_growth
+        if growth > 0:
+            self._make_room(growth, key, groups.policy_of(shard, key))
+
+    def admit_tombstone(self, shard: int, key: bytes, record: bytes) -> None:
+        """Raise ``OutOfMemory`` only for the delete of an absent key from a full ``noeviction`` store."""
+        table = self._store.tombstones.tables[shard]
+        if key not in table.entries:
+            self._admit_tombstones(shard, (key,), stored_bytes(key, record) + table.next_growth_bytes())
+
+    def shrink(self, spared: bytes | None) -> None:
+        """Evict down to the limit, if something grew more than expected."""
+        if self._budget.used_bytes > self._budget.limit_bytes:
+            self._evictor.evict(spared, self._budget.limit_bytes)
+
+    def _check_size(self, record: bytes) -> None:
+        largest = self._store.settings.largest_value_bytes
+        if len(record) > largest and value_bytes(record) > largest:
+            self.refused += 1
+            raise InvalidRequest(f"the value has {value_bytes(record)} bytes, at most {largest} are accepted")
+
+    def _keep_share(self, shard: int, key: bytes, growth: int) -> None:
+        """Evict within a key's group until ``growth`` more bytes fit in its share."""
+        limit, above = self.entries_limit_bytes, self._store.groups.over_share
+        while (policy := above(shard, key, growth, limit)) is not None:
+            held = self._store.tables[shard].entries.get(key)
+            others = policy.entry_bytes - (0 if held is None else stored_bytes(key, held))
+            if above(shard, key, growth - others, limit) or not self._evictor.evict(key, 0, 1, within=policy):
+                self.refused += 1
+                raise OutOfMemory(
+                    f"{growth} more bytes needed, {policy.entry_bytes} in use: the namespace would take more than its"
+                    " memory_share, and nothing of its own may be evicted for it, or not enough"
+                )
+
+    def _make_room(self, growth: int, spared: bytes, writer: EvictionPolicy) -> None:
+        """Evict until ``growth`` more bytes fit. A ``noeviction`` write must also leave room for deletes."""
+        budget, limit = self._budget, self._budget.limit_bytes
+        kept = 0 if writer.evicts else self._tombstone_room()
+        needed = budget.used_bytes + kept + growth
+        if needed <= limit:
+            return
+        groups = self._store.groups
+        if needed - groups.evictable_bytes <= limit:
+            goal = limit - growth
+            if not groups.routed:
+                self._evictor.evict(spared, goal - (limit >> _AHEAD_LOG), EVICT_COUNT)
+            if budget.used_bytes > goal:
+                self._evictor.evict(spared, goal, writer=writer)
+            if budget.used_bytes <= goal:
+                return
+        self.refused += 1
+        in_use = f"{budget.used_bytes} of {limit} in use" + (f" and {kept} kept for deletes" if kept else "")
+        raise OutOfMemory(f"{growth} more bytes needed, {in_use}, nothing to evict for it")
+
+    def _admit_tombstones(self, shard: int, keys: Sequence[bytes], growth: int) -> None:
+        store, budget = self._store, self._budget
+        if budget.used_bytes + growth <= budget.limit_bytes:
+            return
+        if all(store.may_evict(shard, key) or store.peek(shard, key) is not None for key in keys):
+            return
+        if budget.used_bytes + growth - store.groups.evictable_bytes > budget.limit_bytes:
+            self.refused += 1
+            raise OutOfMemory(
+                f"no room for the tombstone of an absent key: {budget.used_bytes} of {budget.limit_bytes} bytes in use"
+                " and the eviction policy is noeviction"
+            )
+
+    # Atomic batches.
+
+    @contextmanager
+    def at_once(self, partition: int, records: _Records) -> Iterator[None]:
+        """Make room for the (key, record) pairs that the block will store, or raise as ``admit`` before it starts.
+
+        No write in the block is refused for lack of room. A rollback would not do: repair and subscribers may already
+        have seen the first records.
+        """
+        self._reserve(partition, records)
+        limit_bytes, self._budget.limit_bytes = self._budget.limit_bytes, sys.maxsize
+        try:
+            yield
+        finally:
+            self._budget.limit_bytes = limit_bytes
+            self.shrink(None)
+
+    def _reserve(self, shard: int, records: _Records) -> None:
+        store, table = self._store, self._store.tables[shard]
+        for _, record in records:
+            self._check_size(record)
+        live = [(key, record) for key, record in records if not is_tombstone(record)]
+        dead = [(key, record) for key, record in records if is_tombstone(record)]
+        self._admit_tombstones(shard, [key for key, _ in dead], _growth(store.tombstones.tables[shard], dead))
+        by_policy: dict[EvictionPolicy, list[tuple[bytes, bytes]]] = {}
+        for key, record in live:
+            by_policy.setdefault(store.groups.policy_of(shard, key), []).append((key, record))
+        if store.groups.routed:
+            for members in by_policy.values():
+                self._keep_share(shard, members[0][0], max(0, _growth(table, members)))
+        made = 0
+        # An eviction may take one of these keys, which then needs more room.
+        while (growth := _growth(table, live) - _freed(table, dead)) > made:
+            self._make_room(growth, live[0][0], min(by_policy, key=lambda policy: policy.evicts))
+            made = growth
+
+    # Repair.
+
+    def admits(self) -> bool:
+        """Return whether there is room for records from repair."""
+        return self._budget.used_bytes + self.promised_bytes < self._budget.limit_bytes * ADMIT_SHARE
+
+    def room(self) -> bool | list[bytes]:
+        """Return ``admits``, or the prefixes of the namespaces that are too close to their share, if there are any."""
+        if not self.admits():
+            return False
+        groups = self._store.groups
+        return (groups.routed and groups.without_room(self.entries_limit_bytes * ADMIT_SHARE)) or True
+
+    def admits_record(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record from repair, of a key that is not held, fits without any eviction."""
+        growth, limit, budget = stored_bytes(key, record), self.entries_limit_bytes, self._budget
+        if not self.admits() or budget.used_bytes + self.promised_bytes + growth > budget.limit_bytes * FILL_SHARE:
+            return False
+        groups, above = self._store.groups, self._store.groups.over_share
+        return not groups.routed or not (
+            above(partition, key, 0, limit * ADMIT_SHARE) or above(partition, key, growth, limit * FILL_SHARE)
+        )
+
+
+def _freed(table: Table[bytes], tombstones: _Records) -> int:
+    """Return the bytes of the live records that tombstones will replace."""
+    return sum([stored_bytes(key, table.entries[key]) for key, _ in tombstones if key in table.entries])
+
+
+def _growth(table: Table[bytes], records: _Records) -> int:
+    """Return an upper bound on the bytes that storing records adds to a table."""
+    growth = fresh = 0
+    for key, record in records:
+        held = table.entries.get(key)
+        growth += object_bytes(len(record)) - (0 if held is None else object_bytes(len(held)))
+        if held is None:
+            growth += object_bytes(len(key)) + _OVERHEAD_BYTES
+            fresh += 1
+    if fresh > table.room:
+        growth += max(0, grown_dictionary_bytes(len(table.entries) + fresh) - table.size_bytes)
+    return growth

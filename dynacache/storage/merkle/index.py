@@ -1,0 +1,129 @@
+"""The Merkle trees of a store, addressed by key, with deferred updates.
+
+Hashing two versions and updating a leaf costs as much as the write itself, and hot keys are usually written again
+before any comparison. So the leaf of an overwritten record may keep its old hash for a while. Call ``settle`` before
+reading the trees.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+import attrs
+
+from dynacache.storage.eviction.ghost_shard import Ghost
+from dynacache.storage.memory.accounting import Budget
+from dynacache.storage.merkle.contributions import (
+    CONTRIBUTION_MASK,
+    DELETED,
+    PLAIN_HEADS,
+    PLAIN_PREFIX,
+    PREFIX_BITS,
+    PREFIX_MASK,
+    REST_BITS,
+    contribution,
+    digest,
+    fingerprint,
+    key_hash,
+)
+from dynacache.storage.merkle.trees import Trees
+from dynacache.storage.tables import Table
+
+__all__ = ["PENDING_BYTES", "PENDING_LIMIT_COUNT", "MerkleIndex"]
+
+PENDING_LIMIT_COUNT = 16_384
+"""Most updates that are ever deferred."""
+
+PENDING_BYTES = 320
+"""Memory charged for one deferred update."""
+
+_SHARD_BYTES = 4
+
+
+@attrs.define(eq=False)
+class MerkleIndex:
+    """Keeps ``trees`` in step with the records. ``tables`` has the live records and is only read."""
+
+    trees: Trees
+    tables: list[Table[bytes]]
+    budget: Budget
+    pending_limit: int
+    hash_seed: int = 0
+    """32 bits, the same on every node of a cluster. Set it before anything is stored."""
+
+    pending: dict[bytes, bytes] = attrs.field(factory=dict)
+    """By key, the version prefix that its leaf still counts, followed by the shard. Tuples here would double the pause
+    of a garbage collection."""
+
+    def prefix(self, key: bytes) -> int:
+        """Return a key's position in its tree."""
+        return self.trees.prefix(key_hash(key))
+
+    def fingerprint(self, key: bytes) -> int:
+        """Return the number that identifies a key in listings and ghosts."""
+        return fingerprint(key, self.trees.prefix(key_hash(key)))
+
+    def contribution(self, key: bytes, record: bytes | None) -> int:
+        """Return what a record adds to its leaf."""
+        return 0 if record is None else contribution(record, key_hash(key) ^ self.hash_seed)
+
+    def contributions(self, records: list[tuple[bytes, bytes]], ghosts: list[Ghost]) -> Iterator[tuple[int, int]]:
+        """Yield (tree position, contribution) of some records and ghosts."""
+        prefix, seed = self.trees.prefix, self.hash_seed
+        for key, record in records:
+            hashed = key_hash(key)
+            yield prefix(hashed), contribution(record, hashed ^ seed)
+        for number, _, added, _ in ghosts:
+            yield number >> REST_BITS, added & ~DELETED
+
+    def toggle(self, shard: int, key: bytes, difference: int, marked: bool = True) -> None:
+        """XOR a difference into a key's leaf. Anti-entropy treats a ``marked`` leaf as recently changed."""
+        if difference:
+            trees = self.trees
+            self.budget.used_bytes += trees.toggle(shard, trees.prefix(key_hash(key)), difference, marked)
+
+    def remove_plain(self, shards: Sequence[int], hashes: Sequence[int], records: Sequence[bytes]) -> None:
+        """Remove plain records that have no deferred update, without marking their leaves."""
+        seed = self.hash_seed
+        seeds = [hashed ^ seed for hashed in hashes] if seed else hashes
+        digests = map(digest, [record[PLAIN_PREFIX] for record in records], seeds)
+        self.trees.leave(shards, hashes, [number & CONTRIBUTION_MASK for number in digests])
+
+    def replace(self, shard: int, key: bytes, old: bytes, record: bytes) -> None:
+        """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
+        head = old[1:4]
+        is_plain = head in PLAIN_HEADS
+        if is_plain and len(self.pending) < self.pending_limit:
+            self.pending[key] = old[PLAIN_PREFIX] + shard.to_bytes(_SHARD_BYTES)
+            self.budget.used_bytes += PENDING_BYTES
+            return
+        hashed, trees = key_hash(key), self.trees
+        seed = hashed ^ self.hash_seed
+        if is_plain and record[1:4] == head:
+            difference = (digest(old[PLAIN_PREFIX], seed) ^ digest(record[PLAIN_PREFIX], seed)) & CONTRIBUTION_MASK
+        else:
+            difference = contribution(old, seed) ^ contribution(record, seed)
+        if difference:
+            prefix = hashed >> trees.prefix_shift & PREFIX_MASK
+            trees.leaves[shard][prefix >> trees.drops[shard]] ^= difference
+            trees.journal.append(shard << PREFIX_BITS | prefix)
+
+    def settle(self, count: int = PENDING_LIMIT_COUNT) -> bool:
+        """Apply up to ``count`` deferred updates; return whether none is left."""
+        for key in list(islice(self.pending, count)):
+            self.settle_key(key)
+        return not self.pending
+
+    def settle_shard(self, shard: int) -> None:
+        """Apply the deferred updates of one shard."""
+        for key in [key for key in self.tables[shard].entries if key in self.pending]:
+            self.settle_key(key)
+
+    def settle_key(self, key: bytes, record: bytes | None = None) -> None:
+        """Apply the deferred update of a key in ``pending``. Pass the ``record`` if it has left its table."""
+        counted, trees, hashed = self.pending.pop(key), self.trees, key_hash(key)
+        self.budget.used_bytes -= PENDING_BYTES
+        shard, seed = int.from_bytes(counted[-_SHARD_BYTES:]), hashed ^ self.hash_seed
+        difference = digest(counted[:-_SHARD_BYTES], seed) & CONTRIBUTION_MASK
+        difference ^= contribution(record or self.tables[shard].entries[key], seed)
+        if difference:
+            trees.toggle(shard, trees.prefix(hashed), difference)

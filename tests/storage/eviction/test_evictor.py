@@ -1,0 +1,275 @@
+"""Room is made before anything is stored: what is evicted for it, what is remembered, and what is refused."""
+
+import cProfile
+
+import pytest
+
+from dynacache.errors import InvalidRequest, OutOfMemory
+from dynacache.namespaces.names import prefix
+from dynacache.storage.changes import departures
+from dynacache.storage.engine import Engine
+from dynacache.storage.eviction.evictor import EVICT_COUNT, RESERVE_COUNT
+from dynacache.storage.eviction.groups import GroupSettings
+from dynacache.storage.merkle.contributions import key_hash
+from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
+
+CALLS_LIMIT = 15
+"""Function calls for an insertion in a full store, and the eviction that makes room for it."""
+
+
+def snapshot(engine: Engine) -> object:
+    return [engine.items(partition) for partition in range(4)], engine.usage(), engine.store.wheel.contents()
+
+
+def fill(engine: Engine, record: bytes) -> None:
+    """Put one record under a thousand keys: more than fit."""
+    for number in range(1_000):
+        engine.put(number % 4, key_of(number), record)
+
+
+def test_without_eviction_a_write_that_grows_is_refused_and_changes_nothing() -> None:
+    engine = engine_of(limit_bytes=50_000, eviction="noeviction")
+    with pytest.raises(OutOfMemory, match="more bytes needed"):
+        fill(engine, value(300, ttl_ms=60_000))
+    assert 50 < engine.statistics().entries < 200
+    before = snapshot(engine)
+    with pytest.raises(OutOfMemory):
+        engine.put(0, key_of(0), value(30_000))
+    assert snapshot(engine) == before
+    engine.put(0, key_of(0), value(300))
+    engine.put(0, key_of(4), value(10))
+    assert engine.evicted == 0
+    assert engine.statistics().refused == 2
+
+
+def test_a_value_that_could_never_fit_evicts_nobody() -> None:
+    engine = engine_of(limit_bytes=50_000)
+    for number in range(50):
+        engine.put(number % 4, key_of(number), value(300))
+    before = snapshot(engine)
+    with pytest.raises(OutOfMemory):
+        engine.put(0, b"huge", value(60_000))
+    assert snapshot(engine) == before
+
+
+def test_a_value_that_could_never_fit_its_share_evicts_nobody() -> None:
+    engine = engine_of(limit_bytes=400_000)
+    space = prefix("web")
+    engine.set_groups([GroupSettings(space, "", 0.1)])
+    for number in range(50):
+        engine.put(number % 4, space + key_of(number), value(300))
+    before = snapshot(engine)
+    for key in (b"huge", key_of(0)):
+        with pytest.raises(OutOfMemory, match="memory_share"):
+            engine.put(0, space + key, value(39_000))
+    assert snapshot(engine) == before
+    engine.put(0, space + key_of(0), value(25_000))
+    assert 0 < engine.evicted < 50
+
+
+def test_a_value_over_the_largest_is_refused_whether_new_or_not() -> None:
+    engine = engine_of(largest_value_bytes=1_000)
+    engine.put(0, b"fits", value(1_000))
+    before = snapshot(engine)
+    for key in (b"new", b"fits"):
+        with pytest.raises(InvalidRequest, match="the value has 1001 bytes, at most 1000 are accepted"):
+            engine.put(0, key, value(1_001))
+    assert snapshot(engine) == before
+
+
+def test_eviction_never_touches_tombstones() -> None:
+    engine = engine_of(limit_bytes=60_000)
+    for number in range(20):
+        engine.put(number % 4, b"dead:%d" % number, tombstone())
+    for number in range(1_000):
+        engine.put(number % 4, key_of(number), value(400))
+    assert engine.evicted > 800
+    assert engine.statistics().tombstones == 20
+
+
+def test_the_limit_holds_also_when_the_wheel_or_a_dictionary_grows_by_more_than_the_entry() -> None:
+    engine = engine_of(limit_bytes=30_000)
+    for number in range(400):
+        engine.put(number % 4, key_of(number), value(number % 200, ttl_ms=1_000 * (number % 50 + 1)))
+        assert engine.usage().total_bytes <= 30_000
+
+
+def test_a_delete_makes_room_by_evicting_others() -> None:
+    engine = engine_of(limit_bytes=60_000)
+    for number in range(1_000):
+        engine.put(number % 4, key_of(number), value(10))
+    for number in range(30):
+        engine.put(number % 4, b"dead:%d" % number, tombstone())
+        assert engine.usage().total_bytes <= 60_000
+    assert engine.statistics().tombstones == 30
+
+
+def test_an_expired_victim_leaves_its_tombstone_not_a_ghost() -> None:
+    engine = engine_of(1, limit_bytes=40_000)
+    forever = value(300)
+    brief = value(300, old=forever, now_ms=START_MS + 1, ttl_ms=10)
+    engine.put(0, b"brief", brief)
+    engine.merge(0, b"clock", value(1, now_ms=START_MS + 100), START_MS + 100)
+    for number in range(300):
+        engine.put(0, key_of(number), value(300))
+    held = engine.peek(0, b"brief")
+    assert held is not None
+    assert held[1] == 2
+    assert engine.missing(0, b"brief") in (None, 0)
+
+
+@pytest.mark.parametrize("policy", ["s3fifo", "lru", "lfu", "ttl", "random"])
+def test_the_first_evictions_cost_no_more_than_later_ones(policy: str) -> None:
+    """Most shards have no ghost yet: what the first one takes has been set aside."""
+    engine = engine_of(256, limit_bytes=1 << 20, eviction=policy)
+    most = 0
+    for number in range(6_000):
+        before = engine.evicted
+        key = key_of(number)
+        engine.put(key_hash(key) % 256, key, value(64))
+        most = max(most, engine.evicted - before)
+    assert engine.evicted > 2_000
+    assert engine.statistics().ghosts > 2_000
+    assert most <= 2 * EVICT_COUNT, "a block of a queue and a dictionary that grow take the room of some entries"
+    assert engine.usage() == engine.recount()
+
+
+def test_what_is_evicted_keeps_its_place_in_the_tree_whatever_it_is() -> None:
+    engine = engine_of(4, limit_bytes=60_000)
+    gone: list[int] = []
+    engine.listen("test", departures(lambda partition, key, change: gone.append(partition)))
+    engine.collect(START_MS, 1)
+    for number in range(400):
+        key = b"\x00\x02ab" + key_of(number) if number % 3 else key_of(number)
+        old = value(20) if number % 5 == 0 else None
+        engine.put(number % 4, key, value(100, old=old, ttl_ms=90_000 * (number % 2)))
+        if number % 7 == 0:
+            engine.put(number % 4, key, value(90, old=engine.peek(number % 4, key)))
+    assert engine.evicted > 100
+    assert len(gone) == engine.evicted
+    assert engine.usage() == engine.recount()
+    assert all(engine.check_trees(partition) for partition in range(4))
+    held = sum(len(engine.items(partition)) for partition in range(4))
+    assert engine.statistics().ghosts + held == 400
+    tenant = engine.census.tenant(b"\x00\x02ab")
+    assert tenant.entries == sum(key[:1] == b"\0" for partition in range(4) for key, _ in engine.items(partition))
+
+
+def test_with_a_reserve_a_turn_of_large_values_finds_room_that_was_made_before() -> None:
+    """Three hundred small entries would have to go for this value at once."""
+    engine = engine_of(limit_bytes=16 << 20)
+    while not engine.evicted:
+        number = engine.held()[0]
+        engine.put(number % 4, key_of(number), value(20))
+    before = engine.evicted
+    engine.make_reserve()
+    assert 0 < engine.evicted - before <= RESERVE_COUNT, "a little every turn"
+    for _ in range(100):
+        engine.make_reserve()
+    before = engine.evicted
+    engine.make_reserve()
+    engine.put(0, b"large", value(engine.reserve_bytes * 3 // 4 - 2_000))
+    assert engine.evicted == before
+    assert engine.usage() == engine.recount()
+
+
+def test_there_is_no_reserve_where_nothing_may_go_or_where_it_matters_for_whom_room_is_made() -> None:
+    for engine in (engine_of(limit_bytes=400_000, eviction="noeviction"), engine_of(limit_bytes=400_000)):
+        if engine.settings.eviction != "noeviction":
+            engine.set_groups([GroupSettings(prefix("web"), "", 0.1)])
+        number = 0
+        while engine.used_bytes + engine.promised_bytes < 399_000:
+            engine.put(number % 4, key_of(number), value(300))
+            number += 1
+        before = snapshot(engine)
+        engine.make_reserve()
+        assert snapshot(engine) == before
+
+
+def test_an_insertion_that_evicts_takes_few_calls() -> None:
+    engine, record, keys = engine_of(limit_bytes=4_000_000), value(1_000), list(map(key_of, range(10_000)))
+
+    def insert(count: int) -> None:
+        for number in range(count):
+            engine.insert(number % 4, keys[number], record)
+            if not number % 32:
+                engine.make_reserve()
+
+    insert(10_000)
+    evicted = engine.evicted
+    profile = cProfile.Profile(builtins=False)
+    profile.runcall(insert, 5_000)
+    assert 4_000 < engine.evicted - evicted < 6_000
+    assert sum(entry.callcount for entry in profile.getstats()) < CALLS_LIMIT * 5_000
+
+
+def test_what_is_evicted_for_the_ghost_of_one_key_is_no_longer_there_for_the_next() -> None:
+    engine = engine_of(1, limit_bytes=1 << 20)
+    for number in range(100):
+        engine.put(0, key_of(number), value())
+    engine.set_limit(engine.used_bytes - 5_000)
+    newer = START_MS + 1 << 16
+    keys = [b"new", *map(key_of, range(100))]
+    versions = [(engine.fingerprint(0, key), 4, newer, 0, False) for key in keys]
+    assert engine.witness_many(0, versions, superseding=True) == len(keys)
+    assert engine.evicted > 0
+    assert (engine.held()[0], engine.usage()) == (0, engine.recount())
+    assert engine.check_trees(0)
+
+
+def hashes_touched(engine: Engine) -> list[int]:
+    return [place & 0xFFFF_FFFF for _, places in engine.take_touched() for place in places]
+
+
+@pytest.mark.parametrize("policy", ["s3fifo", "lfu"])
+def test_the_read_that_saves_an_entry_is_always_remembered_for_other_replicas(policy: str) -> None:
+    engine, keys = engine_of(eviction=policy), [key_of(number) for number in range(100)]
+    for key in keys:
+        engine.put(0, key, value())
+    for key in keys:
+        assert engine.get(0, key, START_MS) is not None
+    assert {key_hash(key) for key in keys} == set(hashes_touched(engine))
+    for _ in range(10):
+        for key in keys:
+            engine.get(0, key, START_MS)
+    assert 60 < len(hashes_touched(engine)) < 250, "later ones by chance: one in eight"
+
+
+def test_with_lru_a_key_that_is_read_is_remembered_four_times_a_turnover() -> None:
+    engine, hot, turnovers, told = engine_of(limit_bytes=1 << 20, eviction="lru"), b"hot", 0.0, 0
+    engine.put(0, hot, value())
+    for number in range(20_000):
+        engine.put(number % 4, key_of(number), value())
+        if number % 100 == 0:
+            turnovers += engine.take_turnovers()
+            assert engine.get(0, hot, START_MS) is not None
+            told += key_hash(hot) in hashes_touched(engine)
+    assert turnovers > 3
+    assert told >= 4 * int(turnovers)
+
+
+@pytest.mark.parametrize(("policy", "share"), [("s3fifo", 0.1), ("lfu", 0.01), ("lru", 1.0), ("random", 0.0)])
+def test_turnovers_tell_how_long_an_unused_newcomer_stays(policy: str, share: float) -> None:
+    engine = engine_of(limit_bytes=1 << 20, eviction=policy)
+    number = 0
+    while not engine.evicted:
+        engine.put(number % 4, key_of(number), value())
+        number += 1
+    engine.take_turnovers()
+    before = engine.evicted
+    for more in range(1_000):
+        engine.put(more % 4, key_of(number + more), value())
+    expected = (engine.evicted - before) / (share * engine.statistics().entries) if share else 0.0
+    assert engine.take_turnovers() == pytest.approx(expected)
+    assert engine.take_turnovers() == 0.0
+
+
+def test_the_group_that_evicts_fastest_tells_the_turnovers() -> None:
+    engine, space = engine_of(limit_bytes=1 << 20), prefix("web")
+    engine.set_groups([GroupSettings(space, "", 0.1)])
+    for number in range(100):
+        engine.put(number % 4, key_of(number), value())
+    for number in range(2_000):
+        engine.put(number % 4, space + key_of(number), value())
+    assert engine.evicted > 1_000
+    assert engine.take_turnovers() > 10
