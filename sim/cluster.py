@@ -133,7 +133,7 @@ class SimulatedCluster:
             world.recorder,
             _no_record,
         )
-        caller.requests = requests = Requests(options, caller.requests.client_id)
+        caller.requests = requests = Requests(options, caller.requests.next_id)
         return SimulatedClient(name, requests, caller, self._run_until_done, self._tell)
 
     # Time

@@ -60,6 +60,8 @@ SIMULATOR_WORLDLY = (
 FUNCTION_LINES_LIMIT = 70
 
 SCHEDULERS = {"anyio", "asyncio", "trio"}
+STARTS_ASYNCIO_TASKS = "dynacache.client.io.asynchronous.background"
+"""anyio has no way to start a task that outlives the one that started it."""
 WORLDLY_IMPORTS = {
     *("concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os", "pathlib", "platform"),
     *("resource", "secrets", "select", "selectors", "shutil", "signal", "socket", "ssl", "structlog", "subprocess"),
@@ -164,12 +166,13 @@ def simulator_imports(module: Module) -> list[str]:
 
 
 def schedulers_only_in_shells(module: Module) -> list[str]:
-    """Only the I/O shells import Trio and anyio, and nothing imports asyncio."""
+    """Only the I/O shells import Trio and anyio, and only `STARTS_ASYNCIO_TASKS` imports asyncio."""
     may = module.name.startswith("dynacache.") and module.package in SHELLS
     return [
         f"line {line}: imports {name.split('.')[0]}"
         for line, name in imported_names(module)
-        if name.split(".")[0] in SCHEDULERS and (not may or name.split(".")[0] == "asyncio")
+        if name.split(".")[0] in SCHEDULERS
+        and (not may or (name.split(".")[0] == "asyncio" and module.name != STARTS_ASYNCIO_TASKS))
     ]
 
 

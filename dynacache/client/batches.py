@@ -11,7 +11,7 @@ Why the calls themselves: an operation in a batch takes, means and returns what 
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.client.calls import Call
+from dynacache.client.calls import OPERATION_ID_AT, Call
 from dynacache.client.options import Duration, Options, checked_timeout_s
 from dynacache.client.results import Reply
 from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
@@ -31,7 +31,6 @@ from dynacache.wire.messages import (
 
 __all__ = ["batch_call"]
 
-_OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
 _KINDS: Final = frozenset({SET, DELETE, TOUCH, INCREMENT, CALL})
 _TIMEOUT: Final = 4
 _SHOWN_COUNT: Final = 3
@@ -80,7 +79,7 @@ def _item(call: Call[Any]) -> list[Any]:
         raise InvalidRequest("a batch takes operations that write one key")
     level_at = call.timeout_position - 1
     item[level_at] = item[call.timeout_position] = 0
-    if len(item) > (place := _OPERATION_ID_AT.get(item[0], len(item))):
+    if len(item) > (place := OPERATION_ID_AT.get(item[0], len(item))):
         item[place] = None
     while len(item) > level_at and not item[-1]:
         item.pop()

@@ -17,20 +17,22 @@ import attrs
 
 from dynacache.client.results import Decoder, Reply
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
-from dynacache.wire.messages import CALL, ERROR, SET
+from dynacache.parsing import Address
+from dynacache.wire.messages import CALL, DELETE, ERROR, INVALIDATE, SET
 
 if TYPE_CHECKING:
     from dynacache.client.routing import Endpoint
 
-__all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "Address", "Call", "chunks"]
+__all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "OPERATION_ID_AT", "Call", "chunks"]
 
-Address = tuple[str, int]
 ResultT = TypeVar("ResultT", covariant=True)
 
 BATCH_LIMIT_CALLS: Final = 1024
 """Calls that one caller has under way at a time; a longer pipeline is sent in several batches."""
 BATCH_LIMIT_BYTES: Final = 4 * 1024 * 1024
 """Payload bytes of one such batch; a single larger value is a batch of its own."""
+OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
+"""The position of the operation id, by message kind."""
 
 
 @attrs.define(eq=False)
@@ -71,6 +73,8 @@ class Call(Generic[ResultT]):
     """The first attempt of unknown fate: if no later one succeeds, this is what the caller must hear."""
     waiter: Any = None
     """What the shell waits on."""
+    patient: bool = False
+    """This attempt gets all the remaining time, because a retry would break the order on its key."""
 
     @property
     def failed(self) -> bool:
@@ -94,21 +98,24 @@ class Call(Generic[ResultT]):
 
 
 def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
-    """Cut calls into batches within the limits, each of at least one call, in order."""
-    if len(calls) <= BATCH_LIMIT_CALLS and sum(map(_payload_bytes, calls)) <= BATCH_LIMIT_BYTES:
-        if calls:
-            yield calls
-        return
+    """Split calls into consecutive batches within the limits.
+
+    An invalidation can affect any key, so it never shares a batch with other kinds of call.
+    """
     batch: list[Call[Any]] = []
-    batch_bytes = 0
+    batch_bytes, invalidating = 0, False
     for call in calls:
-        size = _payload_bytes(call)
-        if batch and (len(batch) == BATCH_LIMIT_CALLS or batch_bytes + size > BATCH_LIMIT_BYTES):
+        size, invalidates = _payload_bytes(call), call.message[0] == INVALIDATE
+        if batch and (
+            len(batch) == BATCH_LIMIT_CALLS or batch_bytes + size > BATCH_LIMIT_BYTES or invalidates != invalidating
+        ):
             yield batch
             batch, batch_bytes = [], 0
         batch.append(call)
         batch_bytes += size
-    yield batch
+        invalidating = invalidates
+    if batch:
+        yield batch
 
 
 def _payload_bytes(call: Call[Any]) -> int:

@@ -16,7 +16,7 @@ from dynacache.client.calls import Call
 from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key, listed
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, InvalidRequest
 
 __all__ = ["delete_calls", "found_values", "get_calls", "raise_failed", "set_calls"]
 
@@ -36,12 +36,14 @@ def get_calls(
 
 def set_calls(
     requests: Requests,
-    values: Mapping[Key, Any],
+    values: Mapping[Any, Any],
     ttl: Duration | None,
     level: LevelName | None,
     timeout: Duration | None,
 ) -> list[Call[Any]]:
     """One unconditional write for each key."""
+    if not hasattr(values, "items"):
+        raise InvalidRequest(f"values: got {type(values).__name__}, expected a mapping of keys to values")
     return [requests.set(key, value, ttl=ttl, level=level, timeout=timeout) for key, value in values.items()]
 
 

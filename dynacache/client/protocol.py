@@ -124,7 +124,7 @@ class ClientProtocol:
         hello, self._hello = self._hello, b""
         if hello or not self._queue or not self.initiator.done:
             return hello
-        queue = self._queue
+        queue = [packed for packed in self._queue if packed]
         if self._has_write or now_s >= self._ask_s:
             self._has_write = False
             if self._node_ahead_ms is not None:
@@ -173,9 +173,12 @@ class ClientProtocol:
         expired = []
         deadlines = self._deadlines
         while deadlines and deadlines[0][0] <= now_s:
-            token = self._pending.pop(heapq.heappop(deadlines)[1], None)
+            request_id = heapq.heappop(deadlines)[1]
+            token = self._pending.pop(request_id, None)
             if token is not None:
                 expired.append(token)
+                if request_id > self._last_handed_id:
+                    self._unqueue(request_id)
         return expired
 
     def end(self) -> tuple[list[Any], list[Any]]:
@@ -187,6 +190,15 @@ class ClientProtocol:
         unknown = [token for request_id, token in pending.items() if request_id <= self._last_handed_id]
         unsent = [token for request_id, token in pending.items() if request_id > self._last_handed_id]
         return unknown, unsent
+
+    def _unqueue(self, request_id: int) -> None:
+        """Drop an expired request that was not sent: its retry, or a later write, may already be on its way."""
+        index = request_id - self._last_handed_id - 1
+        self._queued_bytes -= len(self._queue[index])
+        self._queue[index] = b""
+        if not self._queued_bytes:
+            self._queue.clear()
+            self._last_handed_id = self._last_id
 
     def _greet(self, message: Message) -> None:
         self._hello = frame_of_messages(self.initiator.receive(message))

@@ -18,13 +18,12 @@ everywhere. While no node fails, all clients ask the same coordinator for a key,
 
 import itertools
 import math
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 import attrs
 
 from dynacache.client import results
-from dynacache.client.addresses import parse_addresses
 from dynacache.client.calls import Call
 from dynacache.client.compression import compress
 from dynacache.client.invalidations import appendix
@@ -34,6 +33,7 @@ from dynacache.client.single_key import SingleKey
 from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
+from dynacache.parsing import parse_addresses
 from dynacache.types import Level
 from dynacache.wire.messages import (
     COMMAND,
@@ -79,16 +79,23 @@ def _timeout_s(timeout: Duration | None) -> float | None:
     return None if timeout is None else checked_timeout_s(timeout)
 
 
+def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
+    if not isinstance(source, bytes):
+        return source
+    sequence = itertools.count()
+    return lambda: source + next(sequence).to_bytes(8, "big")
+
+
 @attrs.define(eq=False)
 class Requests(SingleKey):
-    """Builds calls for one client, in one namespace. ``client_id`` (8 random bytes) makes its operation ids its own;
-    ``compressions`` is what the cluster says of namespaces (`client/routing.py`)."""
+    """Builds the calls of one client in one namespace."""
 
     options: Options
-    client_id: bytes
+    next_id: Callable[[], bytes] = attrs.field(converter=_id_source, repr=False)
+    """Returns a new operation id. Given a client id instead, ids are that plus a counter."""
     namespace: str = attrs.field(default=DEFAULT, converter=check_name)
     compressions: Mapping[str, str] = attrs.field(factory=dict, repr=False)
-    _sequence: Iterator[int] = attrs.field(factory=itertools.count, repr=False)
+    """Compression by namespace, kept current by the router."""
     head: bytes = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -98,13 +105,13 @@ class Requests(SingleKey):
     def of_namespace(self, name: str) -> "Requests":
         """Return what builds the same client's calls in another namespace; raises InvalidRequest for a name that is
         none."""
-        return Requests(self.options, self.client_id, name, self.compressions, self._sequence)
+        return attrs.evolve(self, namespace=name)
 
     def _key(self, key: Key) -> bytes:
         return encode_key(key, self.head)
 
     def _operation_id(self) -> bytes:
-        return self.client_id + next(self._sequence).to_bytes(8, "big")
+        return self.next_id()
 
     def _read(
         self,
@@ -324,7 +331,7 @@ class Requests(SingleKey):
         """
         call: Call[Any] = Call([REPORT, 0, topic, argument], _NO_TIMEOUT, None, results.read_report, True, False)
         call.timeout_s = _timeout_s(timeout)
-        call.address = None if address is None else parse_addresses(address)[0]
+        call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
         return call
 
     def command(
@@ -344,7 +351,7 @@ class Requests(SingleKey):
         """
         message = [COMMAND, 0, name, None if arguments is None else dict(arguments)]
         call: Call[Any] = Call(message, _NO_TIMEOUT, None, results.read_report, True, True, _timeout_s(timeout))
-        call.address = None if address is None else parse_addresses(address)[0]
+        call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
         return call
 
     def settings(self, *, timeout: Duration | None = None) -> Call[Any]:

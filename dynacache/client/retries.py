@@ -1,29 +1,24 @@
-"""Whether a call that failed is tried again, when, and what the caller hears when it is not.
+"""Decides whether and when a failed call is retried, and which error the caller gets if it is not.
 
-What: `settle` looks at one finished attempt. It either ends the call or says after how many seconds the next attempt
-may start; `attempt_deadline_s` says how long one attempt may take.
+A call whose outcome is unknown is retried only if it is ``repeatable``. A write with any attempt of unknown outcome
+never ends with an error that says nothing was changed. Retries stop at the caller's deadline or the attempt limit.
 
-Invariants: a call whose attempt has an unknown outcome is tried again only if it is `repeatable`. Retries never pass
-the caller's deadline nor `attempts_limit`. A call that changes something and had any attempt of unknown outcome never
-ends with an error that says "nothing was changed".
-
-Why: `definite` of the error tree carries the whole decision (errors.py), so no list of retryable
-commands can drift from what the nodes promise. Delays are drawn between half and the whole of an exponential backoff,
-so that callers refused together do not come back together; a node that refused or fell silent is left for another one
-at once, without delay, the first time. An attempt of a repeatable call gets a slice of the time that is left, so that a
-node that hangs costs a second and not the caller's whole patience; other calls have no second attempt to save time for.
+Delays are drawn between half and all of an exponential backoff, so that callers refused together do not return
+together. The first retry after a node fails goes to another node at once. An attempt of a repeatable call gets only
+part of the remaining time, so a node that hangs costs a second and not the whole timeout.
 """
 
 import random
-from collections.abc import Iterable
+from collections.abc import Sequence
 from typing import Any
 
 import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.options import seconds_of
+from dynacache.client.ordering import keep_order
 from dynacache.client.results import error_of
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING
+from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Misdirected
 from dynacache.errors import (
     ClockUnsafe,
     DynacacheError,
@@ -38,87 +33,103 @@ from dynacache.errors import (
     UncertainError,
 )
 
-__all__ = ["RetryPolicy", "attempt_deadline_s", "settle", "settle_all"]
+__all__ = ["RetryPolicy", "attempt_deadline_s", "give_up", "settle", "settle_all"]
 
 
 @attrs.frozen
 class RetryPolicy:
-    """Limits of retries."""
+    """How a client retries. Pass one as ``retries=``. Durations are seconds or timedeltas."""
 
     attempts_limit: int = 10
-    """Attempts of one call, the first included."""
+    """Maximum attempts per call, including the first."""
     attempt_timeout_s: float = attrs.field(default=1.0, converter=seconds_of)
-    """Longest time given to one attempt of a call that may be repeated."""
+    """Timeout for connecting to a node, and for one attempt of a call that is safe to repeat."""
     backoff_first_s: float = attrs.field(default=0.02, converter=seconds_of)
-    """Delay before the second attempt at the cluster; doubles at each further one."""
+    """Initial delay between attempts. It doubles with each attempt."""
     backoff_longest_s: float = attrs.field(default=1.0, converter=seconds_of)
-    """Longest delay between attempts."""
+    """Maximum delay between attempts."""
+    fail_fast: bool = False
+    """When connecting fails, try each other address once without delay, then give up."""
 
 
 def attempt_deadline_s(call: Call[Any], policy: RetryPolicy, now_s: float) -> float:
-    """When the attempt that starts now is given up (monotonic seconds)."""
-    if not call.repeatable or call.attempts + 1 >= policy.attempts_limit:
+    """Return when an attempt that starts now times out, in monotonic seconds."""
+    if not call.repeatable or call.patient or call.attempts + 1 >= policy.attempts_limit:
         return call.deadline_s
     return now_s + min(policy.attempt_timeout_s, (call.deadline_s - now_s) / 2)
 
 
 def settle(call: Call[Any], policy: RetryPolicy, now_s: float, random_source: random.Random) -> float | None:
-    """Judge an attempt: None when the call has ended (``call.error`` is final), else seconds until the next attempt."""
-    error = call.error
-    if error is None:
-        assert call.reply is not None
-        error = error_of(call.reply)
-        if error is None:
-            return None
-    call.attempts += 1
-    _hold_against_endpoint(call, error, now_s)
-    if call.changes and not error.definite and call.uncertain is None:
-        call.uncertain = error
-    delay_s = _delay_s(call, policy, error, random_source)
-    if delay_s is None or now_s + delay_s >= call.deadline_s:
-        call.error = _final(call, error)
-        return None
-    if call.endpoint is not None:
-        call.tried = (*call.tried, call.endpoint)
-    call.reply = call.error = None
-    return delay_s
+    """Handle the end of an attempt. Return the seconds until the next one, or None if the call is finished."""
+    again, delay_s = settle_all((call,), policy, now_s, random_source)
+    return delay_s if again else None
 
 
 def settle_all(
-    calls: Iterable[Call[Any]], policy: RetryPolicy, now_s: float, random_source: random.Random
+    calls: Sequence[Call[Any]], policy: RetryPolicy, now_s: float, random_source: random.Random, addresses: int = 1
 ) -> tuple[list[Call[Any]], float]:
-    """Judge one attempt of each call: the calls to try again, and the seconds until that is right for all of them."""
-    again = []
-    longest_s = 0.0
+    """Handle the end of one attempt of every call in a batch. Return the calls to send again, in order, and the delay.
+
+    ``addresses`` is the number of addresses that the client knows.
+    """
+    delays: dict[Call[Any], float] = {}
     for call in calls:
-        delay_s = settle(call, policy, now_s, random_source)
-        if delay_s is not None:
-            again.append(call)
-            longest_s = max(longest_s, delay_s)
-    return again, longest_s
+        error = call.error = call.error or (None if call.reply is None else error_of(call.reply))
+        if error is not None:
+            _record_failure(call, error, now_s)
+            delay_s = _delay_s(call, policy, error, random_source, addresses)
+            if delay_s is not None and now_s + delay_s < call.deadline_s:
+                delays[call] = delay_s
+    retries = set(delays)
+    if retries:
+        keep_order(calls, retries, now_s)
+    for call in calls:
+        if call in retries:
+            _prepare_retry(call)
+        elif call.error is not None:
+            give_up(call, call.error)
+    again = [call for call in calls if call in retries]
+    return again, max((delays.get(call, 0.0) for call in again), default=0.0)
 
 
-def _final(call: Call[Any], error: DynacacheError) -> DynacacheError:
-    """What the caller hears: an attempt of unknown outcome outweighs later refusals."""
-    if call.uncertain is None or not error.definite:
-        return error
-    call.uncertain.add_note(f"a later attempt was refused: {error}")
-    return call.uncertain
+def give_up(call: Call[Any], error: DynacacheError) -> None:
+    """Finish a call with an error. An earlier attempt of unknown outcome outweighs a later refusal."""
+    if call.uncertain is not None and error.definite:
+        call.uncertain.add_note(f"a later attempt was refused: {error}")
+        error = call.uncertain
+    call.error = error
 
 
-def _hold_against_endpoint(call: Call[Any], error: DynacacheError, now_s: float) -> None:
-    """Count what says that the node, not the request, is unwell; the shell counts failures to connect."""
+def _record_failure(call: Call[Any], error: DynacacheError, now_s: float) -> None:
+    """Count the attempt, and hold it against the endpoint if the node is at fault. Links count failures to connect."""
+    call.attempts += 1
+    if call.changes and not error.definite and call.uncertain is None:
+        call.uncertain = error
     if call.endpoint is None:
         return
     if isinstance(error, NotReady | ClockUnsafe):
         call.endpoint.failed(now_s, FAILURES_BEFORE_AVOIDING)
     elif call.reply is None and isinstance(error, UncertainError):
+        call.endpoint.silent = True
         call.endpoint.failed(now_s)
 
 
-def _delay_s(call: Call[Any], policy: RetryPolicy, error: DynacacheError, random_source: random.Random) -> float | None:
+def _prepare_retry(call: Call[Any]) -> None:
+    if call.endpoint is not None:
+        if not isinstance(call.error, Misdirected):
+            call.tried = (*call.tried, call.endpoint)
+        elif call.address is not None:
+            call.address = call.endpoint.address
+    call.reply = call.error = None
+
+
+def _delay_s(
+    call: Call[Any], policy: RetryPolicy, error: DynacacheError, random_source: random.Random, addresses: int
+) -> float | None:
     if call.once or call.attempts >= policy.attempts_limit or not _may_repeat(call, error):
         return None
+    if policy.fail_fast and call.reply is None and type(error) is UnavailableError:
+        return 0.0 if call.address is None and len({*call.tried, call.endpoint}) < addresses else None
     if call.attempts == 1 and not isinstance(error, NotEnoughReplicas | Overloaded | JustInvalidated):
         return 0.0
     backoff_s = min(policy.backoff_first_s * 2.0 ** (call.attempts - 1), policy.backoff_longest_s)
@@ -126,8 +137,7 @@ def _delay_s(call: Call[Any], policy: RetryPolicy, error: DynacacheError, random
 
 
 def _may_repeat(call: Call[Any], error: DynacacheError) -> bool:
-    """A ProtocolError comes from a connection that could not be used; another node may be of our cluster and mind.
-    Where there was no room there is none a moment later."""
+    """A ProtocolError concerns one connection, so another node may do. A full node will still be full."""
     if isinstance(error, OutOfMemory | ReplicasFull):
         return False
     return isinstance(error, UnavailableError | ProtocolError) if error.definite else call.repeatable

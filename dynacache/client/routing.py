@@ -1,19 +1,15 @@
-"""Which node a request goes to.
+"""Chooses the node that a request goes to.
 
-What: a `Router` knows the seeds and, once a node has pushed its topology, every member, its state, and the owners of
-each partition. `choose` names the endpoint to ask next.
+A `Router` knows the configured addresses (seeds) and, once a node has pushed its topology, every member and the owners
+of each partition. It prefers the first reachable owner of a key, which saves a hop and lets a client read where it
+wrote. A read that may be stale rotates among the owners. When nothing better is left, failed and dead nodes are tried
+too: routing never refuses. Member tables merge, so pushes from several nodes may arrive in any order.
 
-Invariants: an owner that can be reached is preferred to any other node, and among owners the first in preference order,
-so that all clients meet at one coordinator and a client reads where it wrote; a read that may be stale goes round the
-owners instead. An endpoint that failed `FAILURES_BEFORE_AVOIDING` times in a row is avoided for 1 s, doubling
-to 10 s, and then tried by one request at a time until an answer comes. When nothing better is left, avoided and dead
-nodes are asked after all: routing never refuses. Member tables merge, so pushes from several nodes may come in any
-order.
+A seed is used for the node that answered there, because it may be the only way to reach that node (NAT, port mapping).
+If another node answers there later, the seed is a load balancer, and the node's advertised address takes over.
 
-Why: each coordinator that is not an owner costs a hop, and two coordinators for one key can mint concurrent versions.
-The client's own failure accrual reacts within a request's time, long before the membership protocol has made up its
-mind; what the client sees counts more than what it is told, so a connection that answers is used although its node is
-said to be dead.
+Nodes of another cluster are refused, with one exception: when no member can be reached, a seed decides again which
+cluster the client uses. That is how a client survives the restart of every node. Pinning a cluster id disables it.
 """
 
 from collections.abc import Sequence
@@ -24,8 +20,9 @@ import attrs
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState, MemberTable
-from dynacache.errors import InvalidRequest, ProtocolError
+from dynacache.errors import ClusterMismatch, InvalidRequest, ProtocolError, UnavailableError
 from dynacache.namespaces.names import DEFAULT, FACTOR_LIMIT, check_name, prefix, with_factor
+from dynacache.parsing import Address, format_address
 from dynacache.types import MEMBER_STOPPING
 
 if TYPE_CHECKING:
@@ -37,12 +34,10 @@ __all__ = [
     "FAILURES_BEFORE_AVOIDING",
     "MEMBER_ALIVE",
     "PROBE_S",
-    "Address",
     "Endpoint",
+    "Misdirected",
     "Router",
 ]
-
-Address = tuple[str, int]
 
 FAILURES_BEFORE_AVOIDING: Final = 3
 AVOID_FIRST_S: Final = 1.0
@@ -54,83 +49,104 @@ MEMBER_ALIVE: Final = 0
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
 
 
+class Misdirected(UnavailableError):
+    """A connection meant for one node reached another. Nothing was sent, and the endpoint now has a better address."""
+
+
 @attrs.define(eq=False)
 class Endpoint:
-    """One address, with what this client has seen of it."""
+    """An address and its health as this client has seen it.
+
+    After `FAILURES_BEFORE_AVOIDING` failures in a row it is avoided for 1 s, doubling to 10 s, and then probed by one
+    request at a time. This reacts long before the membership protocol does, and counts for more: a connection that
+    answers is used even if its node is reported dead.
+    """
 
     address: Address
     node_id: str | None = None
-    """Who answers there, as told by the hello or the member table."""
+    """The node at this address, according to the handshake or the member table."""
     alive: bool = True
-    """What the cluster says of it."""
+    """The cluster's opinion of the node."""
     connections: int = 0
-    """Connections that are open now, their hello done; counted by the shell."""
+    """Open connections that have completed the handshake."""
     failures: int = 0
-    """Failures since the last answer."""
+    """Failures since the last reply."""
     avoided_until_s: float = 0.0
     avoided_for_s: float = 0.0
     probed_until_s: float = 0.0
+    silent: bool = False
+    """A request has gone unanswered since the last reply, so open connections may be dead."""
+    shared: bool = False
+    """Different nodes answer at this address."""
 
     def usable(self, now_s: float) -> bool:
-        """Whether a request sent there now has good prospects."""
+        """Return whether a request sent now is likely to be served."""
         if self.failures:
             return self.avoided_until_s <= now_s and self.alive
         return self.alive or self.connections > 0
 
     def answered(self) -> None:
-        """An answer came: all is well again."""
+        """Record a reply, which clears all failures."""
         self.failures = 0
+        self.silent = False
         self.avoided_until_s = self.avoided_for_s = self.probed_until_s = 0.0
 
     def failed(self, now_s: float, weight: int = 1) -> None:
-        """A request failed; with a weight of `FAILURES_BEFORE_AVOIDING`, the endpoint is certainly of no use now.
-
-        What fails while the endpoint is avoided belongs to the same trouble and does not lengthen it.
-        """
+        """Record a failure. Failures while the endpoint is avoided do not lengthen that period."""
         self.failures += weight
         if self.failures >= FAILURES_BEFORE_AVOIDING and self.avoided_until_s <= now_s:
             self.avoided_for_s = min(max(2 * self.avoided_for_s, AVOID_FIRST_S), AVOID_LONGEST_S)
             self.avoided_until_s = now_s + self.avoided_for_s
 
     def __str__(self) -> str:
-        host, port = self.address
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        return format_address(*self.address)
 
 
 @attrs.define(eq=False)
 class Router:
-    """The client's picture of the cluster."""
+    """The client's view of the cluster."""
 
+    pinned_cluster_id: bytes = b""
+    """The only cluster to accept; empty for whichever the seeds lead to."""
+    compressions: dict[str, str] = attrs.field(factory=dict)
+    """Compression by namespace. Updated in place, because request builders share it."""
     endpoints: dict[Address, Endpoint] = attrs.field(factory=dict, init=False)
-    """Every address known: seeds as given, and the members."""
+    """Seeds and members."""
     table: MemberTable | None = attrs.field(default=None, init=False)
-    compressions: dict[str, str] = attrs.field(factory=dict, init=False)
-    """How large values are compressed, by namespace; one object for the router's life."""
+    seeds: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
     _factors: dict[bytes, int] = attrs.field(factory=dict, init=False)
-    """Replication factors of namespaces that have one of their own, by what their qualified keys begin with."""
-    _seeds: tuple[Endpoint, ...] = attrs.field(init=False)
-    _states: dict[str, int] = attrs.field(factory=dict, init=False)
+    """Replication factors of the namespaces that set one, by key prefix."""
     _by_node: dict[str, Endpoint] = attrs.field(factory=dict, init=False)
     _partitions: list[tuple[Endpoint, ...]] = attrs.field(factory=list, init=False)
     _shift: int = attrs.field(default=0, init=False)
     _members: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
     _others: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
-    """Seeds that are not known to be members; all there is before the first topology."""
+    """Seeds that are not known to be members."""
     _turn: int = attrs.field(default=0, init=False)
 
     @classmethod
-    def from_seeds(cls, addresses: Sequence[Address]) -> "Router":
-        """A router that knows nothing but where to ask first."""
-        router = cls()
-        router._seeds = router._others = tuple(router._endpoint(address) for address in dict.fromkeys(addresses))
+    def from_seeds(cls, addresses: Sequence[Address], pinned_cluster_id: bytes = b"") -> "Router":
+        """Return a router that knows only where to connect first."""
+        router = cls(pinned_cluster_id)
+        router.seeds = router._others = tuple(router.endpoint_at(address) for address in dict.fromkeys(addresses))
+        return router
+
+    def copy(self) -> "Router":
+        """Return a router with the same topology and no connections or failures, for a forked process."""
+        router = Router.from_seeds([seed.address for seed in self.seeds], self.pinned_cluster_id)
+        router.compressions, router._factors = self.compressions, self._factors
+        for seed, original in zip(router.seeds, self.seeds, strict=True):
+            seed.node_id, seed.shared = original.node_id, original.shared
+        router._rebuild(self.table)
         return router
 
     def choose(
         self, key: bytes | None, spread: bool, now_s: float, tried: tuple[Endpoint, ...] = (), probe: bool = True
     ) -> Endpoint:
-        """The endpoint to ask now; ``tried`` ones only when nothing else is left.
+        """Return the best endpoint for a key; a ``tried`` one only when nothing else is left.
 
-        ``probe`` allows the call to be the one that tries an endpoint after its time of avoidance.
+        ``probe`` lets the call test an endpoint that stopped answering on a connection that is still open. That is
+        unsafe for a call that cannot be repeated. Any call may test the others, since they fail with nothing sent.
         """
         owners: tuple[Endpoint, ...] = ()
         if key is not None and self._partitions:
@@ -145,9 +161,9 @@ class Router:
         return self._choose_slowly(owners, now_s, tried, probe)
 
     def choose_for(self, call: "Call[Any]", now_s: float) -> Endpoint:
-        """The endpoint to ask for a call now."""
+        """Return the best endpoint for a call."""
         if call.address is not None:
-            return self._endpoint(call.address)
+            return self.endpoint_at(call.address)
         if call.partition is not None:
             return self._choose_slowly(self.owners_of(call.partition), now_s, call.tried, call.repeatable)
         return self.choose(call.key, call.spread, now_s, call.tried, call.repeatable)
@@ -172,7 +188,7 @@ class Router:
     @property
     def nodes(self) -> tuple[Endpoint, ...]:
         """Every member; the seeds before the first topology."""
-        return self._members if self.table is not None else self._seeds
+        return self._members if self.table is not None else self.seeds
 
     def _choose_slowly(
         self, owners: tuple[Endpoint, ...], now_s: float, tried: tuple[Endpoint, ...], probe: bool
@@ -187,7 +203,7 @@ class Router:
                 continue
             if endpoint.failures < FAILURES_BEFORE_AVOIDING:
                 return endpoint
-            if probe and endpoint.probed_until_s <= now_s:
+            if (probe or not (endpoint.silent and endpoint.connections)) and endpoint.probed_until_s <= now_s:
                 endpoint.probed_until_s = now_s + PROBE_S
                 return endpoint
         last_tried = {endpoint: position for position, endpoint in enumerate(tried)}
@@ -201,75 +217,125 @@ class Router:
         )
 
     @property
-    def cluster_id(self) -> bytes:
-        """The cluster this client belongs to, empty before the first topology; no node of another one is accepted."""
-        return b"" if self.table is None else self.table.cluster_id
+    def lost(self) -> bool:
+        """Whether no member is known to be reachable."""
+        return all(member.failures >= FAILURES_BEFORE_AVOIDING or not member.alive for member in self._members)
+
+    def expected_cluster(self, endpoint: Endpoint | None) -> bytes:
+        """Return the id of the cluster that a node at this endpoint must belong to; empty for any."""
+        if self.pinned_cluster_id or self.table is None:
+            return self.pinned_cluster_id
+        return b"" if endpoint in self.seeds and self.lost else self.table.cluster_id
 
     def endpoint_at(self, address: Address) -> Endpoint:
-        """The endpoint of an address that the caller insists on."""
-        return self._endpoint(address)
-
-    def learn_node(self, endpoint: Endpoint, node_id: str) -> None:
-        """The hello told who answers at an endpoint: this address works, so it is the one to use for that node."""
-        endpoint.node_id = node_id
-        if self._by_node.get(node_id, endpoint) is not endpoint:
-            self._rebuild()
-
-    def update(self, table: Any, states: Any, now_s: float, compressions: Any = None, factors: Any = None) -> None:
-        """Take a pushed topology (wire forms), and what it says of namespaces; raises ProtocolError if it is malformed
-        or of another cluster."""
-        try:
-            told = MemberTable.from_wire(table)
-            merged = told if self.table is None else self.table.merge(told)
-        except (ValueError, TypeError) as error:
-            raise ProtocolError(f"a malformed topology: {error}") from error
-        if not isinstance(states, dict):
-            raise ProtocolError("a malformed topology: the states of the members are a map")
-        changed = self.table is None or merged.digest != self.table.digest
-        self.table = merged
-        self._states = states
-        if changed:
-            self._rebuild()
-        self._apply_states(now_s)
-        self.compressions.clear()
-        if isinstance(compressions, dict):
-            known = ((name, how) for name, how in compressions.items() if isinstance(name, str) and how == "zstandard")
-            self.compressions.update(known)
-        self._factors.clear()
-        if isinstance(factors, dict):
-            for name, factor in factors.items():
-                if type(factor) is int and 0 < factor <= FACTOR_LIMIT and _is_name(name):
-                    self._factors[prefix(name)] = factor
-
-    def _endpoint(self, address: Address) -> Endpoint:
+        """Return the endpoint of an address, creating it if necessary."""
         endpoint = self.endpoints.get(address)
         if endpoint is None:
             endpoint = self.endpoints[address] = Endpoint(address)
         return endpoint
 
-    def _rebuild(self) -> None:
-        """Members, owners and the order of the rest, after the table or an address changed."""
-        if self.table is None:
+    def greeted(self, endpoint: Endpoint, dialled: Address, cluster_id: bytes, node_id: str) -> None:
+        """Take the identity from a handshake, before any request is sent. Raises ClusterMismatch or Misdirected."""
+        if cluster_id and self._is_new_cluster(endpoint, cluster_id):
+            self._forget_cluster()
+        if endpoint.shared or endpoint.node_id == node_id:
             return
-        works = {seed.node_id: seed for seed in self._seeds if seed.failures < FAILURES_BEFORE_AVOIDING}
-        by_node: dict[str, Endpoint] = {}
-        for node_id, entry in self.table.entries.items():
-            if entry.state not in _GONE:
-                endpoint = by_node[node_id] = works.get(node_id) or self._endpoint((entry.host, entry.port))
-                endpoint.node_id = node_id
-        placement = Placement.from_table(self.table)
-        self._by_node = by_node
-        self._partitions = [tuple(by_node[owner] for owner in owners) for owners in placement.owners_by_partition]
-        self._shift = placement.shift
-        self._members = tuple(dict.fromkeys(by_node.values()))
-        self._others = tuple(seed for seed in self._seeds if seed not in self._members)
-        self.endpoints = {endpoint.address: endpoint for endpoint in (*self._members, *self._others)}
+        if endpoint.node_id is not None and dialled != endpoint.address:
+            raise Misdirected(f"{format_address(*dialled)} leads to more than one node")
+        if endpoint.node_id is not None and endpoint in self.seeds and not self._is_advertised(dialled):
+            self._mark_shared(endpoint)
+            return
+        endpoint.node_id = node_id
+        if self._by_node.get(node_id, endpoint) is not endpoint:
+            self._rebuild(self.table)
 
-    def _apply_states(self, now_s: float) -> None:
+    def update(
+        self,
+        table: Any,
+        states: Any,
+        now_s: float,
+        compressions: Any = None,
+        factors: Any = None,
+        source: Endpoint | None = None,
+    ) -> None:
+        """Take a pushed topology in wire form. Raises ProtocolError if it is malformed or from another cluster."""
+        if not isinstance(states, dict):
+            raise ProtocolError("malformed topology: member states must be a map")
+        try:
+            pushed = MemberTable.from_wire(table)
+            if self._is_new_cluster(source, pushed.cluster_id):
+                self._forget_cluster(keep=source)
+            merged = pushed if self.table is None else self.table.merge(pushed)
+        except (ValueError, TypeError) as error:
+            raise ProtocolError(f"malformed topology: {error}") from error
+        if self.table is None or merged.digest != self.table.digest:
+            self._rebuild(merged)
+        self._apply_states(states, now_s)
+        self.compressions.clear()
+        if isinstance(compressions, dict):
+            known = ((name, how) for name, how in compressions.items() if isinstance(name, str) and how == "zstandard")
+            self.compressions.update(known)
+        self._factors = {
+            prefix(name): factor
+            for name, factor in (factors.items() if isinstance(factors, dict) else ())
+            if type(factor) is int and 0 < factor <= FACTOR_LIMIT and _is_name(name)
+        }
+
+    def _is_new_cluster(self, endpoint: Endpoint | None, cluster_id: bytes) -> bool:
+        """Return whether this cluster replaces the known one. Raises ClusterMismatch if it is not acceptable."""
+        expected = self.expected_cluster(endpoint)
+        if expected and expected != cluster_id:
+            raise ClusterMismatch(f"{endpoint} belongs to cluster {cluster_id.hex()}, expected {expected.hex()}")
+        return self.table is not None and self.table.cluster_id != cluster_id
+
+    def _forget_cluster(self, keep: Endpoint | None = None) -> None:
+        """Go back to the seeds. ``keep`` is one whose node name is already that of the new cluster."""
+        for seed in self.seeds:
+            seed.answered()
+            seed.alive = True
+            if seed is not keep:
+                seed.node_id = None
+        self.endpoints = {seed.address: seed for seed in self.seeds}
+        self.table, self._by_node, self._partitions, self._members, self._others = None, {}, [], (), self.seeds
+
+    def _is_advertised(self, address: Address) -> bool:
+        return self.table is not None and any((e.host, e.port) == address for e in self.table.entries.values())
+
+    def _mark_shared(self, seed: Endpoint) -> None:
+        """Stop using a seed for one node. The node keeps its endpoint, and so its connections and subscriptions."""
+        if self.table is None or seed.node_id is None or self._by_node.get(seed.node_id) is not seed:
+            seed.node_id, seed.shared = None, True
+            return
+        entry, fresh = self.table.entries[seed.node_id], Endpoint(seed.address, shared=True)
+        self.seeds = tuple(fresh if each is seed else each for each in self.seeds)
+        seed.address = entry.host, entry.port
+        self.endpoints[seed.address] = seed
+        self._rebuild(self.table)
+        raise Misdirected(f"{fresh} leads to more than one node")
+
+    def _rebuild(self, table: MemberTable | None) -> None:
+        """Derive the routes from a table. It is stored last, so that an interrupted update is done again."""
+        if table is None:
+            return
+        works = {seed.node_id: seed for seed in self.seeds if seed.failures < FAILURES_BEFORE_AVOIDING}
+        by_node: dict[str, Endpoint] = {}
+        for node_id, entry in table.entries.items():
+            if entry.state not in _GONE:
+                endpoint = by_node[node_id] = works.get(node_id) or self.endpoint_at((entry.host, entry.port))
+                endpoint.node_id = node_id
+        placement = Placement.from_table(table)
+        partitions = [tuple(by_node[owner] for owner in owners) for owners in placement.owners_by_partition]
+        self._by_node, self._partitions, self._shift = by_node, partitions, placement.shift
+        self._members = tuple(dict.fromkeys(by_node.values()))
+        self._others = tuple(seed for seed in self.seeds if seed not in self._members)
+        self.endpoints = {endpoint.address: endpoint for endpoint in (*self._members, *self._others)}
+        self.table = table
+
+    def _apply_states(self, states: dict[str, int], now_s: float) -> None:
         for node_id, endpoint in self._by_node.items():
-            state = self._states.get(node_id, MEMBER_ALIVE)
+            state = states.get(node_id, MEMBER_ALIVE)
             if state == MEMBER_STOPPING:
-                # It says so itself, and refuses: as good as an answer of that kind. Others still call it alive.
+                # Only the node itself reports this. Treat it as a refusal, because others still call it alive.
                 endpoint.failed(now_s, FAILURES_BEFORE_AVOIDING)
                 continue
             alive = state == MEMBER_ALIVE

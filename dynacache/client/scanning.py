@@ -94,7 +94,10 @@ def qualified_prefix(head: bytes, prefix: bytes) -> bytes:
 
 def prefix_bytes(name: str, value: object) -> bytes:
     """Return the bytes of a prefix or a pattern. Raises InvalidRequest that names it."""
-    encoded = value.encode() if isinstance(value, str) else value
+    try:
+        encoded = value.encode() if isinstance(value, str) else value
+    except UnicodeEncodeError as error:
+        raise InvalidRequest(f"{name}: text must be valid Unicode, got {ascii(value)[:80]}") from error
     if not isinstance(encoded, bytes) or len(encoded) > USER_KEY_LIMIT_BYTES:
         raise InvalidRequest(
             f"{name}: got {value!r:.80}, expected str or bytes of at most {USER_KEY_LIMIT_BYTES} bytes"

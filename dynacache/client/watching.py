@@ -21,8 +21,8 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.results import Reply
-from dynacache.client.routing import Endpoint
+from dynacache.client.results import Reply, read_pong
+from dynacache.client.routing import Endpoint, Misdirected
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
 from dynacache.client.values import Key
 from dynacache.errors import (
@@ -34,10 +34,11 @@ from dynacache.errors import (
     UncertainError,
 )
 from dynacache.types import KeyChange
-from dynacache.wire.messages import EVENTS, HAPPENED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.wire.messages import EVENTS, HAPPENED, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 
 __all__ = [
     "FAREWELL_S",
+    "LOOK_S",
     "POLL_WAIT_S",
     "RETRY_FIRST_S",
     "RETRY_LONGEST_S",
@@ -46,6 +47,7 @@ __all__ = [
     "EventsLost",
     "KeyEvent",
     "Watch",
+    "rediscovery",
     "watch",
 ]
 
@@ -56,6 +58,8 @@ RETRY_FIRST_S: Final = 0.2
 """Pause after a node could not be reached; doubles at each repetition."""
 
 RETRY_LONGEST_S: Final = 5.0
+LOOK_S: Final = 0.5
+"""How often a subscription checks who the members are."""
 FAREWELL_S: Final = 1.0
 """The longest that closing a subscription waits for the nodes to know."""
 _ANSWER_S: Final = 2.0
@@ -110,6 +114,11 @@ def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -
     return Watch(head, qualified_prefix(head, plain), wanted)
 
 
+def rediscovery(timeout_s: float) -> Call[bool]:
+    """Return a ping to send while no member is reachable. It may go to a seed, which conversations never would."""
+    return Call([PING, 0], 0, None, read_pong, False, False, timeout_s, once=True)
+
+
 @attrs.define(eq=False)
 class Conversation:
     """One node, and how far it has told us. ``late``: it may have had something to tell before we first asked."""
@@ -158,6 +167,8 @@ class Conversation:
             reply = call.result(wall_ms)
         except InvalidRequest:
             raise
+        except Misdirected:
+            return []
         except DynacacheError as error:
             self.failure = error
             self.pause_s = min(max(2 * self.pause_s, RETRY_FIRST_S), RETRY_LONGEST_S)

@@ -59,6 +59,7 @@ class _Link:
     """One stream to one node; the ``state`` of its ``End``."""
 
     endpoint: Endpoint
+    dialled: Address
     protocol: ClientProtocol
     end: End | None = None
     closed: bool = False
@@ -260,7 +261,7 @@ class SimClient:
             return
         if not was_ready and protocol.ready:
             link.endpoint.connections += 1
-            self._learn(link)
+            self._learn(link, greeted=True)
         if answered and link.endpoint.failures:
             link.endpoint.answered()
         for running, reply in answered:
@@ -278,8 +279,8 @@ class SimClient:
         self._nonces += 1
         bits = self.draws.stream("nonce", self.name, self._nonces).bits
         nonce = b"".join(bits().to_bytes(8, "big") for _ in range(NONCE_BYTES // 8))
-        initiator = Initiator(Role.CLIENT, self.router.cluster_id, "", self.secret, nonce)
-        link = self._links[endpoint] = _Link(endpoint, ClientProtocol(initiator))
+        initiator = Initiator(Role.CLIENT, self.router.expected_cluster(endpoint), "", self.secret, nonce)
+        link = self._links[endpoint] = _Link(endpoint, endpoint.address, ClientProtocol(initiator))
         self.network.dial(self, endpoint.address, "CLIENT", lambda end: self._established(link, end))
         self.heap.after(self.policy.attempt_timeout_s, self._check_open, link)
         return link
@@ -313,16 +314,16 @@ class SimClient:
         if expired and link.protocol.ready and not link.closed and now_s - link.protocol.heard_s > _SILENCE_LIMIT_S:
             self._lose(link, ConnectionLost(f"{link.endpoint} is silent"))
 
-    def _learn(self, link: _Link) -> None:
-        node_id = link.protocol.initiator.peer_node_id
-        if link.endpoint.node_id != node_id:
-            self.router.learn_node(link.endpoint, node_id)
-        topology, link.protocol.topology = link.protocol.topology, None
-        if topology is not None:
-            try:
-                self.router.update(*topology, self.heap.now_s, link.protocol.compressions, link.protocol.factors)
-            except ProtocolError as error:
-                self._lose(link, error)
+    def _learn(self, link: _Link, greeted: bool = False) -> None:
+        protocol, peer = link.protocol, link.protocol.initiator
+        topology, protocol.topology = protocol.topology, None
+        try:
+            if greeted:
+                self.router.greeted(link.endpoint, link.dialled, peer.peer_cluster_id, peer.peer_node_id)
+            if topology is not None:
+                self.router.update(*topology, self.heap.now_s, protocol.compressions, protocol.factors, link.endpoint)
+        except DynacacheError as error:
+            self._lose(link, error)
 
     def _lose(self, link: _Link, failure: DynacacheError) -> None:
         if link.closed:

@@ -32,6 +32,19 @@ def test_nothing_but_the_hello_is_sent_before_the_hello_is_done() -> None:
     assert not peer.protocol.has_data
 
 
+@pytest.mark.parametrize("deadlines", [(1, 9, 1), (1, 1, 1)])
+def test_a_request_that_expired_in_the_queue_is_never_sent(deadlines: tuple[int, ...]) -> None:
+    peer = FakePeer.pair()
+    for key, deadline_s in zip((b"a", b"b", b"c"), deadlines, strict=True):
+        peer.protocol.submit(get(key), 4, 0.0, deadline_s, key)
+    expired = peer.protocol.expire(1.0)
+    peer.protocol.submit(get(b"d"), 4, 1.0, 2.0, b"d")
+    peer.protocol.submit(get(b"e"), 4, 1.0, 9.0, b"e")
+    expired += peer.protocol.expire(2.0)
+    peer.greet()
+    assert [request[2] for request in peer.requests()] == sorted({b"a", b"b", b"c", b"e"} - set(expired))
+
+
 def test_the_hello_needs_the_secret() -> None:
     peer = FakePeer.pair(secret="right", node_secret="wrong")
     with pytest.raises(AuthenticationFailed):

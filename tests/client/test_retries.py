@@ -155,7 +155,7 @@ def test_a_batch_waits_for_the_call_that_needs_the_longest_pause() -> None:
     at_once, later, lost = read(), read(), increment()
     for call, error in ((at_once, NotReady("x")), (later, Overloaded("x")), (lost, ConnectionLost("x"))):
         call.deadline_s, call.error = 5.0, error
-    again, delay_s = settle_all([at_once, lost, later], POLICY, 0.0, random.Random(1))
+    again, delay_s = settle_all([lost, at_once, later], POLICY, 0.0, random.Random(1))
     assert again == [at_once, later]
     assert delay_s >= POLICY.backoff_first_s / 2
     assert lost.failed

@@ -141,6 +141,7 @@ def test_an_avoided_owner_is_tried_by_one_call_at_a_time() -> None:
     router = router_of()
     first = router.choose(key, False, 0.0)
     first.failed(0.0, FAILURES_BEFORE_AVOIDING)
+    first.silent, first.connections = True, 1
     assert router.choose(key, False, 0.5) is not first
     assert router.choose(key, False, AVOID_FIRST_S, probe=False) is not first
     assert router.choose(key, False, AVOID_FIRST_S) is first
@@ -200,13 +201,13 @@ def test_a_malformed_topology_is_refused(wire: Any) -> None:
 def test_the_address_that_answered_is_used_for_its_node() -> None:
     router = Router.from_seeds([("outside.example", 1)])
     (seed,) = router.endpoints.values()
-    router.learn_node(seed, "n1")
+    router.greeted(seed, seed.address, CLUSTER, "n1")
     router.update(FIVE.to_wire(), {}, 0.0)
     assert seed.address in router.endpoints
     assert ("10.0.0.1", 7400) not in router.endpoints
     late = router_of()
     (seed,) = (endpoint for endpoint in late.endpoints.values() if endpoint.node_id is None)
-    late.learn_node(seed, "n1")
+    late.greeted(seed, seed.address, CLUSTER, "n1")
     assert ("10.0.0.1", 7400) not in late.endpoints
     assert len(late.endpoints) == 5
 

@@ -101,13 +101,13 @@ class Batch(_Gathering):
 class AsyncBatch(_Gathering):
     """Writes of the asynchronous client, done as one when the ``async with`` block ends."""
 
-    _run: Callable[[Call[Any]], Awaitable[None]] = attrs.field(repr=False, kw_only=True)
+    _run: Callable[[tuple[Call[Any]]], Awaitable[None]] = attrs.field(repr=False, kw_only=True)
 
     async def run(self) -> list[Any]:
         """Do what was noted down, all or nothing, and return the results."""
         if self._calls:
             call = self._take()
-            await self._run(call)
+            await self._run((call,))
             self.results = call.result(wall_ms_now())
         return self.results
 

@@ -4,6 +4,7 @@ A scenario is an async function of a client. The synchronous client is given to 
 be awaited and simply block, so that all three are held to the same words.
 """
 
+import functools
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, Final
 
@@ -38,6 +39,7 @@ class Awaitably:
         if name in HANDLES:
             return lambda key: Awaitably(operation(key))
 
+        @functools.wraps(operation)
         async def awaited(*arguments: Any, **options: Any) -> Any:
             return operation(*arguments, **options)
 

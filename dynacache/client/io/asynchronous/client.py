@@ -9,13 +9,9 @@ Why: the synchronous client, this one and the two pipelines then cannot drift ap
 """
 
 import functools
-import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, ParamSpec, TypeVar
 
-import attrs
-
-from dynacache.client.addresses import parse_addresses
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
@@ -24,21 +20,23 @@ from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
 from dynacache.client.io.pipelines import AsyncPipeline
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
-from dynacache.client.options import Duration, Options, checked_timeout_s
+from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.routing import Endpoint
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
+from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key, listed
 from dynacache.client.watching import watch
 from dynacache.entropy import wall_ms_now
-from dynacache.types import KeyChange
+from dynacache.types import KeyChange, Level
 
 __all__ = ["AsyncCacheSession", "AsyncClient", "AsyncNamespace", "AsyncOperations", "connect"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_CONNECTIONS, _CONNECTIONS_LIMIT = 1, 64
 
 
 def _awaited(
@@ -58,8 +56,7 @@ class AsyncOperations(Typed[Awaited]):
 
     __slots__ = ()
 
-    if TYPE_CHECKING:
-        requests: Requests
+    requests: Requests
 
     @property
     def carrier(self) -> AsyncSession:
@@ -70,13 +67,9 @@ class AsyncOperations(Typed[Awaited]):
         """Carry calls to their ends."""
         raise NotImplementedError
 
-    async def run_one(self, call: Call[Any]) -> None:
-        """Carry one call to its end."""
-        raise NotImplementedError
-
     async def carry(self, call: Call[R]) -> R:
         """Carry one call to its end and return its result."""
-        await self.run_one(call)
+        await self.run((call,))
         return call.result(wall_ms_now())
 
     async def carry_steps(self, steps: Steps[R]) -> R:
@@ -141,7 +134,7 @@ class AsyncOperations(Typed[Awaited]):
 
     async def set_many(
         self,
-        values: Mapping[Key, Any],
+        values: Mapping[Any, Any],
         *,
         ttl: Duration | None = None,
         level: LevelName | None = None,
@@ -176,16 +169,13 @@ class AsyncOperations(Typed[Awaited]):
         ``level``: "one" asks one owner of each partition, "quorum" and "all" ask all and need a majority or every one
         of them. ``count``: keys asked for at a time. ``timeout``: seconds for one page.
         """
-        wanted, router = selection(self.requests.head, prefix, pattern, count), self.carrier.router
-        walk = ScanWalk.of(wanted, level, timeout, self._owners_of, router.numbers_of)
+        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
+        walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
         return self._walk(walk)
 
-    def _owners_of(self, partition: int) -> list[tuple[Endpoint, bool]]:
-        """The owners of a partition, each with whether it seems well."""
-        now_s = time.monotonic()
-        return [(endpoint, endpoint.usable(now_s)) for endpoint in self.carrier.router.owners_of(partition)]
-
     async def _walk(self, walk: ScanWalk) -> AsyncIterator[bytes]:
+        if walk.level != Level.ONE and self.carrier.router.table is None:
+            await self.ping(timeout=walk.timeout)  # a lazy client learns the topology when it connects
         while calls := walk.calls():
             await self.run(calls)
             for key in walk.take(calls, wall_ms_now()):
@@ -205,7 +195,7 @@ class AsyncOperations(Typed[Awaited]):
         The cursor holds everything: any client can go on with it at any time. Its last page has the cursor None.
         """
         call = page_call(selection(self.requests.head, prefix, pattern, count), cursor, timeout)
-        await self.run_one(call)
+        await self.run((call,))
         return call.result(wall_ms_now())
 
     def subscribe(
@@ -225,7 +215,7 @@ class AsyncOperations(Typed[Awaited]):
         return AsyncSubscription(
             self.carrier,
             watch(self.requests.head, prefix, changes),
-            checked_timeout_s(timeout or self.carrier.timeout_s),
+            checked_timeout_s(timeout or self.requests.options.timeout_s),
         )
 
     def pipeline(self) -> AsyncPipeline:
@@ -238,7 +228,7 @@ class AsyncOperations(Typed[Awaited]):
         The keys have a hash tag in common, as ``{user:7}:cart`` and ``{user:7}:profile`` do, and each comes once.
         Raises ConditionFailed, with nothing changed, where a condition does not hold.
         """
-        return AsyncBatch(self.requests, level, timeout, run=self.run_one)
+        return AsyncBatch(self.requests, level, timeout, run=self.run)
 
     def namespace(self, name: str) -> "AsyncNamespace":
         """Return the operations on another namespace, "" being the default one; raises InvalidRequest for a name that
@@ -275,10 +265,6 @@ class AsyncNamespace(AsyncOperations):
         """Carry calls to their ends over the client's connections."""
         await self._client.run(calls)
 
-    async def run_one(self, call: Call[Any]) -> None:
-        """Carry one call to its end over the client's connections."""
-        await self._client.run_one(call)
-
 
 class AsyncCacheSession(AsyncOperations):
     """The operations of a client as one user's session, in the client's namespace or, by `namespace`, in others.
@@ -314,16 +300,7 @@ class AsyncCacheSession(AsyncOperations):
         finally:
             self._memory.end(opened)
 
-    async def run_one(self, call: Call[Any]) -> None:
-        """Carry one call to its end over the client's connections."""
-        opened = self._memory.begin((call,))
-        try:
-            await self._client.run_one(call)
-        finally:
-            self._memory.end(opened)
 
-
-@attrs.define(eq=False)
 class AsyncClient(AsyncSession, AsyncOperations):
     """Operations on the cache, each a coroutine. Any number of tasks may share one client.
 
@@ -339,22 +316,52 @@ def connect(
     secret: str | None = None,
     read_level: LevelName | None = None,
     write_level: LevelName | None = None,
-    timeout: Duration = 5.0,
+    timeout: Duration | None = None,
     max_staleness: Duration | None = None,
-    connections_per_node: int = 1,
+    connections_per_node: int | None = None,
     retries: RetryPolicy | None = None,
+    namespace: str | None = None,
+    lazy: bool | None = None,
+    fail_fast: bool | None = None,
+    cluster_id: str | None = None,
 ) -> AsyncClient:
-    """Return a client to enter with ``async with``, under Trio or asyncio.
+    """Return a client for asyncio or Trio. Open it with ``async with`` or `AsyncClient.open`.
 
-    ``addresses``: one or several nodes as "host:port"; the others are learnt from them. ``secret``: the cluster's, if
-    it has one. ``read_level``, ``write_level``: a `Level` or its name ("one", "quorum", "strict_quorum", "all",
-    "strong"); None takes the cluster's defaults. ``timeout``: seconds for one operation with all its retries.
-    ``max_staleness``: seconds that a read may lag; None or 0 leaves it to the level, above 0 reads at level ONE from
-    any owner (`dynacache.client.options`).
+    :param addresses: One or more nodes as ``host:port``, or a URL of the form
+        ``dynacache://:secret@host1,host2/namespace?timeout=2s``. The client discovers the other nodes. Keyword
+        arguments override the URL.
+    :param secret: The cluster secret, if there is one.
+    :param read_level: The consistency level of reads: a `Level` or its name ("one", "quorum", "strict_quorum", "all",
+        "strong"). By default, the namespace's.
+    :param write_level: The same for writes.
+    :param timeout: Seconds for one operation, including name lookups and retries. The default is 5.
+    :param max_staleness: Any value above 0 lets reads use level ONE on any replica. The bound is not enforced.
+    :param connections_per_node: The most connections to one node. The default is 1, which any number of tasks share.
+    :param retries: A `RetryPolicy`.
+    :param namespace: The namespace of the client's operations.
+    :param lazy: Connect on first use, so that the application can start while the cache is down.
+    :param fail_fast: Fail a call as soon as every node has refused the connection, without backoff.
+    :param cluster_id: Accept only the cluster with this hexadecimal id. Without it, the client follows its addresses
+        to a new cluster once no member of the old one can be reached, as after a restart of every node.
 
-    Entering raises UnavailableError when no address can be reached, AuthenticationFailed for a wrong secret.
-    Raises InvalidRequest for an option out of range.
+    Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
+    AuthenticationFailed for a wrong secret.
     """
-    options = Options(read_level, write_level, timeout, max_staleness)
-    policy = RetryPolicy() if retries is None else retries
-    return AsyncClient(parse_addresses(addresses), options, policy, secret, connections_per_node)
+    return AsyncClient(
+        parse_settings(
+            addresses,
+            _CONNECTIONS,
+            _CONNECTIONS_LIMIT,
+            secret=secret,
+            read_level=read_level,
+            write_level=write_level,
+            timeout=timeout,
+            max_staleness=max_staleness,
+            connections_per_node=connections_per_node,
+            retries=retries,
+            namespace=namespace,
+            lazy=lazy,
+            fail_fast=fail_fast,
+            cluster_id=cluster_id,
+        )
+    )

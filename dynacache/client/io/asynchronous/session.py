@@ -1,159 +1,114 @@
-"""How the asynchronous client carries calls to their end, and what it opens and closes.
+"""Runs the asynchronous client's calls in the caller's task, in rounds: route, send, wait, settle."""
 
-What: entering opens a task group with the timer and a first connection; `run` takes calls through rounds of attempts,
-in the caller's own task, until each has a result or a final error; leaving closes everything.
-
-Invariant: a call ends by its timeout, whatever nodes and connections do. An exception of the caller's block comes out
-as it is, never in a group.
-
-Why: routing, retries and decoding are the sans-IO parts that the synchronous client shares, so this shell only decides
-when to send and whom to wake.
-"""
-
-import os
-import random
 import time
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
 import anyio
-import anyio.abc
-import attrs
 
-from dynacache.client.calls import Call, chunks
-from dynacache.client.io.asynchronous.pool import Links
-from dynacache.client.io.failures import no_node_reached
-from dynacache.client.options import Options
-from dynacache.client.requests import CLIENT_ID_BYTES, Requests
-from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle_all
+from dynacache.client.calls import Call
+from dynacache.client.io.asynchronous.link import AsyncLink
+from dynacache.client.io.asynchronous.pool import AsyncPool
+from dynacache.client.io.pool import connect_error, requests_for
 from dynacache.client.routing import Router
-from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
+from dynacache.client.settings import Settings
+from dynacache.errors import InvalidRequest, ProtocolError, UnavailableError
 
-__all__ = ["CONNECTIONS_LIMIT", "AsyncSession"]
+__all__ = ["AsyncSession"]
 
-CONNECTIONS_LIMIT: Final = 64
-"""Connections of one client to one node."""
 _FLUSH_AT_ONCE: Final = 8
-"""Calls in one batch from which waiting for other tasks to join the same send is not worth a turn."""
+"""A batch of this size is sent without waiting for other tasks to join it."""
 
 
-@attrs.define(eq=False)
 class AsyncSession:
-    """The connections of one asynchronous client, and the rounds of its calls."""
+    """The connections of one asynchronous client."""
 
-    _addresses: tuple[tuple[str, int], ...]
-    _options: Options
-    _policy: RetryPolicy
-    _secret: str | None = attrs.field(repr=False)
-    _connections_per_node: int
-    requests: Requests = attrs.field(init=False, repr=False)
-    router: Router = attrs.field(init=False, repr=False)
-    _random: random.Random = attrs.field(factory=random.Random, init=False, repr=False)
-    _tasks: anyio.abc.TaskGroup | None = attrs.field(default=None, init=False, repr=False)
-    _links: Links | None = attrs.field(default=None, init=False, repr=False)
+    def __init__(self, settings: Settings) -> None:
+        """Create a closed client. Use `dynacache.connect` instead of calling this."""
+        self.config = settings
+        self.router = Router.from_seeds(settings.addresses, settings.cluster_id)
+        self.requests = requests_for(settings, self.router)
+        self._pool: AsyncPool | None = None
 
-    def __attrs_post_init__(self) -> None:
-        """Check what no converter has checked."""
-        if not 0 < self._connections_per_node <= CONNECTIONS_LIMIT:
-            expected = f"1 to {CONNECTIONS_LIMIT}"
-            raise InvalidRequest(f"connections_per_node: got {self._connections_per_node!r}, expected {expected}")
-        self.router = router = Router.from_seeds(self._addresses)
-        self.requests = Requests(self._options, os.urandom(CLIENT_ID_BYTES), compressions=router.compressions)
+    @property
+    def pool(self) -> AsyncPool:
+        """The connections. Raises UnavailableError if the client is not open, InvalidRequest in another event loop."""
+        pool = self._pool
+        if pool is None or pool.closed:
+            raise UnavailableError("the client is not open: use `async with` or `await client.open()`")
+        pool.background.check_loop()
+        return pool
+
+    @property
+    def carrier(self) -> "AsyncSession":
+        """The object that holds the connections."""
+        return self
+
+    async def open(self) -> Self:
+        """Open the client in the running event loop, as ``async with`` does. Any task may call `aclose` later."""
+        if self._pool is not None and not self._pool.closed:
+            raise InvalidRequest("this client is open already")
+        self._pool = pool = AsyncPool(self.config, self.router, self.requests)
+        if not pool.settings.lazy:
+            try:
+                await _connect(pool)
+            except BaseException:
+                await self.aclose()
+                raise
+        return self
+
+    async def aclose(self) -> None:
+        """Close all connections. Calls in flight fail at once. The client can be opened again."""
+        pool, self._pool = self._pool, None
+        if pool is not None:
+            await pool.close()
 
     async def __aenter__(self) -> Self:
-        if self._tasks is not None:
-            raise InvalidRequest("this client is open already")
-        self._tasks = anyio.create_task_group()
-        await self._tasks.__aenter__()
-        try:
-            await self._open(self._tasks)
-        except BaseException:
-            await self._close()
-            raise
-        return self
+        return await self.open()
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self._close()
-
-    async def _open(self, tasks: anyio.abc.TaskGroup) -> None:
-        connect_s = self._policy.attempt_timeout_s
-        links = Links(self.router, self.requests, tasks, self._secret, connect_s, self._connections_per_node)
-        self._links = links
-        tasks.start_soon(links.watch)
-        failures: list[DynacacheError] = []
-        for endpoint in list(self.router.endpoints.values()):
-            link = links.link_to(endpoint)
-            while not link.protocol.ready and not link.closed:
-                await links.progressed.wait()
-            if not link.closed:
-                with anyio.move_on_after(connect_s):
-                    while self.router.table is None and not link.closed:
-                        await links.progressed.wait()
-                return
-            assert link.failure is not None
-            failures.append(link.failure)
-        raise no_node_reached(failures)
-
-    async def _close(self) -> None:
-        """End all links. The block's exception is not passed on, so that it is not wrapped in a group."""
-        if self._tasks is not None:
-            tasks, self._tasks, self._links = self._tasks, None, None
-            tasks.cancel_scope.cancel()
-            await tasks.__aexit__(None, None, None)
+        await self.aclose()
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends, a bounded number at a time; never raises for what becomes of one of them."""
-        deadline_s = self._start(calls)
-        for batch in chunks(calls):
-            await self._attempt(batch, min(time.monotonic(), deadline_s))
+        """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
+        pool = self.pool
+        for todo in pool.start(calls):
+            while todo and not pool.closed:
+                now_s, waiter = time.monotonic(), pool.waiter(len(todo))
+                for call in todo:
+                    call.waiter = waiter
+                for endpoint, group in pool.route(todo, now_s).items():
+                    pool.submit(pool.link_to(endpoint), group, now_s)
+                if len(todo) >= _FLUSH_AT_ONCE:
+                    pool.flush()
+                else:
+                    await pool.flush_soon()
+                await waiter.wait()
+                todo, delay_s = pool.settle(todo)
+                if delay_s:
+                    with anyio.move_on_after(delay_s):
+                        await pool.background.finished.wait()
+            if todo:
+                pool.abandon(todo)
 
-    async def run_one(self, call: Call[Any]) -> None:
-        """Carry one call to its end."""
-        now_s = time.monotonic()
-        call.deadline_s = now_s + (call.timeout_s or self._options.timeout_s)
-        await self._attempt((call,), now_s)
 
-    def _start(self, calls: Sequence[Call[Any]]) -> float:
-        now_s = time.monotonic()
-        for call in calls:
-            call.deadline_s = now_s + (call.timeout_s or self._options.timeout_s)
-        return now_s
-
-    @property
-    def carrier(self) -> "AsyncSession":
-        """Itself: where operations of a client, or of a handle on one, find connections and members."""
-        return self
-
-    @property
-    def timeout_s(self) -> float:
-        """Seconds for one operation whose caller names none."""
-        return self._options.timeout_s
-
-    async def _attempt(self, todo: Sequence[Call[Any]], now_s: float) -> None:
-        """Rounds of attempts until every call has ended."""
-        links = self._links
-        if links is None:
-            raise UnavailableError("the client is not open")
-        while todo:
-            waiter = links.waiter(len(todo))
-            for call in todo:
-                call.waiter = waiter
-                links.submit(
-                    call, self.router.choose_for(call, now_s), now_s, attempt_deadline_s(call, self._policy, now_s)
-                )
-            if len(todo) >= _FLUSH_AT_ONCE:
-                links.flush()
-            else:
-                await links.flush_soon()
-            await waiter.wait()
-            failed = [call for call in todo if call.failed]
-            if not failed:
-                return
-            now_s = time.monotonic()
-            todo, delay_s = settle_all(failed, self._policy, now_s, self._random)
-            if delay_s:
-                await anyio.sleep(delay_s)
-                now_s = time.monotonic()
+async def _connect(pool: AsyncPool) -> None:
+    """Reach any seed and wait briefly for its topology. Without one, requests go to the seeds."""
+    links: list[AsyncLink] = []
+    for seed, until_s in pool.connect_schedule():
+        if pool.closed:
+            break
+        links.append(pool.link_to(seed))
+        while any(link.failure is None for link in links) and time.monotonic() < until_s:
+            with anyio.move_on_after(until_s - time.monotonic()):
+                await pool.progressed.wait()
+            if ready := [link for link in links if link.ready and link.failure is None]:
+                with anyio.move_on_after(pool.settings.policy.attempt_timeout_s):
+                    while pool.router.table is None and ready[0].failure is None:
+                        await pool.progressed.wait()
+                if not isinstance(ready[0].failure, ProtocolError):
+                    return
+    raise connect_error(links)

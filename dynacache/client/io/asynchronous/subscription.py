@@ -1,36 +1,35 @@
-"""Key events for the asynchronous client: an async context manager to iterate over.
+"""Key events for the asynchronous client.
 
-What: one task for each member asks it for events; what they hear meets in a channel without room, from which the
-iterator takes.
-
-Invariant: a caller who does not take holds the tasks back, and with them the next questions, so nothing piles up here;
-what then overflows at the nodes is counted there and told. Leaving the block, also by an exception or a cancellation,
-ends every task, each with a word to its node, which has a place free then. A subscription that can never work (key
-events are off) raises where the caller enters or iterates.
-
-Why a context manager and not a bare generator: a task group must not outlive the block that opened it, and a generator
-that is dropped half-way is closed whenever the collector gets to it.
+One task per member polls it for events and passes them through an unbuffered channel. A slow caller therefore holds
+back the next polls, and queues overflow at the nodes, which report it. Each task unsubscribes when it is cancelled.
 """
 
 import contextlib
 from collections import deque
 from types import TracebackType
-from typing import Any, Self
+from typing import Self
 
 import anyio
 import anyio.abc
 import attrs
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
+from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.client.watching import FAREWELL_S, Conversation, Conversations, EventsLost, KeyEvent, Watch
+from dynacache.client.watching import (
+    FAREWELL_S,
+    LOOK_S,
+    Conversation,
+    Conversations,
+    EventsLost,
+    KeyEvent,
+    Watch,
+    rediscovery,
+)
 from dynacache.entropy import draw_random, wall_ms_now
 from dynacache.errors import DynacacheError
 
 __all__ = ["AsyncSubscription"]
-
-_LOOK_S = 0.5
-"""How often the members are looked at."""
 
 _Told = list[KeyEvent | EventsLost]
 
@@ -47,7 +46,7 @@ class AsyncSubscription:
     _ready: deque[KeyEvent | EventsLost] = attrs.field(init=False, factory=deque)
     _failure: DynacacheError | None = attrs.field(init=False, default=None)
     _moved: anyio.Event = attrs.field(init=False)
-    _tasks: anyio.abc.TaskGroup | None = attrs.field(init=False, default=None)
+    _background: Background | None = attrs.field(init=False, default=None)
     _sender: MemoryObjectSendStream[_Told] = attrs.field(init=False)
     _receiver: MemoryObjectReceiveStream[_Told] = attrs.field(init=False)
 
@@ -58,12 +57,12 @@ class AsyncSubscription:
     async def __aenter__(self) -> Self:
         """Return once every node that can be reached has taken the subscription. Raises Overloaded if one is full,
         UnavailableError if none could be reached, InvalidRequest if key events are off."""
+        if self._session.pool.router.table is None:
+            await self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
         self._sender, self._receiver = anyio.create_memory_object_stream[_Told](0)
         self._moved = anyio.Event()
-        tasks = self._tasks = anyio.create_task_group()
-        await tasks.__aenter__()
+        self._background = Background(self._look)
         try:
-            tasks.start_soon(self._look, tasks)
             with anyio.move_on_after(self._timeout_s):
                 while self._failure is None and not self._conversations.are_settled:
                     await self._moved.wait()
@@ -87,67 +86,76 @@ class AsyncSubscription:
         while not self._ready:
             if self._failure is not None:
                 raise self._failure
-            if self._tasks is None:
+            if self._background is None:
                 raise StopAsyncIteration
-            self._ready.extend(await self._receiver.receive())
+            self._background.check_loop()
+            try:
+                self._ready.extend(await self._receiver.receive())
+            except (anyio.EndOfStream, anyio.ClosedResourceError):
+                await self._close()
         return self._ready.popleft()
 
     async def _look(self, tasks: anyio.abc.TaskGroup) -> None:
-        """Hold a conversation with every member, whoever comes and goes."""
-        while True:
-            begun, ended = self._conversations.follow(self._session.router.nodes)
-            for one in begun:
-                tasks.start_soon(self._converse, one)
-            for one in ended:
-                scope = self._scopes.pop(one, None)
-                if scope is not None:
-                    scope.cancel()
-            await anyio.sleep(_LOOK_S)
+        """Keep one task for each member."""
+        try:
+            while True:
+                pool = self._session.pool
+                begun, ended = self._conversations.follow(pool.nodes())
+                for one in begun:
+                    self._scopes[one] = scope = anyio.CancelScope()
+                    tasks.start_soon(self._converse, one, scope, tasks)
+                for one in ended:
+                    self._scopes.pop(one).cancel()
+                with anyio.move_on_after(LOOK_S):
+                    await pool.background.finished.wait()
+                if pool.router.lost:
+                    await self._session.run((rediscovery(self._timeout_s),))
+        except DynacacheError as error:
+            self._fail(error, tasks)
+        finally:
+            self._sender.close()
 
-    async def _converse(self, one: Conversation) -> None:
-        with anyio.CancelScope() as scope:
-            self._scopes[one] = scope
+    async def _converse(self, one: Conversation, scope: anyio.CancelScope, tasks: anyio.abc.TaskGroup) -> None:
+        """Poll one member until cancelled, or until an error shows that there will never be events."""
+        with scope:
             try:
-                await self._follow(one)
+                while True:
+                    call = one.next_call()
+                    await self._session.run((call,))
+                    told = one.answered(call, wall_ms_now())
+                    self._move()
+                    if told:
+                        await self._sender.send(told)
+                    if one.pause_s:
+                        await anyio.sleep(one.pause_s)
+            except DynacacheError as error:
+                self._fail(error, tasks)
+            except anyio.ClosedResourceError:
+                pass
             finally:
                 await self._leave(one)
 
-    async def _follow(self, one: Conversation) -> None:
-        """Ask for events until cancelled, or until it turns out that there will never be any."""
-        while True:
-            call: Any = one.next_call()
-            await self._session.run_one(call)
-            try:
-                told = one.answered(call, wall_ms_now())
-            except DynacacheError as error:
-                self._failure = self._failure or error
-                self._move()
-                await self._sender.send([])  # wakes the iterator, which raises the failure
-                return
-            self._move()
-            if told:
-                await self._sender.send(told)
-            if one.pause_s:
-                await anyio.sleep(one.pause_s)
-
     async def _leave(self, one: Conversation) -> None:
-        """Tell the node that nobody listens any more, whatever has been cancelled. Where the client itself is closing
-        there is nobody left to do it, but its connections end, which tells the node as well."""
+        """Unsubscribe, even when cancelled. If the client is closed, so is its connection, which unsubscribes too."""
         call = one.farewell()
         if call is not None:
             with anyio.move_on_after(FAREWELL_S, shield=True), contextlib.suppress(DynacacheError):
-                await self._session.run_one(call)
+                await self._session.run((call,))
+
+    def _fail(self, error: DynacacheError, tasks: anyio.abc.TaskGroup) -> None:
+        self._failure = self._failure or error
+        self._move()
+        tasks.cancel_scope.cancel()
 
     def _move(self) -> None:
         self._moved.set()
         self._moved = anyio.Event()
 
     async def _close(self) -> None:
-        tasks, self._tasks = self._tasks, None
-        if tasks is not None:
-            tasks.cancel_scope.cancel()
+        background, self._background = self._background, None
+        if background is not None:
             try:
-                await tasks.__aexit__(None, None, None)
+                await background.stop()
             finally:
                 self._sender.close()
                 self._receiver.close()

@@ -10,11 +10,9 @@ Why: the asynchronous client, this one and the two pipelines then cannot drift a
 """
 
 import functools
-import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from dynacache.client.addresses import parse_addresses
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
@@ -23,20 +21,23 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
 from dynacache.client.io.pipelines import Pipeline
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
-from dynacache.client.options import Duration, Options, checked_timeout_s
+from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
+from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key, listed
 from dynacache.client.watching import watch
 from dynacache.entropy import wall_ms_now
-from dynacache.types import KeyChange
+from dynacache.types import KeyChange, Level
 
 __all__ = ["CacheSession", "Client", "Namespace", "Operations"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+_CONNECTIONS, _CONNECTIONS_LIMIT = 16, 1024
 
 
 def _carried_out(
@@ -56,10 +57,7 @@ class Operations(Typed[AtOnce]):
 
     __slots__ = ()
 
-    @property
-    def requests(self) -> Requests:
-        """What builds the calls."""
-        raise NotImplementedError
+    requests: Requests
 
     @property
     def carrier(self) -> BlockingSession:
@@ -137,7 +135,7 @@ class Operations(Typed[AtOnce]):
 
     def set_many(
         self,
-        values: Mapping[Key, Any],
+        values: Mapping[Any, Any],
         *,
         ttl: Duration | None = None,
         level: LevelName | None = None,
@@ -177,6 +175,8 @@ class Operations(Typed[AtOnce]):
         return self._walk(walk)
 
     def _walk(self, walk: ScanWalk) -> Iterator[bytes]:
+        if walk.level != Level.ONE and self.carrier.pool.router.table is None:
+            self.ping(timeout=walk.timeout)  # a lazy client learns the topology when it connects
         while calls := walk.calls():
             self.run(calls)
             yield from walk.take(calls, wall_ms_now())
@@ -215,7 +215,7 @@ class Operations(Typed[AtOnce]):
         return Subscription(
             self.carrier,
             watch(self.requests.head, prefix, changes),
-            checked_timeout_s(timeout or self.carrier.timeout_s),
+            checked_timeout_s(timeout or self.requests.options.timeout_s),
         )
 
     def pipeline(self) -> Pipeline:
@@ -248,22 +248,13 @@ class Namespace(Operations):
     """The operations of a client on the keys of one namespace. It lives as long as its client, and is as easily made as
     thrown away."""
 
-    __slots__ = ("_built", "_built_from", "_client", "name")
+    __slots__ = ("_client", "name", "requests")
 
     def __init__(self, client: Operations, name: str) -> None:
         """Of a client, which may be such a handle itself."""
         self._client = client
         self.name = name
-        self._built_from = client.requests
-        self._built = self._built_from.of_namespace(name)
-
-    @property
-    def requests(self) -> Requests:
-        """What builds the calls; a process that was forked has others than its parent."""
-        theirs = self._client.requests
-        if theirs is not self._built_from:
-            self._built_from, self._built = theirs, theirs.of_namespace(self.name)
-        return self._built
+        self.requests = client.requests.of_namespace(name)
 
     @property
     def carrier(self) -> BlockingSession:
@@ -279,28 +270,18 @@ class CacheSession(Operations):
     """The operations of a client as one user's session; what `AsyncCacheSession` says holds here. Threads may share
     it."""
 
-    __slots__ = ("_built", "_built_from", "_client", "_lock", "_memory")
+    __slots__ = ("_client", "_memory", "requests")
 
     def __init__(self, client: Operations, memory: SessionMemory) -> None:
         """Of a client or a handle on one."""
         self._client = client
         self._memory = memory
-        self._built_from = client.requests
-        self._built = requests_of_session(self._built_from)
-        self._lock = threading.Lock()
-
-    @property
-    def requests(self) -> Requests:
-        """What builds the calls; a process that was forked has others than its parent, and another lock."""
-        theirs = self._client.requests
-        if theirs is not self._built_from:
-            self._built_from, self._built, self._lock = theirs, requests_of_session(theirs), threading.Lock()
-        return self._built
+        self.requests = requests_of_session(client.requests)
 
     @property
     def token(self) -> str:
         """What the session has seen until now, as text for an HTTP header or a URL: at most 1,042 characters."""
-        with self._lock:
+        with self.carrier.pool.lock:
             return self._memory.token()
 
     @property
@@ -310,12 +291,12 @@ class CacheSession(Operations):
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
         """Carry calls to their ends over the client's connections."""
-        with self._lock:
+        with self.carrier.pool.lock:
             opened = self._memory.begin(calls)
         try:
             self._client.run(calls)
         finally:
-            with self._lock:
+            with self.carrier.pool.lock:
                 self._memory.end(opened)
 
 
@@ -327,8 +308,6 @@ class Client(BlockingSession, Operations):
     `dynacache.errors`: one whose ``definite`` is true changed nothing, any other may have.
     """
 
-    __slots__ = ()
-
     def __init__(
         self,
         addresses: str | Iterable[str],
@@ -336,17 +315,38 @@ class Client(BlockingSession, Operations):
         secret: str | None = None,
         read_level: LevelName | None = None,
         write_level: LevelName | None = None,
-        timeout: Duration = 5.0,
+        timeout: Duration | None = None,
         max_staleness: Duration | None = None,
-        connections_per_node: int = 16,
+        connections_per_node: int | None = None,
         retries: RetryPolicy | None = None,
+        namespace: str | None = None,
+        lazy: bool | None = None,
+        fail_fast: bool | None = None,
+        cluster_id: str | None = None,
     ) -> None:
         """Connect to the first address that answers.
 
-        The arguments mean what they mean to `dynacache.connect`; ``connections_per_node`` is the number of threads that
-        may talk to one node at a time. Raises UnavailableError when no address can be reached, AuthenticationFailed for
-        a wrong secret, InvalidRequest for an option out of range.
+        The arguments are those of `dynacache.connect`, except that ``connections_per_node`` (default 16) is the number
+        of threads that can use one node at a time.
+
+        Raises InvalidRequest for a bad argument, UnavailableError if no address can be reached, and
+        AuthenticationFailed for a wrong secret.
         """
-        options = Options(read_level, write_level, timeout, max_staleness)
-        policy = RetryPolicy() if retries is None else retries
-        super().__init__(parse_addresses(addresses), options, policy, secret, connections_per_node)
+        super().__init__(
+            parse_settings(
+                addresses,
+                _CONNECTIONS,
+                _CONNECTIONS_LIMIT,
+                secret=secret,
+                read_level=read_level,
+                write_level=write_level,
+                timeout=timeout,
+                max_staleness=max_staleness,
+                connections_per_node=connections_per_node,
+                retries=retries,
+                namespace=namespace,
+                lazy=lazy,
+                fail_fast=fail_fast,
+                cluster_id=cluster_id,
+            )
+        )

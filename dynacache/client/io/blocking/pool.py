@@ -1,165 +1,168 @@
-"""The synchronous client's connections: a pool for each node, shared by threads.
+"""The synchronous client's connections: up to ``connections_per_node`` for each node, shared by threads.
 
-What: `acquire` gives a thread a connection of its own, an idle one or a new one; `release` takes it back. The router is
-guarded by the same lock.
+A thread leases connections for one round of calls. Using its own connection saves a hand-over to another thread, which
+under the GIL would be most of a request's latency. Threads lease in address order, so they cannot deadlock.
 
-Invariant: at most `connections_per_node` connections to an endpoint are open; a thread that finds them all in use waits
-until its deadline, then is Overloaded, with nothing sent. A thread that needs several endpoints takes them in the order
-of their addresses, so no two threads wait for each other. A connection is never shared by two threads, nor by two
-processes: after a fork the child starts with an empty pool and an identity of its own.
-
-Why: a connection of its own costs a thread no hand-over to another one and no wake-up, which under the interpreter's
-lock is most of a request's latency. Connections idle for long are not trusted, because nodes close those that are
-silent; and each is looked at before it is used, so that a write is not sent to a node that is known to be gone and its
-fate made a riddle.
+A signal handler can raise between any two steps, so the pool keeps no counters. A slot is in use exactly while its link
+has a lease, `release` can be repeated, and the links of a lease that was garbage collected are reclaimed. For the same
+reason threads wait on a `SimpleQueue`: an exception inside `Condition.wait` can leave its lock in the wrong state.
 """
 
-import threading
+import contextlib
+import os
+import queue
+import select
 import time
-from collections import deque
+import weakref
 from typing import Final
 
 import attrs
 
-from dynacache.client.io.blocking.link import BlockingLink
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Router
-from dynacache.errors import DynacacheError, Overloaded, UnavailableError
+from dynacache.client.io.link import Link
+from dynacache.client.io.pool import CLOSED, Pool
+from dynacache.client.routing import Endpoint
+from dynacache.errors import Overloaded, UnavailableError
 
-__all__ = ["IDLE_LIMIT_S", "BlockingPool"]
+__all__ = ["IDLE_LIMIT_S", "BlockingPool", "Lease"]
 
 IDLE_LIMIT_S: Final = 60.0
-"""A connection idle for longer is replaced."""
+"""A connection that was idle for longer is replaced, because nodes close silent connections."""
+_RECHECK_S: Final = 0.05
+
+
+@attrs.define(eq=False, repr=False)
+class _PooledLink(Link):
+    lease: "weakref.ref[Lease] | None" = None
+    used_s: float = 0.0
 
 
 @attrs.define(eq=False)
-class BlockingPool:
-    """Connections by endpoint, for one process."""
+class Lease:
+    """The links that one caller has taken."""
 
-    router: Router
-    secret: str | None = attrs.field(repr=False)
-    connect_timeout_s: float
-    connections_per_node: int
-    lock: threading.Lock = attrs.field(factory=threading.Lock, init=False)
-    """Guards the router and the pool."""
-    _returned: threading.Condition = attrs.field(init=False)
-    _idle: dict[Endpoint, deque[BlockingLink]] = attrs.field(factory=dict, init=False)
-    _open: dict[Endpoint, int] = attrs.field(factory=dict, init=False)
-    _closed: bool = attrs.field(default=False, init=False)
+    links: list[_PooledLink] = attrs.field(factory=list)
 
-    def __attrs_post_init__(self) -> None:
-        """Tie the condition to the lock."""
-        self._returned = threading.Condition(self.lock)
 
-    def acquire(self, endpoint: Endpoint, deadline_s: float, greeted: bool = True) -> BlockingLink:
-        """Return a connection that only this thread uses, by the deadline (monotonic seconds).
+@attrs.define(eq=False)
+class _Slots:
+    links: list[_PooledLink] = attrs.field(factory=list)
+    freed: queue.SimpleQueue[None] = attrs.field(factory=queue.SimpleQueue)
 
-        Without ``greeted`` a new one may still be at its hello, which `exchange` finishes. Raises UnavailableError,
-        Overloaded, or what the node refused the hello with; nothing was sent then.
-        """
-        link = self._take_idle(endpoint, deadline_s)
-        if link is not None:
-            return link
-        now_s = time.monotonic()
-        until_s = min(deadline_s, now_s + self.connect_timeout_s)
-        try:
-            link = BlockingLink.connect(endpoint, self.router.cluster_id, self.secret, until_s, self._on_progress)
-            if greeted:
-                link.greet()
-        except BaseException:
-            self._forget(endpoint)
-            with self.lock:
-                endpoint.failed(time.monotonic(), FAILURES_BEFORE_AVOIDING)
-            raise
-        with self.lock:
-            endpoint.connections += 1
-        return link
 
-    def release(self, link: BlockingLink) -> None:
-        """Take a connection back; one that is not fit for another use is closed."""
-        if link.reusable and not self._closed:
-            link.used_s = time.monotonic()
-            with self.lock:
-                self._idle.setdefault(link.endpoint, deque()).append(link)
-                self._returned.notify()
-        else:
-            self._discard(link, UnavailableError(f"the connection to {link.endpoint} was given up"))
+@attrs.define(eq=False, repr=False)
+class BlockingPool(Pool):
+    """The connections of one client in one process."""
 
-    def nodes(self) -> tuple[Endpoint, ...]:
-        """Every member of the cluster."""
-        with self.lock:
-            return self.router.nodes
+    process: int = attrs.field(factory=os.getpid, init=False)
+    _slots: dict[Endpoint, _Slots] = attrs.field(factory=dict, init=False)
+    _successors: dict[int, "BlockingPool"] = attrs.field(factory=dict, init=False)
 
-    def owners_of(self, partition: int) -> list[tuple[Endpoint, bool]]:
-        """The owners of a partition, each with whether it seems well."""
-        now_s = time.monotonic()
-        with self.lock:
-            return [(endpoint, endpoint.usable(now_s)) for endpoint in self.router.owners_of(partition)]
-
-    def close(self) -> None:
-        """Close idle connections now, and those in use when they are released."""
-        self._closed = True
-        with self.lock:
-            links = [link for idle in self._idle.values() for link in idle]
-            self._idle.clear()
-            self._returned.notify_all()
-        for link in links:
-            self._discard(link, UnavailableError("the client was closed"))
-
-    def _take_idle(self, endpoint: Endpoint, deadline_s: float) -> BlockingLink | None:
-        """An idle connection; None when the caller may open one (it is counted already)."""
+    def acquire(self, lease: Lease, endpoint: Endpoint, deadline_s: float) -> Link:
+        """Lease an idle or new link. Raises Overloaded if none is free by the deadline, UnavailableError if closed."""
         while True:
             with self.lock:
-                if self._closed:
-                    raise UnavailableError("the client is closed")
-                idle = self._idle.get(endpoint)
-                if idle:
-                    link = idle.pop()
-                elif self._open.get(endpoint, 0) < self.connections_per_node:
-                    self._open[endpoint] = self._open.get(endpoint, 0) + 1
-                    return None
-                else:
-                    left_s = deadline_s - time.monotonic()
-                    if left_s <= 0 or not self._returned.wait(left_s):
-                        raise Overloaded(f"all {self.connections_per_node} connections to {endpoint} are in use")
-                    continue
-            if self._still_good(link):
+                if self.closed:
+                    raise UnavailableError(CLOSED)
+                slots = self._slots.get(endpoint) or self._add_endpoint(endpoint)
+                link = self._free_link(slots, endpoint)
+                if link is not None:
+                    lease.links.append(link)
+                    link.lease = weakref.ref(lease)
+            if link is None:
+                self._wait(slots, endpoint, deadline_s)
+            elif self._is_good(link):
                 return link
+            else:
+                with self.lock:
+                    self._discard(link)
 
-    def _still_good(self, link: BlockingLink) -> bool:
-        """Look at an idle connection before it is used: a node that was stopped has closed it."""
-        if time.monotonic() - link.used_s > IDLE_LIMIT_S:
-            self._discard(link, UnavailableError("idle for too long"))
+    def release(self, lease: Lease, *, discard: bool = False) -> None:
+        """Take back a lease's links. Pass ``discard`` after an exception, which may have left them in any state."""
+        with self.lock:
+            for link in lease.links:
+                if link.lease is None or link.lease() is not lease:
+                    continue
+                if link.timed_out:
+                    self._discard_idle(link.endpoint)  # probably dead too
+                healthy = link.ready and link.failure is None and not link.timed_out
+                if discard or self.closed or not healthy or link.in_flight or link.backlog:
+                    self._discard(link)
+                else:
+                    link.used_s, link.lease = time.monotonic(), None
+                slots = self._slots.get(link.endpoint)
+                if slots is not None and slots.freed.empty():
+                    slots.freed.put(None)
+            lease.links = []
+
+    def close(self) -> None:
+        """Close idle connections now, and leased ones when they are released."""
+        with self.lock:
+            self.closed = True
+            for endpoint in self._slots:
+                self._discard_idle(endpoint)
+
+    def after_fork(self) -> "BlockingPool":
+        """Return the pool of this child process; the same one to every thread.
+
+        Takes no lock, because a thread that no longer exists may have held it at the fork.
+        """
+        fresh = BlockingPool(self.settings, self.router.copy())
+        fresh.closed = self.closed
+        pool = self._successors.setdefault(fresh.process, fresh)
+        if pool is fresh:
+            for slots in self._slots.values():
+                for link in slots.links:
+                    if link.sock is not None:
+                        link.sock.close()  # only this process's descriptor
+        return pool
+
+    def _add_endpoint(self, endpoint: Endpoint) -> _Slots:
+        """Add slots for an endpoint, and drop those of endpoints that the router has forgotten."""
+        for old in self._slots.keys() - self.router.endpoints.values():
+            self._discard_idle(old)
+            if not self._slots[old].links:
+                del self._slots[old]
+        return self._slots.setdefault(endpoint, _Slots())
+
+    def _free_link(self, slots: _Slots, endpoint: Endpoint) -> _PooledLink | None:
+        for link in slots.links:
+            if link.lease is None:
+                return link
+        for link in [link for link in slots.links if link.lease is not None and link.lease() is None]:
+            self._discard(link)
+        if len(slots.links) >= self.settings.connections_per_node:
+            return None
+        link = _PooledLink(endpoint, self.settings, self.router, self.lock)
+        slots.links.append(link)
+        return link
+
+    def _wait(self, slots: _Slots, endpoint: Endpoint, deadline_s: float) -> None:
+        left_s = deadline_s - time.monotonic()
+        if left_s <= 0:
+            raise Overloaded(f"all {self.settings.connections_per_node} connections to {endpoint} are in use")
+        with contextlib.suppress(queue.Empty):
+            slots.freed.get(timeout=min(left_s, _RECHECK_S))
+
+    def _is_good(self, link: _PooledLink) -> bool:
+        """Check an idle link, so that a write is not sent to a node that has already closed the connection."""
+        if link.ready and time.monotonic() - link.used_s > IDLE_LIMIT_S:
             return False
-        while link.wait(0):
-            link.take()
-            if link.failure is not None:
-                self._discard(link, link.failure)
-                return False
-        return True
+        if link.sock is not None:
+            poller = select.poll()
+            poller.register(link.sock, select.POLLIN)
+            while link.failure is None and poller.poll(0):
+                link.receive()
+        return link.failure is None
 
-    def _discard(self, link: BlockingLink, failure: DynacacheError) -> None:
-        link.end(failure)
-        with self.lock:
-            link.endpoint.connections -= 1
-            if not link.protocol.ready:
-                link.endpoint.failed(time.monotonic(), FAILURES_BEFORE_AVOIDING)
-        self._forget(link.endpoint)
+    def _discard_idle(self, endpoint: Endpoint) -> None:
+        slots = self._slots.get(endpoint) or _Slots()
+        for link in [link for link in slots.links if link.lease is None]:
+            self._discard(link)
 
-    def _forget(self, endpoint: Endpoint) -> None:
-        """One connection less to an endpoint."""
-        with self.lock:
-            self._open[endpoint] -= 1
-            if not self._open[endpoint]:
-                del self._open[endpoint]
-            self._returned.notify()
-
-    def _on_progress(self, link: BlockingLink) -> None:
-        """The hello is done, or a topology came."""
-        topology, link.protocol.topology = link.protocol.topology, None
-        node_id = link.protocol.initiator.peer_node_id
-        with self.lock:
-            if link.endpoint.node_id != node_id:
-                self.router.learn_node(link.endpoint, node_id)
-            if topology is not None:
-                told = link.protocol.compressions, link.protocol.factors
-                self.router.update(*topology, time.monotonic(), *told)
+    def _discard(self, link: _PooledLink) -> None:
+        link.end(UnavailableError(f"the client closed its connection to {link.endpoint}"), blame=False)
+        link.close()
+        slots = self._slots.get(link.endpoint)
+        if slots is not None and link in slots.links:
+            slots.links.remove(link)
+        link.lease = None

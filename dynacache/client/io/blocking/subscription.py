@@ -1,38 +1,39 @@
-"""Key events for the synchronous client: a context manager to iterate over, driven by the thread that iterates.
+"""Key events for the synchronous client.
 
-What: a connection to each member with one question under way on each; `get` waits on all of them at once.
-
-Invariant: nothing is asked while nobody waits, so a caller who is slow lets queues overflow at the nodes, where that is
-counted and told, and never here. When it is closed, be it by an exception, every node that answers knows, and has a
-place free for the next one. One thread uses a subscription at a time.
-
-Why no threads: a thread for each node would have to be ended, and what it holds handed over, to learn no more than one
-poll over a few sockets tells.
+The iterating thread keeps one poll request open on each member and waits for all of them at once; there are no other
+threads. Nothing is requested while nobody waits, so a slow caller makes queues overflow at the nodes, which report it.
 """
 
 import os
-import select
 import time
 from collections import deque
 from types import TracebackType
-from typing import Any, Final, Self
+from typing import Any, Self
 
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.io.blocking.link import BlockingLink
+from dynacache.client.io.blocking.link import poll
+from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.blocking.session import BlockingSession
+from dynacache.client.io.link import Link
+from dynacache.client.io.pool import CLOSED
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import error_of
-from dynacache.client.watching import FAREWELL_S, Conversation, Conversations, EventsLost, KeyEvent, Watch
+from dynacache.client.watching import (
+    FAREWELL_S,
+    LOOK_S,
+    Conversation,
+    Conversations,
+    EventsLost,
+    KeyEvent,
+    Watch,
+    rediscovery,
+)
 from dynacache.entropy import draw_random, wall_ms_now
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
 __all__ = ["Subscription"]
-
-_LOOK_S: Final = 0.5
-"""How often the members are looked at, and the longest single wait."""
-_CONNECT_S: Final = 1.0
 
 
 @attrs.define(eq=False)
@@ -40,7 +41,8 @@ class _Line:
     """The connection to one member."""
 
     conversation: Conversation
-    link: BlockingLink | None = None
+    lease: Lease = attrs.field(factory=Lease)
+    link: Link | None = None
     call: Call[Any] | None = None
     due_s: float = 0.0
     """When the next question may be asked."""
@@ -61,14 +63,17 @@ class Subscription:
     _conversations: Conversations = attrs.field(init=False)
     _lines: dict[Conversation, _Line] = attrs.field(init=False, factory=dict)
     _ready: deque[KeyEvent | EventsLost] = attrs.field(init=False, factory=deque)
-    _looked_s: float = attrs.field(init=False, default=-_LOOK_S)
+    _looked_s: float = attrs.field(init=False, default=-LOOK_S)
     _closed: bool = attrs.field(init=False, default=False)
-    _process: int = attrs.field(init=False, factory=os.getpid)
+    _pool: BlockingPool = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Return once every node that can be reached has taken the subscription."""
         self._conversations = Conversations(self._watch, draw_random())
+        self._pool = self._session.pool
         until_s = time.monotonic() + self._timeout_s
+        if self._pool.router.table is None:
+            self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
         try:
             while not self._conversations.are_settled and time.monotonic() < until_s:
                 self._turn(until_s)
@@ -99,7 +104,7 @@ class Subscription:
         """End it, also at the nodes: their places for it are free when this returns. Does nothing the second time."""
         self._closed = True
         lines, self._lines = list(self._lines.values()), {}
-        if self._process == os.getpid():  # else a fork has left us connections that are the parent's
+        if self._pool.process == os.getpid():  # after a fork, the subscription is still the parent's
             self._leave(lines)
 
     def __enter__(self) -> Self:
@@ -111,95 +116,85 @@ class Subscription:
         self.close()
 
     def _turn(self, until_s: float) -> None:
-        """Ask whoever may be asked, and wait for one answer, or for a moment."""
-        now_s = time.monotonic()
-        if now_s - self._looked_s >= _LOOK_S:
-            self._look(now_s)
-        for line in self._lines.values():
-            if line.call is None and line.due_s <= now_s:
-                self._ask(line)
-        waiting = [line for line in self._lines.values() if line.call is not None]
-        due_s = min((line.due_s for line in self._lines.values() if line.call is None), default=now_s + _LOOK_S)
-        wait_s = max(0.0, min(_LOOK_S, until_s - now_s, due_s - now_s))
-        if any(line.call is not None and line.call.error is not None for line in waiting):
-            wait_s = 0.0
-        self._wait(waiting, wait_s)
-        for line in waiting:
-            self._take(line)
+        """Send the requests that are due, and wait briefly for a reply."""
+        if self._pool.process != os.getpid():
+            raise InvalidRequest("this subscription was made before a fork; subscribe again in this process")
+        if self._pool.closed:
+            raise UnavailableError(CLOSED)
+        if time.monotonic() - self._looked_s >= LOOK_S:
+            self._look(until_s)
+        lines, now_s = list(self._lines.values()), time.monotonic()
+        try:
+            for line in lines:
+                if line.call is None and line.due_s <= now_s:
+                    self._ask(line)
+            due_s = min(
+                (line.due_s if line.call is None else 0.0 for line in lines if not line.is_waiting), default=until_s
+            )
+            _wait(lines, min(until_s, due_s, now_s + LOOK_S))
+        except BaseException:
+            for line in lines:
+                self._drop(line, discard=True)  # no event is lost: the nodes send again what was not acknowledged
+            raise
+        for line in lines:
+            if line.call is not None and not line.is_waiting:
+                self._take(line, line.call)
 
-    def _look(self, now_s: float) -> None:
-        self._looked_s = now_s
-        begun, ended = self._conversations.follow(self._session.pool.nodes())
+    def _look(self, until_s: float) -> None:
+        """Follow changes of membership."""
+        if self._pool.router.lost and self._lines:
+            self._session.run((rediscovery(min(max(until_s - time.monotonic(), LOOK_S), self._timeout_s)),))
+        self._looked_s = time.monotonic()
+        begun, ended = self._conversations.follow(self._pool.nodes())
+        self._lines |= {one: _Line(one) for one in begun}
         self._leave([self._lines.pop(one) for one in ended])
-        for one in begun:
-            self._lines[one] = _Line(one)
 
     def _ask(self, line: _Line) -> None:
-        """Send the next question, over a connection of its own."""
         line.call = line.conversation.next_call()
         try:
             if line.link is None:
-                line.link = self._session.pool.acquire(line.conversation.endpoint, time.monotonic() + _CONNECT_S)
+                until_s = time.monotonic() + self._pool.settings.policy.attempt_timeout_s
+                line.link = self._pool.acquire(line.lease, line.conversation.endpoint, until_s)
             self._send(line.link, line.call)
         except DynacacheError as error:
             line.call.error = error
 
-    def _send(self, link: BlockingLink, call: Call[Any]) -> None:
+    def _send(self, link: Link, call: Call[Any]) -> None:
         now_s = time.monotonic()
-        call.endpoint, call.deadline_s = link.endpoint, now_s + (call.timeout_s or self._timeout_s)
-        link.protocol.submit(call.message, 0, now_s, call.deadline_s, call)
-        link.push()
+        call.deadline_s = now_s + (call.timeout_s or self._timeout_s)
+        link.submit((call,), now_s)
+        link.send()
 
     def _leave(self, lines: list[_Line]) -> None:
-        """Tell nodes that nobody listens any more, wait a moment for them to know, and give the connections up. Where a
-        connection has broken, its end tells the node."""
-        until_s = time.monotonic() + FAREWELL_S
+        """Unsubscribe, wait briefly for the replies, and release the links. A closed connection unsubscribes too."""
+        until_s, finished = time.monotonic() + FAREWELL_S, False
         try:
             for line in lines:
                 link = line.link
-                line.call = None if link is None or link.failure else line.conversation.farewell()
+                line.call = line.conversation.farewell() if link and link.ready and not link.failure else None
                 if link is not None and line.call is not None:
                     self._send(link, line.call)
-            while any(line.is_waiting for line in lines) and (left_s := until_s - time.monotonic()) > 0:
-                self._wait(lines, left_s)
+            while any(line.is_waiting for line in lines) and time.monotonic() < until_s:
+                _wait(lines, until_s)
+            finished = True
         finally:
             for line in lines:
-                self._drop(line)
+                self._drop(line, discard=not finished)
 
-    def _wait(self, lines: list[_Line], wait_s: float) -> None:
-        """Receive what comes on any of the connections, for so long."""
-        links = {line.link.fileno(): line.link for line in lines if line.link is not None and not line.link.failure}
-        if not links:
-            time.sleep(wait_s)
-            return
-        poller = select.poll()
-        for number, link in links.items():
-            poller.register(number, link.interest)
-        for number, event in poller.poll(wait_s * 1000):
-            link = links[number]
-            if event & ~select.POLLOUT:
-                link.take()
-            if event & select.POLLOUT and link.failure is None:
-                link.push()
-
-    def _take(self, line: _Line) -> None:
-        """Act on the end of a question, if it has come."""
-        call, link = line.call, line.link
-        assert call is not None
-        now_s = time.monotonic()
-        if link is not None and line.is_waiting:
-            link.expire(now_s)
-        if line.is_waiting:
-            return
+    def _take(self, line: _Line, call: Call[Any]) -> None:
+        """Handle a finished request."""
         line.call = None
         if call.reply is not None:
             call.error = error_of(call.reply)
-        if link is not None and (link.failure is not None or call.reply is None):
-            self._drop(line)
+        if line.link is not None and (line.link.failure is not None or call.reply is None):
+            self._drop(line, discard=True)
         self._ready.extend(line.conversation.answered(call, wall_ms_now()))
-        line.due_s = now_s + line.conversation.pause_s
+        line.due_s = time.monotonic() + line.conversation.pause_s
 
-    def _drop(self, line: _Line) -> None:
-        link, line.link, line.call = line.link, None, None
-        if link is not None:
-            self._session.pool.release(link)
+    def _drop(self, line: _Line, *, discard: bool) -> None:
+        line.link = line.call = None
+        self._pool.release(line.lease, discard=discard)
+
+
+def _wait(lines: list[_Line], until_s: float) -> None:
+    poll([line.link for line in lines if line.link is not None], until_s)

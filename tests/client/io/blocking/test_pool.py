@@ -1,122 +1,148 @@
-"""The synchronous pool: connections reused, looked at, limited, given up."""
+"""The synchronous client's connections under threads, forks and interruptions."""
 
+import gc
+import os
+import sys
 import threading
-import time
-from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
-import attrs
 import pytest
 
-from dynacache.client.io.blocking import pool as blocking_pool
-from dynacache.client.io.blocking.pool import BlockingPool
-from dynacache.client.options import Options
-from dynacache.client.requests import Requests
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Router
-from dynacache.errors import Overloaded, UnavailableError
-from tests.client.io.fake_node import FakeCluster
+import dynacache
+from dynacache.client.io.blocking import pool
+from dynacache.wire.messages import SET
+from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 
-REQUESTS = Requests(Options(), b"client-1")
-
-
-@attrs.frozen
-class Pooled:
-    """A pool with one node to connect to."""
-
-    cluster: FakeCluster
-    pool: BlockingPool
-    endpoint: Endpoint
+ONCE = dynacache.RetryPolicy(attempts_limit=1)
 
 
 @pytest.fixture
-def pooled() -> Iterator[Pooled]:
-    with FakeCluster(1) as cluster:
-        node = cluster.nodes[0]
-        router = Router.from_seeds([("127.0.0.1", node.port)])
-        pool = BlockingPool(router, None, 1.0, 2)
-        yield Pooled(cluster, pool, router.endpoint_at(("127.0.0.1", node.port)))
-        pool.close()
+def cluster():
+    with FakeCluster(1) as one:
+        yield one
 
 
-def soon() -> float:
-    """A deadline."""
-    return time.monotonic() + 1.0
+def test_a_connection_is_reused_until_it_is_closed_or_idle_for_long(cluster, monkeypatch):
+    [node] = cluster.nodes
+    with dynacache.Client(cluster.addresses, retries=ONCE) as client:
+        assert [client.increment("n"), client.increment("n"), node.accepted] == [1, 2, 1]
+        node.stop()
+        node.start()
+        assert [client.increment("n"), node.accepted] == [3, 2]
+        monkeypatch.setattr(pool, "IDLE_LIMIT_S", -1.0)
+        assert [client.increment("n"), node.accepted] == [4, 3]
 
 
-def test_the_connection_used_last_is_used_again(pooled: Pooled) -> None:
-    first = pooled.pool.acquire(pooled.endpoint, soon())
-    second = pooled.pool.acquire(pooled.endpoint, soon())
-    assert first is not second
-    assert pooled.endpoint.connections == 2
-    pooled.pool.release(first)
-    pooled.pool.release(second)
-    assert pooled.pool.acquire(pooled.endpoint, soon()) is second
-    pooled.pool.release(second)
-    assert pooled.cluster.nodes[0].accepted == 2
+def test_a_connection_that_timed_out_is_not_reused(cluster):
+    cluster.behaviour = lambda _, request: SILENCE if request[2] == b"silent" else ANSWER
+    with dynacache.Client(cluster.addresses, retries=ONCE) as client:
+        with client.pipeline() as pipeline:
+            pipeline.get("silent", timeout=0.05)
+            pipeline.increment("n")
+        assert [type(result) for result in pipeline.results] == [dynacache.TimedOut, int]
+        assert [client.increment("n"), cluster.nodes[0].accepted] == [2, 2]
 
 
-def test_at_the_limit_a_thread_waits_until_its_deadline(pooled: Pooled) -> None:
-    held = [pooled.pool.acquire(pooled.endpoint, soon()) for _ in range(2)]
-    with pytest.raises(Overloaded, match="all 2 connections"):
-        pooled.pool.acquire(pooled.endpoint, time.monotonic() + 0.02)
-    taken = []
-    thread = threading.Thread(target=lambda: taken.append(pooled.pool.acquire(pooled.endpoint, soon())))
-    thread.start()
-    pooled.pool.release(held[0])
-    thread.join()
-    assert taken == [held[0]]
-    for link in held:
-        pooled.pool.release(link)
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning", "ignore::ResourceWarning")
+def test_a_full_pool_refuses_until_a_connection_is_released_or_dropped(cluster):
+    with dynacache.Client(cluster.addresses, connections_per_node=1) as client, ThreadPoolExecutor() as threads:
+        with client.subscribe():
+            with pytest.raises(dynacache.Overloaded, match="all 1 connections"):
+                client.increment("n", timeout=0.05)
+            waiting = threads.submit(client.increment, "n", timeout=30)
+        assert waiting.result() == 1
+        client.subscribe()
+        gc.collect()
+        assert client.increment("n") == 2
 
 
-def test_a_connection_with_something_outstanding_is_given_up(pooled: Pooled) -> None:
-    link = pooled.pool.acquire(pooled.endpoint, soon())
-    call = REQUESTS.get("k")
-    link.protocol.submit(call.message, call.timeout_position, 0.0, 1e9, call)
-    pooled.pool.release(link)
-    assert pooled.endpoint.connections == 0
-    other = pooled.pool.acquire(pooled.endpoint, soon())
-    assert other is not link
-    pooled.pool.release(other)
+class Interrupted(BaseException):
+    pass
 
 
-def test_a_connection_that_the_node_closed_is_replaced_before_use(pooled: Pooled) -> None:
-    link = pooled.pool.acquire(pooled.endpoint, soon())
-    pooled.pool.release(link)
-    pooled.cluster.nodes[0].stop()
-    pooled.cluster.nodes[0].start()
-    other = pooled.pool.acquire(pooled.endpoint, soon())
-    assert other is not link
-    assert pooled.endpoint.connections == 1
-    pooled.pool.release(other)
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning", "ignore::ResourceWarning")
+@pytest.mark.parametrize("connected", [True, False])
+def test_an_exception_at_any_step_of_a_call_frees_its_connection(cluster, connected):
+    """Raises where CPython runs signal handlers: on entering a function and after a call into C."""
+
+    def interrupt(frame, event, _):
+        nonlocal countdown
+        if event in ("call", "c_return") and frame.f_globals.get("__name__", "").startswith("dynacache"):
+            countdown -= 1
+            if not countdown:
+                raise Interrupted
+
+    kept = []
+    for step in range(1, 10_000):
+        with dynacache.Client(cluster.addresses, connections_per_node=1, lazy=not connected, retries=ONCE) as client:
+            countdown = step
+            try:
+                sys.setprofile(interrupt)
+                client.get("absent")
+            except Interrupted as error:
+                kept.append(error)  # as an error reporter would, so garbage collection cannot help
+            finally:
+                sys.setprofile(None)
+            assert client.increment("n") == step
+        if countdown > 0:
+            break
+    assert len(kept) > 30
+    gc.collect()
 
 
-def test_a_connection_idle_for_long_is_replaced(pooled: Pooled, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(blocking_pool, "IDLE_LIMIT_S", -1.0)
-    link = pooled.pool.acquire(pooled.endpoint, soon())
-    pooled.pool.release(link)
-    other = pooled.pool.acquire(pooled.endpoint, soon())
-    assert other is not link
-    pooled.pool.release(other)
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_threads_of_forked_workers_get_their_own_replies():
+    def work(name):
+        gate.wait()
+        pipeline = web.pipeline()
+        for number in range(10):
+            key = f"{name}:{number}"
+            pipeline.set(key, key)
+            pipeline.get(key)
+            assert pipeline.run()[1] == session.get(key) == key
+
+    def worker(number):
+        sys.setswitchinterval(1e-6)
+        with ThreadPoolExecutor(4) as threads:
+            list(threads.map(work, [f"{number}:{thread}" for thread in range(4)]))
+
+    gate = threading.Barrier(4)
+    with FakeCluster(3) as cluster, dynacache.Client(cluster.addresses[0], timeout=30) as client:
+        web = client.namespace("web")
+        session = web.session()
+        web.set_many({f"warm:{number}": 1 for number in range(30)})
+        cluster.nodes[0].stop()  # the workers know the other members from their parent
+        for number in range(8):
+            with client.pool.lock:  # as if another thread were inside the client
+                child = os.fork()
+            if not child:
+                try:
+                    worker(number)
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            assert os.waitpid(child, 0)[1] == 0
+        assert web.get("7:3:9") == "7:3:9"
+        writes = [request for request in cluster.requests if request[0] == SET]
+    assert len({request[11] for request in writes}) == len({request[2] for request in writes})
 
 
-def test_a_failed_connection_is_held_against_the_endpoint_and_frees_its_place(pooled: Pooled) -> None:
-    pooled.cluster.nodes[0].stop()
-    for _ in range(3):
-        with pytest.raises(UnavailableError):
-            pooled.pool.acquire(pooled.endpoint, soon())
-    assert pooled.endpoint.failures == 3 * FAILURES_BEFORE_AVOIDING
-    pooled.cluster.nodes[0].start()
-    pooled.pool.release(pooled.pool.acquire(pooled.endpoint, soon()))
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_subscription_refuses_to_read_its_parents_events(cluster):
+    with dynacache.Client(cluster.addresses) as client, client.subscribe() as events:
+        child = os.fork()
+        if not child:
+            try:
+                events.get(1)
+            except dynacache.InvalidRequest:
+                os._exit(0)
+            finally:
+                os._exit(1)
+        assert os.waitpid(child, 0)[1] == 0
 
 
-def test_closing(pooled: Pooled) -> None:
-    idle = pooled.pool.acquire(pooled.endpoint, soon())
-    used = pooled.pool.acquire(pooled.endpoint, soon())
-    pooled.pool.release(idle)
-    pooled.pool.close()
-    assert [link.reusable for link in (idle, used)] == [False, True]
-    pooled.pool.release(used)
-    assert [link.reusable for link in (idle, used)] == [False, False]
-    assert pooled.endpoint.connections == 0
-    with pytest.raises(UnavailableError, match="closed"):
-        pooled.pool.acquire(pooled.endpoint, soon())
+def test_a_subscription_ends_with_its_client(cluster):
+    with dynacache.Client(cluster.addresses) as client, client.subscribe() as events:
+        client.close()
+        with pytest.raises(dynacache.UnavailableError, match="closed"):
+            next(events)

@@ -1,0 +1,71 @@
+"""Background tasks that belong to an event loop instead of a task.
+
+A task group must be left by the task that entered it, but applications open a client in one task and close it in
+another: start-up and shutdown hooks, pytest-asyncio fixtures. So the group lives in a task of its own.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import anyio
+import anyio.abc
+import attrs
+import trio
+
+from dynacache.errors import InvalidRequest
+
+__all__ = ["Background"]
+
+
+def _current_loop() -> Any:
+    return trio.lowlevel.current_trio_token() if trio.lowlevel.in_trio_task() else asyncio.get_running_loop()
+
+
+@attrs.define(eq=False, repr=False)
+class Background:
+    """Runs ``main`` with a task group until `stop` is called or the event loop shuts down."""
+
+    _main: Callable[[anyio.abc.TaskGroup], Awaitable[None]]
+    finished: anyio.Event = attrs.field(factory=anyio.Event, init=False)
+    _loop: Any = attrs.field(factory=_current_loop, init=False)
+    _scope: anyio.CancelScope = attrs.field(factory=anyio.CancelScope, init=False)
+    _task: object = attrs.field(init=False)
+    """Asyncio keeps only weak references to tasks."""
+    _error: Exception | None = attrs.field(default=None, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Start the task."""
+        if isinstance(self._loop, trio.lowlevel.TrioToken):
+            self._task = trio.lowlevel.spawn_system_task(self._run, name="dynacache")
+        else:
+            self._task = self._loop.create_task(self._run(), name="dynacache")
+
+    def check_loop(self) -> None:
+        """Raise InvalidRequest in any other event loop, where waiting for these tasks would hang."""
+        if _current_loop() is not self._loop:
+            raise InvalidRequest("this client was opened in another event loop; open one client in each loop")
+
+    async def stop(self) -> None:
+        """Cancel the tasks and wait for them. From another event loop, only ask their own loop to cancel them."""
+        if _current_loop() is not self._loop:
+            is_trio = isinstance(self._loop, trio.lowlevel.TrioToken)
+            with contextlib.suppress(RuntimeError):  # that loop has shut down
+                (self._loop.run_sync_soon if is_trio else self._loop.call_soon_threadsafe)(self._scope.cancel)
+            return
+        self._scope.cancel()
+        with anyio.CancelScope(shield=True):
+            await self.finished.wait()
+        if self._error is not None:
+            raise self._error
+
+    async def _run(self) -> None:
+        try:
+            with self._scope:
+                async with anyio.create_task_group() as tasks:
+                    await self._main(tasks)
+        except Exception as error:
+            self._error = error
+        finally:
+            self.finished.set()

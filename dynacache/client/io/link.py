@@ -1,0 +1,269 @@
+"""One connection to a node: a non-blocking socket around `ClientProtocol`.
+
+No method waits or raises. Each client waits for the socket in its own way and calls the method that fits.
+
+Every submitted call ends exactly once: with a reply, at its deadline, or when the link ends. The error is definite if
+the request was never handed to the socket. Calls may be submitted at any time; none is sent before the router has
+accepted the node that answered. Timeouts for connecting and for attempts start after the name lookup.
+"""
+
+import errno
+import math
+import os
+import socket
+import threading
+import time
+from collections.abc import Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.io.closing import close_now
+from dynacache.client.io.lookup import Lookup
+from dynacache.client.protocol import ClientProtocol
+from dynacache.client.retries import attempt_deadline_s
+from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected, Router
+from dynacache.client.settings import Settings
+from dynacache.entropy import draw_nonce
+from dynacache.errors import (
+    ConnectionLost,
+    DynacacheError,
+    InvalidRequest,
+    Overloaded,
+    ProtocolError,
+    TimedOut,
+    UnavailableError,
+)
+from dynacache.types import Role
+from dynacache.wire.handshake import Initiator
+
+__all__ = ["Link"]
+
+_RECEIVE_BYTES: Final = 256 * 1024
+_LOOKUP_POLL_S: Final = 0.002
+
+
+@attrs.define(eq=False, repr=False)
+class Link:
+    """A connection from lookup to close. It is never reopened."""
+
+    endpoint: Endpoint
+    settings: Settings
+    router: Router
+    lock: threading.RLock
+    """Guards the router and its endpoints."""
+    protocol: ClientProtocol = attrs.field(init=False)
+    sock: socket.socket | None = attrs.field(default=None, init=False)
+    connecting: bool = attrs.field(default=False, init=False)
+    """The TCP connection is being made: wait until the socket is writable, then call `connected`."""
+    ready: bool = attrs.field(default=False, init=False)
+    """The handshake is done and the router has accepted the node."""
+    advance_s: float = attrs.field(default=0.0, init=False)
+    """When to call `advance`; infinite once the link is ready."""
+    backlog: bytes | memoryview = attrs.field(default=b"", init=False)
+    """Bytes that did not fit the socket: wait until it is writable, then call `send`."""
+    timed_out: bool = attrs.field(default=False, init=False)
+    failure: DynacacheError | None = attrs.field(default=None, init=False)
+    """Why the link ended; None while it is open."""
+    _lookup: Lookup = attrs.field(init=False)
+    _held: list[Call[Any]] = attrs.field(factory=list, init=False)
+    """Calls submitted during the lookup."""
+
+    def __attrs_post_init__(self) -> None:
+        """Start the name lookup. The first `advance` after it opens the socket."""
+        cluster_id = self.router.expected_cluster(self.endpoint)
+        self.protocol = ClientProtocol(Initiator(Role.CLIENT, cluster_id, "", self.settings.secret, draw_nonce()))
+        self._lookup = Lookup(self.endpoint.address)
+
+    @property
+    def in_flight(self) -> int:
+        """The number of calls that have not ended."""
+        return self.protocol.in_flight + len(self._held)
+
+    def submit(self, calls: Sequence[Call[Any]], now_s: float) -> None:
+        """Queue one attempt of each call, for the next `send`."""
+        if self.failure is not None:
+            self._fail_unsent(calls, self.failure)
+        elif self._held or self._lookup.found is None:
+            self._held += calls
+        else:
+            policy, submit = self.settings.policy, self.protocol.submit
+            for call in calls:
+                try:
+                    submit(call.message, call.timeout_position, now_s, attempt_deadline_s(call, policy, now_s), call)
+                except Overloaded as error:
+                    _fail(call, error)
+                except (OverflowError, TypeError, ValueError) as error:
+                    _fail(call, InvalidRequest(f"an argument cannot be encoded: {error}"))
+
+    def advance(self, now_s: float) -> None:
+        """Act on a finished lookup or a connect timeout. The socket may be replaced."""
+        if now_s < self.advance_s or self.failure is not None:
+            return
+        if self._lookup.found is None:
+            self.advance_s = now_s + _LOOKUP_POLL_S
+        elif self.sock is None:
+            held, self._held = self._held, []
+            self.submit(held, now_s)
+            self._dial(self._lookup.error)
+        elif self.connecting:
+            self._dial(f"no connection within {self.settings.policy.attempt_timeout_s:g} s")
+        else:
+            timeout_s = self.settings.policy.attempt_timeout_s
+            self.end(UnavailableError(f"{self.endpoint}: no handshake within {timeout_s:g} s"))
+
+    def connected(self) -> None:
+        """Start the handshake, or try the host's next address if connecting failed."""
+        assert self.sock is not None
+        if code := self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            self._dial(os.strerror(code))
+        else:
+            self.connecting = False
+            self.send()
+
+    def send(self) -> None:
+        """Send as much as the socket takes now."""
+        if self.sock is None or self.connecting or self.failure is not None:
+            return
+        try:
+            while data := self.backlog or self.protocol.data_to_send(time.monotonic()):
+                self.backlog = data
+                sent = self.sock.send(data)
+                self.backlog = memoryview(data)[sent:] if sent < len(data) else b""
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            self.receive()  # the node may have said why
+            self._lose(str(error))
+
+    def receive(self) -> None:
+        """Read what has arrived and give the calls their replies."""
+        if self.sock is None or self.failure is not None:
+            return
+        try:
+            if data := self.sock.recv(_RECEIVE_BYTES):
+                self._take(data)
+            else:
+                self._lose("closed by the node")
+        except BlockingIOError:
+            pass
+        except OSError as error:
+            self._lose(str(error))
+        except DynacacheError as error:
+            self.end(error)
+
+    def next_deadline(self) -> float:
+        """Return when to call `expire`, in monotonic seconds; infinity for never."""
+        return min(call.deadline_s for call in self._held) if self._held else self.protocol.next_deadline()
+
+    def expire(self, now_s: float) -> None:
+        """End the calls whose attempt has timed out."""
+        if late := [call for call in self._held if call.deadline_s <= now_s]:
+            self._held = [call for call in self._held if call.deadline_s > now_s]
+            self._count_failure()
+            self._fail_unsent(late, UnavailableError(f"{self.endpoint}: the name lookup timed out"))
+        expired = self.protocol.expire(now_s)
+        if expired and not self.ready:
+            self._count_failure()
+            self._fail_unsent(expired, UnavailableError(f"{self.endpoint}: timed out while connecting"))
+            return
+        for call in expired:
+            self.timed_out = True
+            _fail(call, TimedOut(f"timed out waiting for {self.endpoint}"))
+
+    def end(self, failure: DynacacheError, *, blame: bool = True) -> None:
+        """Fail all remaining calls; the owner must still `close` the socket.
+
+        With ``blame``, ending before the handshake is done counts against the endpoint.
+        """
+        if self.failure is not None:
+            return
+        self.failure = failure
+        if self.ready:
+            with self.lock:
+                self.endpoint.connections -= 1
+        elif blame and not isinstance(failure, Misdirected):
+            self._count_failure()
+        sent, unsent = self.protocol.end()
+        held, self._held = self._held, []
+        self.timed_out = self.timed_out or bool(sent)
+        for call in sent:
+            _fail(call, ConnectionLost(str(failure)))
+        self._fail_unsent(unsent + held, failure)
+        self.changed()
+
+    def close(self) -> None:
+        """Close the socket."""
+        if self.sock is not None:
+            close_now(self.sock, discard=self.timed_out)
+            self.sock = None
+
+    def changed(self) -> None:
+        """Called when the link became ready, brought a topology or ended."""
+
+    def _dial(self, problem: str) -> None:
+        """Connect to the host's next address. If there is none, end with the last one's problem."""
+        while self._lookup.found:
+            family, address = self._lookup.found.pop(0)
+            self.close()
+            try:
+                self.sock = socket.socket(family, socket.SOCK_STREAM)
+                self.sock.setblocking(False)
+                self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                code = self.sock.connect_ex(address)
+            except OSError as error:
+                problem = str(error)
+                continue
+            if code in (0, errno.EINPROGRESS, errno.EINTR):
+                self.connecting, self.advance_s = True, time.monotonic() + self.settings.policy.attempt_timeout_s
+                return
+            problem = os.strerror(code)
+        self.end(UnavailableError(f"{self.endpoint}: {problem}"))
+
+    def _take(self, data: bytes) -> None:
+        protocol, now_s = self.protocol, time.monotonic()
+        answered = protocol.receive(data, now_s)
+        if answered and self.endpoint.failures:
+            self.endpoint.answered()
+        for call, reply in answered:
+            call.reply = reply
+            if call.waiter is not None:
+                call.waiter.done_one()
+        if protocol.ready is not self.ready or protocol.topology is not None:
+            self._learn(now_s)
+        if protocol.refusal is not None:
+            raise protocol.refusal
+
+    def _learn(self, now_s: float) -> None:
+        """Pass the node's identity and topology to the router, which may refuse them."""
+        protocol, peer = self.protocol, self.protocol.initiator
+        topology, protocol.topology = protocol.topology, None
+        with self.lock:
+            if not self.ready:
+                self.router.greeted(self.endpoint, self._lookup.address, peer.peer_cluster_id, peer.peer_node_id)
+                self.ready, self.advance_s = True, math.inf
+                self.endpoint.connections += 1
+            if topology is not None:
+                self.router.update(*topology, now_s, protocol.compressions, protocol.factors, self.endpoint)
+        self.send()
+        self.changed()
+
+    def _lose(self, reason: str) -> None:
+        kind = ConnectionLost if self.ready else UnavailableError
+        self.end(kind(f"connection to {self.endpoint} lost: {reason}"))
+
+    def _count_failure(self) -> None:
+        with self.lock:
+            self.endpoint.failed(time.monotonic(), FAILURES_BEFORE_AVOIDING)
+
+    def _fail_unsent(self, calls: Sequence[Call[Any]], failure: DynacacheError) -> None:
+        kind = type(failure) if isinstance(failure, ProtocolError | Misdirected) else UnavailableError
+        for call in calls:
+            _fail(call, kind(str(failure)))
+
+
+def _fail(call: Call[Any], error: DynacacheError) -> None:
+    call.error = error
+    if call.waiter is not None:
+        call.waiter.done_one()

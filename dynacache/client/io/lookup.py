@@ -1,0 +1,40 @@
+"""Looks up a host name without blocking the caller."""
+
+import contextlib
+import socket
+import threading
+from typing import Any
+
+import attrs
+
+from dynacache.parsing import Address
+
+__all__ = ["Lookup"]
+
+
+@attrs.define(eq=False)
+class Lookup:
+    """The socket addresses of a host. A name is resolved in a daemon thread, since getaddrinfo has no timeout."""
+
+    address: Address
+    found: list[tuple[int, Any]] | None = attrs.field(default=None, init=False)
+    """(family, socket address) pairs; None until the lookup has finished."""
+    error: str = attrs.field(default="the host has no address", init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Start the lookup, unless the host is an IP address."""
+        for family in (socket.AF_INET, socket.AF_INET6):
+            with contextlib.suppress(OSError, ValueError):
+                socket.inet_pton(family, self.address[0])
+                self.found = [(family, self.address)]
+                return
+        try:
+            threading.Thread(target=self._resolve, name="dynacache-lookup", daemon=True).start()
+        except RuntimeError:  # no new threads, as during interpreter shutdown
+            self._resolve()
+
+    def _resolve(self) -> None:
+        try:
+            self.found = [(each[0], each[4]) for each in socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)]
+        except (OSError, ValueError) as error:
+            self.error, self.found = str(error), []

@@ -1,0 +1,93 @@
+"""Keeps the calls on one key in order, across routing and retries.
+
+A node runs one connection's requests on a key in arrival order, so `route` sends them all to one endpoint. After a
+failure, `keep_order` applies two rules:
+
+- A call is not retried if a later write on its key may have been applied, because it would run after that write. The
+  exception is a plain set or delete whose later writes can all be repeated.
+- When a write is retried, the calls after it on its key are sent again behind it, even those that succeeded.
+"""
+
+from collections.abc import Sequence
+from typing import Any, Final
+
+from dynacache.client.calls import OPERATION_ID_AT, Call
+from dynacache.client.routing import Endpoint, Router
+from dynacache.errors import UncertainError
+from dynacache.wire.messages import DELETE, SET
+
+__all__ = ["keep_order", "route"]
+
+_DELETE_VERSION_AT: Final = 7
+
+
+def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endpoint, list[Call[Any]]]:
+    """Choose an endpoint for each call, and return the calls of each endpoint in their original order."""
+    if len(calls) == 1:
+        call = calls[0]
+        call.endpoint, call.patient = router.choose_for(call, now_s), False
+        return {call.endpoint: [call]}
+    sequences = _sequences(calls)
+    for key, sequence in sequences.items():
+        endpoint = router.choose(key, False, now_s, sequence[0].tried, all(call.repeatable for call in sequence))
+        last_write = max(index for index, call in enumerate(sequence) if call.changes)
+        retryable = sequence[last_write].repeatable and all(map(_overwrites, sequence[:last_write]))
+        for call in sequence:
+            call.endpoint, call.patient = endpoint, not retryable
+    groups: dict[Endpoint, list[Call[Any]]] = {}
+    for call in calls:
+        if call.endpoint is None or call.key not in sequences:
+            call.endpoint, call.patient = router.choose_for(call, now_s), False
+        groups.setdefault(call.endpoint, []).append(call)
+    return groups
+
+
+def keep_order(calls: Sequence[Call[Any]], retries: set[Call[Any]], now_s: float) -> None:
+    """Change the set of calls to send again so that the order on each key holds. Failed calls have ``error`` set."""
+    for sequence in _sequences(calls).values():
+        _drop_overtaken(sequence, retries, now_s)
+        behind_write = False
+        for call in sequence:
+            if behind_write and (call.error is None or call in retries):
+                _repeat_as_new(call)
+                retries.add(call)
+            behind_write = behind_write or (call.changes and call in retries)
+
+
+def _sequences(calls: Sequence[Call[Any]]) -> dict[bytes, list[Call[Any]]]:
+    """Return the calls of each key whose order matters: it has several calls, and one of them writes."""
+    written = {call.key for call in calls if call.changes}
+    if not written or len(written) == len(calls):
+        return {}
+    by_key: dict[bytes, list[Call[Any]]] = {}
+    for call in calls:
+        if call.key is not None and call.key in written:
+            by_key.setdefault(call.key, []).append(call)
+    return {key: sequence for key, sequence in by_key.items() if len(sequence) > 1}
+
+
+def _drop_overtaken(sequence: Sequence[Call[Any]], retries: set[Call[Any]], now_s: float) -> None:
+    changed = changed_for_good = False
+    for call in reversed(sequence):
+        if changed_for_good or (changed and not _overwrites(call)):
+            retries.discard(call)
+        if call.changes and (call.error is None or call.uncertain is not None):
+            repeats = call.repeatable and (call in retries or (call.error is None and now_s < call.deadline_s))
+            changed, changed_for_good = True, changed_for_good or not repeats
+
+
+def _overwrites(call: Call[Any]) -> bool:
+    """Return whether a call leaves its key in the same state whatever the key held before."""
+    kind = call.message[0]
+    return call.repeatable and (kind == SET or (kind == DELETE and call.message[_DELETE_VERSION_AT] is None))
+
+
+def _repeat_as_new(call: Call[Any]) -> None:
+    """Make a call take effect again. A node would recognise its old operation id and keep the earlier position."""
+    if call.changes and call.error is None and call.uncertain is None:
+        call.uncertain = UncertainError("the write was applied, but an earlier write to its key was retried after it")
+    position = OPERATION_ID_AT.get(call.message[0])
+    if position is not None and call.repeatable:
+        old = call.message[position]
+        # An id is 8 bytes of client id and an 8-byte counter, whose top byte is otherwise unused.
+        call.message[position] = old[:8] + bytes([(old[8] + 1) % 256]) + old[9:]

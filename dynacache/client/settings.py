@@ -1,0 +1,106 @@
+"""Checks a client's arguments and merges them with the options of a ``dynacache://`` URL."""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client.options import Options
+from dynacache.client.retries import RetryPolicy
+from dynacache.errors import InvalidRequest
+from dynacache.namespaces.names import DEFAULT, check_name
+from dynacache.parsing import Address, parse_bool, parse_duration, parse_level, parse_target
+
+__all__ = ["Settings", "parse_settings"]
+
+_TIMEOUT_S: Final = 5.0
+
+
+@attrs.frozen
+class Settings:
+    """Everything that configures one client."""
+
+    addresses: tuple[Address, ...]
+    secret: str | None = attrs.field(repr=False)
+    namespace: str
+    options: Options
+    policy: RetryPolicy
+    connections_per_node: int
+    lazy: bool
+    cluster_id: bytes
+
+
+def parse_settings(addresses: object, connections: int, connections_limit: int, **arguments: Any) -> Settings:
+    """Return a client's settings, or raise InvalidRequest. Arguments other than None override the URL.
+
+    ``connections`` and ``connections_limit`` are the default and the maximum of ``connections_per_node``.
+    """
+    target = parse_target(addresses, "addresses", InvalidRequest)
+    given = {"secret": target.secret, "namespace": target.namespace or DEFAULT} | _url_options(target.options)
+    given |= {name: value for name, value in arguments.items() if value is not None}
+    connections = given.get("connections_per_node", connections)
+    if type(connections) is not int or not 0 < connections <= connections_limit:
+        raise InvalidRequest(f"connections_per_node: got {connections!r:.80}, expected 1 to {connections_limit}")
+    policy = given.get("retries", RetryPolicy())
+    if not isinstance(policy, RetryPolicy):
+        raise InvalidRequest(f"retries: got {type(policy).__name__}, expected a RetryPolicy")
+    levels = given.get("read_level"), given.get("write_level")
+    return Settings(
+        addresses=target.addresses,
+        secret=_secret(given["secret"]),
+        namespace=check_name(given["namespace"]),
+        options=Options(*levels, given.get("timeout", _TIMEOUT_S), given.get("max_staleness")),
+        policy=attrs.evolve(policy, fail_fast=_flag(given, "fail_fast", policy.fail_fast)),
+        connections_per_node=connections,
+        lazy=_flag(given, "lazy", False),
+        cluster_id=_cluster_id(given.get("cluster_id")),
+    )
+
+
+def _flag(given: Mapping[str, Any], name: str, default: bool) -> bool:
+    return parse_bool(given.get(name, default), name, InvalidRequest)
+
+
+def _secret(secret: object) -> str | None:
+    if secret is not None and not isinstance(secret, str):
+        raise InvalidRequest(f"secret: got {type(secret).__name__}, expected a string")
+    # The surrogates that stand for undecodable bytes of an environment variable are fine.
+    if secret and re.search("[\ud800-\udc7f\udd00-\udfff]", secret):
+        raise InvalidRequest("secret: must be valid Unicode")
+    return secret
+
+
+def _cluster_id(text: object) -> bytes:
+    if text is None:
+        return b""
+    if not isinstance(text, str) or not re.fullmatch(r"(?:[0-9a-fA-F]{2}){1,32}", text):
+        raise InvalidRequest("cluster_id: expected the hexadecimal id that `dynacache status` shows")
+    return bytes.fromhex(text)
+
+
+def _text(text: str, *_: object) -> str:
+    return text
+
+
+def _count(text: str, *_: object) -> int | str:
+    return int(text) if re.fullmatch(r"[0-9]{1,9}", text) else text
+
+
+_URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
+    "timeout": parse_duration,
+    "max_staleness": parse_duration,
+    "read_level": parse_level,
+    "write_level": parse_level,
+    "connections_per_node": _count,
+    "lazy": parse_bool,
+    "fail_fast": parse_bool,
+    "cluster_id": _text,
+}
+
+
+def _url_options(options: Mapping[str, str]) -> dict[str, Any]:
+    for name in options:
+        if name not in _URL_OPTIONS:
+            raise InvalidRequest(f"addresses: unknown URL option {name!r:.40}, expected {', '.join(_URL_OPTIONS)}")
+    return {name: _URL_OPTIONS[name](text, name, InvalidRequest) for name, text in options.items()}
