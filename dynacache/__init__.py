@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
     from dynacache.client.scanning import ScanPage
+    from dynacache.client.serializers import Serializer
     from dynacache.client.watching import EventsLost, KeyEvent
     from dynacache.errors import (
         AuthenticationFailed,
@@ -105,6 +106,7 @@ __all__ = [
     "RequestError",
     "RetryPolicy",
     "ScanPage",
+    "Serializer",
     "SessionAhead",
     "SetOf",
     "Sibling",
@@ -151,6 +153,7 @@ _HOMES = {
     "Receipt": "dynacache.client.results",
     "RetryPolicy": "dynacache.client.retries",
     "ScanPage": "dynacache.client.scanning",
+    "Serializer": "dynacache.client.serializers",
     "SetOf": "dynacache.client.handles.sets",
     "Sibling": "dynacache.client.results",
     "SortedSet": "dynacache.client.handles.sorted_sets",

@@ -93,7 +93,12 @@ class Call(Generic[ResultT]):
             result: ResultT = self.decode(self.reply, self.default, wall_ms)
         except (AttributeError, IndexError, ProtocolError, TypeError, ValueError) as error:
             kind = UncertainError if self.changes else ProtocolError
-            raise kind(f"a malformed answer of kind {self.reply[0]!r}: {error}") from error
+            text = (
+                str(error)
+                if isinstance(error, ProtocolError)
+                else f"malformed reply of kind {self.reply[0]!r}: {error}"
+            )
+            raise kind(text) from error
         return result
 
 

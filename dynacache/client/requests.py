@@ -29,8 +29,9 @@ from dynacache.client.compression import compress
 from dynacache.client.invalidations import appendix
 from dynacache.client.options import Duration, Options, checked_timeout_s, condition_of, level_of, ttl_ms_of
 from dynacache.client.results import Decoder, Fetched, Written
+from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.single_key import SingleKey
-from dynacache.client.values import Key, encode_key, encode_value
+from dynacache.client.values import Key, encode_key
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
 from dynacache.parsing import parse_addresses
@@ -96,6 +97,7 @@ class Requests(SingleKey):
     namespace: str = attrs.field(default=DEFAULT, converter=check_name)
     compressions: Mapping[str, str] = attrs.field(factory=dict, repr=False)
     """Compression by namespace, kept current by the router."""
+    codec: Codec = attrs.field(default=BUILT_IN, repr=False)
     head: bytes = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -138,7 +140,7 @@ class Requests(SingleKey):
         max_staleness: Duration | None = None,
     ) -> Call[Any]:
         """Return the value of a key, or ``default`` when there is none; `fetch` tells why there is none."""
-        return self._read(key, 0, results.read_value, default, level, timeout, max_staleness)
+        return self._read(key, 0, self.codec.bind(results.read_value), default, level, timeout, max_staleness)
 
     def exists(
         self,
@@ -179,7 +181,7 @@ class Requests(SingleKey):
         On demand also every concurrent version (``siblings``) and what the cluster did to answer (``receipt``).
         """
         flags = FLAG_METADATA | (FLAG_SIBLINGS if siblings else 0) | (FLAG_RECEIPT if receipt else 0)
-        return self._read(key, flags, results.read_fetched, default, level, timeout, max_staleness)
+        return self._read(key, flags, self.codec.bind(results.read_fetched), default, level, timeout, max_staleness)
 
     def entry(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Fetched]:
         """Return all that is known of an entry, as `fetch` without options does: value, version, times, size, ..."""
@@ -224,7 +226,7 @@ class Requests(SingleKey):
         value, is not retried when its fate is unknown: it raises an UncertainError.
         """
         encoded = self._key(key)
-        payload_flags, payload = encode_value(value)
+        payload_flags, payload = self.codec.encode(value)
         if self.namespace in self.compressions:
             payload_flags, payload = compress(payload_flags, payload)
         payload_flags |= PAYLOAD_SLIDING if sliding else 0
@@ -240,7 +242,9 @@ class Requests(SingleKey):
             repeatable = fill is None
         tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
         message = [SET, 0, encoded, payload_flags, payload, self.options.write(level), 0, *tail]
-        return Call(message, _SET_TIMEOUT, encoded, results.read_written, repeatable, True, _timeout_s(timeout))
+        return Call(
+            message, _SET_TIMEOUT, encoded, self.codec.bind(results.read_written), repeatable, True, _timeout_s(timeout)
+        )
 
     def delete(
         self,
@@ -265,7 +269,15 @@ class Requests(SingleKey):
         repeatable = not condition and not previous
         tail = [flags, condition.value, version, self._operation_id() if repeatable else None]
         message = [DELETE, 0, encoded, self.options.write(level), 0, *tail]
-        return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, repeatable, True, _timeout_s(timeout))
+        return Call(
+            message,
+            _DELETE_TIMEOUT,
+            encoded,
+            self.codec.bind(results.read_written),
+            repeatable,
+            True,
+            _timeout_s(timeout),
+        )
 
     def touch(
         self, key: Key, ttl: Duration | None, *, level: LevelName | None = None, timeout: Duration | None = None

@@ -26,6 +26,7 @@ from dynacache.wire.messages import DONE, ERROR, MISS, NUMBER, PAYLOAD_COMPRESSE
 
 __all__ = [
     "TTL_MINIMUM_S",
+    "Decode",
     "Decoder",
     "Fetched",
     "Receipt",
@@ -51,6 +52,8 @@ __all__ = [
 TTL_MINIMUM_S: Final = 0.001
 
 Reply = Message
+Decode = Callable[[int, bytes], Any]
+"""Turns payload flags and a payload into a value."""
 Decoder = Callable[[Reply, Any, int], Any]
 """Takes the reply, the caller's default and this machine's clock (milliseconds since 1970); returns the result."""
 
@@ -147,11 +150,11 @@ def error_of(reply: Reply) -> DynacacheError | None:
     return error_from_code(reply[2], str(reply[3]))
 
 
-def read_value(reply: Reply, default: Any, _: int) -> Any:
+def read_value(reply: Reply, default: Any, _: int, decode: Decode = decode_value) -> Any:
     """The value, or the default for a miss."""
     kind = reply[0]
     if kind == VALUE:
-        return decode_value(reply[2], reply[3])
+        return decode(reply[2], reply[3])
     if kind == MISS:
         return default
     raise _unexpected(reply)
@@ -173,7 +176,7 @@ def read_ttl(reply: Reply, _: Any, wall_ms: int) -> float | None:
     return _ttl_s(_metadata(reply, 4), wall_ms)
 
 
-def read_fetched(reply: Reply, default: Any, wall_ms: int) -> Fetched:
+def read_fetched(reply: Reply, default: Any, wall_ms: int, decode: Decode = decode_value) -> Fetched:
     """The value with its metadata."""
     if reply[0] == MISS:
         metadata = _metadata(reply, 3)
@@ -185,13 +188,13 @@ def read_fetched(reply: Reply, default: Any, wall_ms: int) -> Fetched:
     metadata = _metadata(reply, 4)
     code, members = metadata.get("m") or (0, None)
     return Fetched(
-        None if code else decode_value(reply[2], reply[3]),
+        None if code else decode(reply[2], reply[3]),
         True,
         metadata.get("c"),
         _seconds(metadata.get("b")),
         _seconds(metadata.get("t")),
         _ttl_s(metadata, wall_ms),
-        tuple(Sibling(decode_value(flags, payload), ms / 1000) for flags, payload, ms in metadata.get("s") or ()),
+        tuple(Sibling(decode(flags, payload), ms / 1000) for flags, payload, ms in metadata.get("s") or ()),
         _receipt(metadata),
         tags=tuple(metadata.get("g") or ()),
         size_bytes=metadata.get("n"),
@@ -200,14 +203,14 @@ def read_fetched(reply: Reply, default: Any, wall_ms: int) -> Fetched:
     )
 
 
-def read_written(reply: Reply, default: Any, _: int) -> Written:
+def read_written(reply: Reply, default: Any, _: int, decode: Decode = decode_value) -> Written:
     """Whether the write was applied, with what else was asked for."""
     if reply[0] != DONE:
         raise _unexpected(reply)
     if len(reply) < 4 or not reply[3]:
         return _APPLIED if reply[2] else _REFUSED
     metadata = _metadata(reply, 3)
-    return Written(bool(reply[2]), metadata.get("c"), _previous(metadata, default), _receipt(metadata))
+    return Written(bool(reply[2]), metadata.get("c"), _previous(metadata, default, decode), _receipt(metadata))
 
 
 def read_applied(reply: Reply, _: Any, __: int) -> bool:
@@ -217,11 +220,11 @@ def read_applied(reply: Reply, _: Any, __: int) -> bool:
     return bool(reply[2])
 
 
-def read_previous(reply: Reply, default: Any, _: int) -> Any:
+def read_previous(reply: Reply, default: Any, _: int, decode: Decode = decode_value) -> Any:
     """The value that was replaced, or the default."""
     if reply[0] != DONE:
         raise _unexpected(reply)
-    return _previous(_metadata(reply, 3), default)
+    return _previous(_metadata(reply, 3), default, decode)
 
 
 def read_number(reply: Reply, _: Any, __: int) -> int:
@@ -292,9 +295,9 @@ def _metadata(reply: Reply, position: int) -> dict[str, Any]:
     return metadata
 
 
-def _previous(metadata: dict[str, Any], default: Any) -> Any:
+def _previous(metadata: dict[str, Any], default: Any, decode: Decode) -> Any:
     previous = metadata.get("p")
-    return default if previous is None else decode_value(previous[0], previous[1])
+    return default if previous is None else decode(previous[0], previous[1])
 
 
 def _seconds(milliseconds: int | None) -> float | None:

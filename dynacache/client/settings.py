@@ -8,6 +8,7 @@ import attrs
 
 from dynacache.client.options import Options
 from dynacache.client.retries import RetryPolicy
+from dynacache.client.serializers import Codec, codec_of
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name
 from dynacache.parsing import Address, parse_bool, parse_duration, parse_level, parse_target
@@ -29,6 +30,7 @@ class Settings:
     connections_per_node: int
     lazy: bool
     cluster_id: bytes
+    codec: Codec
 
 
 def parse_settings(addresses: object, connections: int, connections_limit: int, **arguments: Any) -> Settings:
@@ -55,6 +57,7 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
         connections_per_node=connections,
         lazy=_flag(given, "lazy", False),
         cluster_id=_cluster_id(given.get("cluster_id")),
+        codec=codec_of(given.get("serializer")),
     )
 
 
@@ -83,6 +86,12 @@ def _text(text: str, *_: object) -> str:
     return text
 
 
+def _serializer(text: str, *_: object) -> str:
+    if text != "json":
+        raise InvalidRequest('serializer: a URL can only choose "json"; pass any other as an argument')
+    return text
+
+
 def _count(text: str, *_: object) -> int | str:
     return int(text) if re.fullmatch(r"[0-9]{1,9}", text) else text
 
@@ -96,6 +105,7 @@ _URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "lazy": parse_bool,
     "fail_fast": parse_bool,
     "cluster_id": _text,
+    "serializer": _serializer,
 }
 
 

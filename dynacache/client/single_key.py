@@ -16,6 +16,7 @@ from dynacache.client.calls import Call
 from dynacache.client.invalidations import Invalidations
 from dynacache.client.options import Duration, checked_timeout_s, ttl_ms_of
 from dynacache.client.results import Written
+from dynacache.client.serializers import Codec
 from dynacache.client.values import Key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
@@ -30,6 +31,7 @@ class SingleKey(Invalidations):
     """The calls; `Requests` is one and provides what they stand on."""
 
     __slots__ = ()
+    codec: Codec
 
     def set(self, *given: Any, **options: Any) -> Call[Written]:
         """Write a value."""
@@ -99,7 +101,7 @@ class SingleKey(Invalidations):
         values are then kept as siblings. Use ``set(..., previous=True, receipt=True)`` to learn who coordinated.
         """
         call: Call[Any] = self.set(key, value, ttl=ttl, previous=True, level=level, timeout=timeout)
-        call.decode, call.default = results.read_previous, default
+        call.decode, call.default = self.codec.bind(results.read_previous), default
         return call
 
     def get_and_delete(
@@ -112,7 +114,7 @@ class SingleKey(Invalidations):
     ) -> Call[Any]:
         """Delete a key and return the value it had, or ``default``; two callers may both get it: see `get_and_set`."""
         call: Call[Any] = self.delete(key, previous=True, level=level, timeout=timeout)
-        call.decode, call.default = results.read_previous, default
+        call.decode, call.default = self.codec.bind(results.read_previous), default
         return call
 
     def append(

@@ -1,25 +1,24 @@
-"""Application values and keys as they travel.
+"""Encodes keys and values for the wire.
 
-What: `encode_value` turns a value into (payload flags, payload) and `decode_value` turns them back; `encode_key` turns
-a key into its bytes. Bytes travel raw and untouched; everything else is msgpack: str, int, float, bool, None, lists and
-maps, with bytes allowed inside them.
+Bytes travel as they are. Everything else is MessagePack, with extension types for sets and for the types in
+`dynacache.client.extensions`. An accepted value comes back equal, except that tuples become lists (outside sets),
+bytearrays and memoryviews become bytes, and subclasses such as OrderedDict become their base type. Anything else is
+refused with InvalidRequest before it is sent.
 
-Invariant: what is accepted comes back equal, except that tuples become lists, bytearray and memoryview become bytes,
-and subclasses (an OrderedDict, an IntEnum) become the plain type they derive from. Whatever would not come back is
-refused before anything is sent, with an InvalidRequest that names it; so is a value over `VALUE_LIMIT_BYTES` or nested
-deeper than `DEPTH_LIMIT`.
+MessagePack alone accepts values that it cannot return, such as maps with tuple keys, and its depth limits differ
+between packing and unpacking. So containers are checked first, by the set of their elements' types, which runs in C.
 
-Why: msgpack alone accepts things that it cannot return (tuples as keys of a map, extension types), and its own depth
-limits differ between packing and unpacking. Containers are therefore checked first, by the set of their elements'
-types, which runs in C and costs a flat list or map little. A raw payload needs neither pass.
+Each value gets a packer of its own, because packing can run Python code and so switch threads.
 """
 
-from collections.abc import Iterable
+import functools
+from collections.abc import Callable, Iterable
 from typing import Any, Final, TypeVar
 
 import msgpack
 
 from dynacache.client.compression import decompress
+from dynacache.client.extensions import EXTENDED_TYPES, decode_extension, encode_extension
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.wire.messages import (
@@ -35,6 +34,7 @@ __all__ = [
     "INTEGER_MAX",
     "INTEGER_MIN",
     "Key",
+    "checked_size",
     "decode_value",
     "encode_element",
     "encode_key",
@@ -45,112 +45,139 @@ __all__ = [
 T = TypeVar("T")
 
 Key = str | bytes
-"""A key: text (sent as UTF-8) or bytes, 1 to 1,024 bytes. The text and its UTF-8 bytes name the same entry."""
+"""A key: str or bytes, 1 to 1,024 bytes long. A string and its UTF-8 encoding are the same key."""
 
 DEPTH_LIMIT: Final = 64
-"""Lists and maps inside one another."""
+"""The maximum nesting of lists, dicts and sets."""
 INTEGER_MIN: Final = -(2**63)
 INTEGER_MAX: Final = 2**64 - 1
 _TAG_OPENS: Final = ord("{")
-"""A key that begins with it may have a hash tag, and is escaped."""
+"""A key that begins with this may have a hash tag, and is escaped."""
+_SET, _FROZENSET = 7, 8
+"""Extension types."""
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
-_SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview)
+_SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview, *EXTENDED_TYPES)
 _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
-_pack = msgpack.Packer(autoreset=True, use_bin_type=True).pack
-_unpack = msgpack.unpackb
 
 
 def encode_key(key: Key, prefix: bytes = b"") -> bytes:
-    """Return the bytes of a key as it travels, in the namespace of a ``prefix`` (`namespaces.names`), none for the
-    default one; raises InvalidRequest for another type, an empty key or one over 1,024 bytes."""
+    """Return a key as it travels, in the namespace with this prefix. Raises InvalidRequest."""
     if type(key) is bytes:
         encoded = key
     elif isinstance(key, str):
         try:
             encoded = key.encode()
         except UnicodeEncodeError as error:
-            raise InvalidRequest(f"a key of text must be valid Unicode, got {_shortened(key)}") from error
+            raise InvalidRequest(f"a key must be valid Unicode, got {_shortened(key)}") from error
     elif isinstance(key, bytes):
         encoded = bytes(key)
     else:
-        raise InvalidRequest(f"a key is str or bytes, got {type(key).__name__}")
+        raise InvalidRequest(f"a key must be str or bytes, got {type(key).__name__}")
     if not 0 < len(encoded) <= USER_KEY_LIMIT_BYTES:
-        raise InvalidRequest(f"a key has 1 to {USER_KEY_LIMIT_BYTES} bytes, got {len(encoded)}")
+        raise InvalidRequest(f"a key must be 1 to {USER_KEY_LIMIT_BYTES} bytes long, got {len(encoded)}")
     return prefix + encoded if prefix or 0 < encoded[0] != _TAG_OPENS else qualify(DEFAULT, encoded)
 
 
 def listed(name: str, given: Iterable[T]) -> list[T]:
-    """Return what an application gave as several keys, fields or tags; raises InvalidRequest for a single text, which
-    Python would take letter by letter."""
+    """Return several keys, fields or tags as a list. Refuses a single string, which would iterate by character."""
     if isinstance(given, str | bytes) or not isinstance(given, Iterable):
         raise InvalidRequest(f"{name}: got {given!r:.80}, expected a list of {name}")
     return list(given)
 
 
 def encode_value(value: object) -> tuple[int, bytes]:
-    """Return (payload flags, payload); raises InvalidRequest for what cannot be stored."""
+    """Return (payload flags, payload). Raises InvalidRequest for a value that cannot be stored."""
     if type(value) is bytes:
-        if len(value) > VALUE_LIMIT_BYTES:
-            raise InvalidRequest(f"a value has at most {VALUE_LIMIT_BYTES} bytes, got {len(value)}")
-        return PAYLOAD_RAW, value
+        return PAYLOAD_RAW, checked_size(value)
     if type(value) not in _SCALARS:
         if isinstance(value, _BYTES_LIKE):
             return encode_value(bytes(value))
         _check(value, 0)
     try:
-        payload: bytes = _pack(value)
+        return PAYLOAD_MSGPACK, checked_size(_pack(value))
     except OverflowError as error:
-        raise InvalidRequest(f"an integer is between {INTEGER_MIN} and {INTEGER_MAX}") from error
-    except (UnicodeEncodeError, TypeError, ValueError) as error:
-        raise InvalidRequest(f"a value that cannot be stored: {_shortened(error)}") from error
+        raise InvalidRequest(f"an integer must be between {INTEGER_MIN} and {INTEGER_MAX}") from error
+    except (TypeError, ValueError) as error:
+        raise InvalidRequest(f"cannot store this value: {_shortened(error)}") from error
+
+
+def checked_size(payload: bytes) -> bytes:
+    """Return the payload, or raise InvalidRequest if it is too large."""
     if len(payload) > VALUE_LIMIT_BYTES:
-        raise InvalidRequest(f"a value has at most {VALUE_LIMIT_BYTES} bytes, this one takes {len(payload)}")
-    return PAYLOAD_MSGPACK, payload
+        raise InvalidRequest(f"a value can be at most {VALUE_LIMIT_BYTES} bytes, got {len(payload)}")
+    return payload
 
 
 def encode_element(value: object) -> bytes:
-    """Return the payload of a value in a list, which `decode_value` takes with no flags. Nodes look for values by their
-    bytes, so equal values of equal types have equal ones, whatever the order of their maps' keys. Raises InvalidRequest
-    as `encode_value` does."""
+    """Return the MessagePack payload of a list element. Raises InvalidRequest.
+
+    Nodes find elements by their bytes, so dict keys are sorted to make equal values encode alike.
+    """
     flags, payload = encode_value(value)
     if flags == PAYLOAD_RAW:
-        value = payload
-    elif type(value) in _SCALARS:
-        return payload
-    element: bytes = _pack(_in_order(value))
-    return element
+        return _pack(payload)
+    return payload if type(value) in _SCALARS else _pack(_in_order(value))
 
 
-def _in_order(value: Any) -> Any:
-    """Return an accepted value with the keys of its maps in one order."""
-    if isinstance(value, dict):
-        return {key: _in_order(value[key]) for key in sorted(value, key=_pack)}
-    return [_in_order(element) for element in value] if isinstance(value, list | tuple) else value
-
-
-def decode_value(payload_flags: int, payload: bytes) -> Any:
-    """Return the value; raises ProtocolError for a payload that no client of ours wrote."""
+def decode_value(
+    payload_flags: int, payload: bytes, serializer: tuple[int, Callable[[bytes], Any]] | None = None
+) -> Any:
+    """Return the value, or raise ProtocolError. ``serializer`` is an extension code with its ``loads``."""
     if payload_flags & PAYLOAD_COMPRESSED:
         payload = decompress(payload)
     if payload_flags & PAYLOAD_RAW:
         return payload
     try:
-        return _unpack(payload, strict_map_key=False, ext_hook=_refuse_extension, timestamp=2)
-    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
-        raise ProtocolError(f"a stored value that is not msgpack: {_shortened(error)}") from error
+        hook = _extension if serializer is None else functools.partial(_extension, serializer=serializer)
+        return msgpack.unpackb(payload, strict_map_key=False, ext_hook=hook, timestamp=2)
+    except (ValueError, TypeError, ArithmeticError, RecursionError, msgpack.UnpackException) as error:
+        raise ProtocolError(f"cannot decode the stored value: {_shortened(error)}") from error
+
+
+def _pack(value: object) -> bytes:
+    packed: bytes = msgpack.Packer(buf_size=256, default=_extended).pack(value)
+    return packed
+
+
+def _extended(value: object) -> msgpack.ExtType:
+    if isinstance(value, set | frozenset):
+        header = msgpack.Packer(buf_size=8).pack_array_header(len(value))
+        return msgpack.ExtType(
+            _SET if isinstance(value, set) else _FROZENSET, header + b"".join(sorted(map(_pack, value)))
+        )
+    if isinstance(value, int):
+        raise OverflowError  # msgpack passes on the integers that it cannot pack
+    return msgpack.ExtType(*encode_extension(value))
+
+
+def _extension(code: int, data: bytes, depth: int = 0, serializer: Any = None) -> Any:
+    if code not in (_SET, _FROZENSET):
+        return decode_extension(code, data, serializer)
+    if depth >= DEPTH_LIMIT:
+        raise ValueError("sets are nested too deeply")
+    inner = functools.partial(_extension, depth=depth + 1)
+    members = msgpack.unpackb(data, use_list=False, strict_map_key=False, ext_hook=inner)
+    return set(members) if code == _SET else frozenset(members)
+
+
+def _in_order(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _in_order(value[key]) for key in sorted(value, key=_pack)}
+    return [_in_order(element) for element in value] if isinstance(value, list | tuple) else value
 
 
 def _check(value: object, depth: int) -> None:
-    """Refuse what msgpack would not carry there and back."""
+    """Refuse what would not survive the round trip."""
     if isinstance(value, _SCALAR_BASES):
         return
-    if not isinstance(value, dict | list | tuple) or isinstance(value, msgpack.ExtType):
+    if not isinstance(value, dict | list | tuple | set | frozenset) or isinstance(value, msgpack.ExtType):
         raise InvalidRequest(
-            f"a value is bytes, str, int, float, bool, None, or a list or map of these, got {type(value).__name__}"
+            "a value must be bytes, str, int, float, bool, None, a datetime, date, time, timedelta, Decimal or UUID, "
+            f"or a list, dict or set of these, got {type(value).__name__}; other types need a serializer"
         )
     if depth >= DEPTH_LIMIT:
-        raise InvalidRequest(f"a value is nested at most {DEPTH_LIMIT} deep")
+        raise InvalidRequest(f"a value can be nested at most {DEPTH_LIMIT} deep")
     if isinstance(value, dict):
         if not _SCALARS.issuperset(map(type, value)):
             _check_map_keys(value)
@@ -165,12 +192,8 @@ def _check(value: object, depth: int) -> None:
 
 def _check_map_keys(value: dict[Any, Any]) -> None:
     for key in value:
-        if not isinstance(key, str | int | float | bytes | None):
-            raise InvalidRequest(f"a key of a map is str, int, float, bool, None or bytes, got {type(key).__name__}")
-
-
-def _refuse_extension(kind: int, _: bytes) -> Any:
-    raise ValueError(f"extension type {kind} is not used")
+        if key is not None and not isinstance(key, _SCALAR_BASES):
+            raise InvalidRequest(f"a dict key must be a single value such as str or int, got {type(key).__name__}")
 
 
 def _shortened(what: object) -> str:

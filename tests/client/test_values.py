@@ -3,7 +3,11 @@
 import collections
 import contextlib
 import enum
+import threading
+from datetime import UTC, datetime, timedelta, timezone
+from decimal import Decimal
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgpack
 import pytest
@@ -31,9 +35,15 @@ SCALARS = (
     | st.floats(allow_nan=False)
     | TEXT
     | st.binary(max_size=50)
+    | st.datetimes(timezones=st.none() | st.just(UTC) | st.just(timezone(timedelta(hours=-5, seconds=1))))
+    | st.dates()
+    | st.times(timezones=st.none() | st.just(UTC))
+    | st.timedeltas()
+    | st.decimals(allow_nan=False)
+    | st.uuids()
 )
 VALUES = st.recursive(
-    SCALARS,
+    SCALARS | st.sets(SCALARS | st.tuples(SCALARS, st.frozensets(SCALARS))) | st.frozensets(SCALARS),
     lambda inside: st.lists(inside, max_size=5) | st.dictionaries(SCALARS, inside, max_size=5),
     max_leaves=20,
 )
@@ -71,7 +81,7 @@ def test_bytes_travel_untouched(value: bytes) -> None:
     assert decode_value(PAYLOAD_RAW, value) is value
 
 
-@given(st.integers() | st.floats() | st.sets(st.integers()) | st.dictionaries(st.tuples(st.integers()), st.none()))
+@given(st.integers() | st.floats() | st.dictionaries(st.tuples(st.integers()), st.none()))
 def test_whatever_is_accepted_can_be_decoded(value: Any) -> None:
     try:
         flags, payload = encode_value(value)
@@ -84,6 +94,48 @@ def test_whatever_is_accepted_can_be_decoded(value: Any) -> None:
 def test_arbitrary_payloads_decode_or_are_refused(payload: bytes) -> None:
     with contextlib.suppress(ProtocolError):
         decode_value(PAYLOAD_MSGPACK, payload)
+
+
+@given(st.integers(0, 20), st.binary(max_size=40) | TEXT.map(str.encode))
+def test_arbitrary_extensions_decode_or_are_refused(code: int, data: bytes) -> None:
+    with contextlib.suppress(ProtocolError):
+        decode_value(PAYLOAD_MSGPACK, msgpack.packb(msgpack.ExtType(code, data)))
+
+
+def test_sets_nested_without_end_are_refused() -> None:
+    payload = b"\x01"
+    for _ in range(2000):
+        payload = msgpack.packb(msgpack.ExtType(8, b"\x91" + payload))
+    with pytest.raises(ProtocolError, match="too deeply"):
+        decode_value(PAYLOAD_MSGPACK, payload)
+
+
+def test_time_zone_fold_and_precision_are_kept() -> None:
+    values = [datetime(2025, 10, 26, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"), fold=fold) for fold in (0, 1)]
+    assert repr(decode_value(*encode_value([*values, Decimal("1.10")]))) == repr([*values, Decimal("1.10")])
+
+
+def test_an_unknown_time_zone_becomes_its_offset() -> None:
+    payload = msgpack.packb(msgpack.ExtType(1, b"2025-01-01T12:00:00+01:00 0 Nowhere/Town"))
+    assert decode_value(PAYLOAD_MSGPACK, payload) == datetime(2025, 1, 1, 11, tzinfo=UTC)
+
+
+def test_equal_sets_are_equal_list_elements() -> None:
+    assert list({0, 8}) != list({8, 0})
+    assert encode_element({0, 8}) == encode_element({8, 0})
+
+
+def test_a_thread_can_encode_while_another_is_in_the_middle_of_a_value() -> None:
+    class Switching(dict[str, int]):
+        def items(self) -> Any:
+            thread = threading.Thread(target=lambda: others.append(encode_value("other")))
+            thread.start()
+            thread.join()
+            return super().items()
+
+    others: list[tuple[int, bytes]] = []
+    assert decode_value(*encode_value(["first", Switching(a=1)])) == ["first", {"a": 1}]
+    assert {decode_value(*other) for other in others} == {"other"}
 
 
 class Colour(enum.IntEnum):
@@ -113,10 +165,10 @@ def test_near_types_become_the_plain_one(value: Any, expected: Any) -> None:
     ("value", "told"),
     [
         (object(), "got object"),
-        ({1, 2}, "got set"),
-        ([{1}], "got set"),
+        ({1j}, "got complex"),
+        ([{2**64}], "integer"),
         ({"a": [object()]}, "got object"),
-        ({(1, 2): 3}, "key of a map"),
+        ({(1, 2): 3}, "dict key"),
         (1j, "got complex"),
         (2**64, "integer"),
         ([-(2**63) - 1], "integer"),

@@ -33,7 +33,8 @@ from dynacache.client.calls import Call
 from dynacache.client.invalidations import tags_field
 from dynacache.client.options import Duration, checked_timeout_s, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
-from dynacache.client.results import Decoder, Reply
+from dynacache.client.results import Decode, Decoder, Reply
+from dynacache.client.serializers import Codec
 from dynacache.client.values import Key, encode_key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
@@ -198,6 +199,14 @@ class Handle(Generic[ModeT]):
     def persist(self, **options: Unpack[Reading]) -> Call[bool]:
         """Remove the TTL of the key; return False if it does not exist."""
         return self._carrier.requests.persist(self.key, **options)
+
+    @property
+    def _codec(self) -> Codec:
+        return self._carrier.requests.codec
+
+    def _decoding(self, convert: Callable[[Decode, Any, Any], Any]) -> Decoder:
+        """Like `returned`, for a conversion that first takes the client's value decoder."""
+        return returned(functools.partial(convert, self._codec.decode))
 
     def _call(
         self,

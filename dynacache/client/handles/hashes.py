@@ -15,35 +15,32 @@ from typing import Any, Unpack
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, operation, returned
 from dynacache.client.members import Member, decode_member, encode_member
-from dynacache.client.values import decode_value, encode_value, listed
+from dynacache.client.results import Decode
+from dynacache.client.values import listed
 
 __all__ = ["Hash"]
 
 
-def _values(result: Any) -> list[Any]:
-    return [decode_value(flags, payload) for flags, payload in zip(result[::2], result[1::2], strict=True)]
+def _values(decode: Decode, result: Any, _: Any) -> list[Any]:
+    return [decode(flags, payload) for flags, payload in zip(result[::2], result[1::2], strict=True)]
 
 
-def _value_of(result: Any, default: Any) -> Any:
+def _value_of(decode: Decode, result: Any, default: Any) -> Any:
     flags, payload = result
-    return default if flags is None else decode_value(flags, payload)
+    return default if flags is None else decode(flags, payload)
 
 
-def _found(result: Any, fields: list[Member]) -> dict[Any, Any]:
+def _found(decode: Decode, result: Any, fields: list[Member]) -> dict[Any, Any]:
     told = zip(fields, result[::2], result[1::2], strict=True)
-    return {field: decode_value(flags, payload) for field, flags, payload in told if flags is not None}
+    return {field: decode(flags, payload) for field, flags, payload in told if flags is not None}
 
 
-def _everything(result: Any, _: Any) -> dict[Any, Any]:
+def _everything(decode: Decode, result: Any, _: Any) -> dict[Any, Any]:
     told = zip(result[::3], result[1::3], result[2::3], strict=True)
-    return {decode_member(field): decode_value(flags, payload) for field, flags, payload in told}
+    return {decode_member(field): decode(flags, payload) for field, flags, payload in told}
 
 
 _plain = returned()
-_one = returned(_value_of)
-_some = returned(_found)
-_all = returned(_everything)
-_list = returned(lambda result, _: _values(result))
 _is_one = returned(lambda result, _: result == 1)
 _first = returned(lambda result, _: bool(result[0]))
 _fields = returned(lambda result, _: list(map(decode_member, result)))
@@ -59,35 +56,37 @@ class Hash(Handle[ModeT]):
     @operation
     def set(self, field: Member, value: Any, **options: Unpack[Writing]) -> Call[bool]:
         """Set a field; return whether it is new. Of concurrent values the latest wins. O(1)."""
-        return self._call("set", [[encode_member(field), *encode_value(value)]], _is_one, **options)
+        return self._call("set", [[encode_member(field), *self._codec.encode(value)]], _is_one, **options)
 
     @operation
     def set_many(self, values: Mapping[Any, Any], **options: Unpack[Writing]) -> Call[int]:
         """Set fields, all in one change of the hash; return how many are new. At most 8,192 a call."""
-        entries = [part for field, value in values.items() for part in (encode_member(field), *encode_value(value))]
+        entries = [
+            part for field, value in values.items() for part in (encode_member(field), *self._codec.encode(value))
+        ]
         return self._call("set", [entries], _plain, **options)
 
     @operation
     def set_if_absent(self, field: Member, value: Any, **options: Unpack[Writing]) -> Call[bool]:
         """Set a field unless it is there; return whether it was set. Two callers at different coordinators may both be
         told so; the later value wins. O(1)."""
-        return self._call("set_if_absent", [encode_member(field), *encode_value(value)], _plain, **options)
+        return self._call("set_if_absent", [encode_member(field), *self._codec.encode(value)], _plain, **options)
 
     @operation
     def get(self, field: Member, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
         """Return the value of a field, or ``default``. O(1)."""
-        return self._call("get", [[encode_member(field)]], _one, default, **options)
+        return self._call("get", [[encode_member(field)]], self._decoding(_value_of), default, **options)
 
     @operation
     def get_many(self, fields: Iterable[Member], **options: Unpack[Reading]) -> Call[dict[Any, Any]]:
         """Return the values of those fields that are there. O(1) each."""
         wanted = listed("fields", fields)
-        return self._call("get", [list(map(encode_member, wanted))], _some, wanted, **options)
+        return self._call("get", [list(map(encode_member, wanted))], self._decoding(_found), wanted, **options)
 
     @operation
     def get_all(self, **options: Unpack[Reading]) -> Call[dict[Any, Any]]:
         """Return all fields with their values, in no order. O(n), in one answer."""
-        return self._call("get_all", [], _all, **options)
+        return self._call("get_all", [], self._decoding(_everything), **options)
 
     @operation
     def fields(self, **options: Unpack[Reading]) -> Call[list[Any]]:
@@ -97,7 +96,7 @@ class Hash(Handle[ModeT]):
     @operation
     def values(self, **options: Unpack[Reading]) -> Call[list[Any]]:
         """Return all values, in no order. O(n)."""
-        return self._call("values", [], _list, **options)
+        return self._call("values", [], self._decoding(_values), **options)
 
     @operation
     def size(self, **options: Unpack[Reading]) -> Call[int]:

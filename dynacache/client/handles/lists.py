@@ -11,20 +11,25 @@ from typing import Any, Unpack
 
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, operation, returned
-from dynacache.client.values import decode_value, encode_element
+from dynacache.client.results import Decode
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
 __all__ = ["List"]
 
 
-def _value(payload: bytes) -> Any:
-    return decode_value(PAYLOAD_MSGPACK, payload)
+def _values(decode: Decode, result: Any, _: Any) -> list[Any]:
+    return [decode(PAYLOAD_MSGPACK, payload) for payload in result]
+
+
+def _first(decode: Decode, result: Any, default: Any) -> Any:
+    return decode(PAYLOAD_MSGPACK, result[0]) if result else default
+
+
+def _one(decode: Decode, result: Any, default: Any) -> Any:
+    return default if result is None else decode(PAYLOAD_MSGPACK, result)
 
 
 _plain = returned()
-_values = returned(lambda result, _: list(map(_value, result)))
-_first = returned(lambda result, default: _value(result[0]) if result else default)
-_one = returned(lambda result, default: default if result is None else _value(result))
 
 
 class List(Handle[ModeT]):
@@ -37,66 +42,70 @@ class List(Handle[ModeT]):
     def push_right(self, *values: Any, **options: Unpack[Writing]) -> Call[int]:
         """Append values; return the length then. What others push at the same time stands before or after them. O(1)
         each; at most 8,192 a call."""
-        return self._call("push_right", [list(map(encode_element, values))], _plain, **options)
+        return self._call("push_right", [list(map(self._codec.encode_element, values))], _plain, **options)
 
     @operation
     def push_left(self, *values: Any, **options: Unpack[Writing]) -> Call[int]:
         """Put values at the beginning, each before the one given before it; return the length then. Else as
         `push_right`."""
-        return self._call("push_left", [list(map(encode_element, values))], _plain, **options)
+        return self._call("push_left", [list(map(self._codec.encode_element, values))], _plain, **options)
 
     @operation
     def pop_left(self, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
         """Remove the first value and return it; ``default`` if there is none. While nodes fail or are cut off, two
         callers may be given the same one; none is passed over. O(log n)."""
-        return self._call("pop_left", [1], _first, default, **options)
+        return self._call("pop_left", [1], self._decoding(_first), default, **options)
 
     @operation
     def pop_right(self, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
         """Remove the last value and return it; else as `pop_left`."""
-        return self._call("pop_right", [1], _first, default, **options)
+        return self._call("pop_right", [1], self._decoding(_first), default, **options)
 
     @operation
     def pop_left_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Any]]:
         """Remove up to ``count`` values from the beginning and return them, the first one first; else as `pop_left`."""
-        return self._call("pop_left", [count], _values, **options)
+        return self._call("pop_left", [count], self._decoding(_values), **options)
 
     @operation
     def pop_right_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Any]]:
         """Remove up to ``count`` values from the end and return them, the last one first; else as `pop_left`."""
-        return self._call("pop_right", [count], _values, **options)
+        return self._call("pop_right", [count], self._decoding(_values), **options)
 
     @operation
     def range(self, start: int = 0, stop: int | None = None, **options: Unpack[Reading]) -> Call[list[Any]]:
         """Return a slice of the values. O(log n) and the answer."""
-        return self._call("range", [start, stop], _values, **options)
+        return self._call("range", [start, stop], self._decoding(_values), **options)
 
     @operation
     def get(self, index: int, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
         """Return the value at an index, or ``default`` beyond the ends. O(log n)."""
-        return self._call("get", [index], _one, default, **options)
+        return self._call("get", [index], self._decoding(_one), default, **options)
 
     @operation
     def set(self, index: int, value: Any, **options: Unpack[Reading]) -> Call[None]:
         """Replace the value at an index. Raises InvalidRequest where there is none. O(log n)."""
-        return self._call("set", [index, encode_element(value)], _plain, **options)
+        return self._call("set", [index, self._codec.encode_element(value)], _plain, **options)
 
     @operation
     def insert_before(self, pivot: Any, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
         """Put a value directly before the first one that equals ``pivot``; return the length then, None where no value
         does. O(n)."""
-        return self._call("insert", [encode_element(pivot), encode_element(value), True], _plain, **options)
+        return self._call(
+            "insert", [self._codec.encode_element(pivot), self._codec.encode_element(value), True], _plain, **options
+        )
 
     @operation
     def insert_after(self, pivot: Any, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
         """Put a value directly after the first one that equals ``pivot``; else as `insert_before`."""
-        return self._call("insert", [encode_element(pivot), encode_element(value), False], _plain, **options)
+        return self._call(
+            "insert", [self._codec.encode_element(pivot), self._codec.encode_element(value), False], _plain, **options
+        )
 
     @operation
     def remove(self, value: Any, count: int = 0, **options: Unpack[Reading]) -> Call[int]:
         """Remove values that equal one: the first ``count``, the last ``-count``, or all for 0; return how many. Equal
         are values of the same type: 1 is not 1.0. O(n). Many go in parts, as with `trim`."""
-        return self._call("remove", [encode_element(value), count], _plain, **options)
+        return self._call("remove", [self._codec.encode_element(value), count], _plain, **options)
 
     @operation
     def trim(self, start: int = 0, stop: int | None = None, **options: Unpack[Reading]) -> Call[int]:
@@ -113,4 +122,4 @@ class List(Handle[ModeT]):
     @operation
     def position(self, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
         """Return the index of the first value that equals one, None where none does. O(n)."""
-        return self._call("position", [encode_element(value)], _plain, **options)
+        return self._call("position", [self._codec.encode_element(value)], _plain, **options)

@@ -42,7 +42,7 @@ class OperationIds:
 
 def requests_for(settings: Settings, router: Router) -> Requests:
     """Return the request builder of a new client."""
-    return Requests(settings.options, OperationIds(), settings.namespace, router.compressions)
+    return Requests(settings.options, OperationIds(), settings.namespace, router.compressions, settings.codec)
 
 
 def connect_error(links: Sequence[Link]) -> DynacacheError:

@@ -10,7 +10,7 @@ Why: the synchronous client, this one and the two pipelines then cannot drift ap
 
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Awaited, Steps
@@ -24,6 +24,7 @@ from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
+from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key, listed
@@ -324,6 +325,7 @@ def connect(
     lazy: bool | None = None,
     fail_fast: bool | None = None,
     cluster_id: str | None = None,
+    serializer: Serializer | Literal["json", "pickle"] | None = None,
 ) -> AsyncClient:
     """Return a client for asyncio or Trio. Open it with ``async with`` or `AsyncClient.open`.
 
@@ -343,6 +345,8 @@ def connect(
     :param fail_fast: Fail a call as soon as every node has refused the connection, without backoff.
     :param cluster_id: Accept only the cluster with this hexadecimal id. Without it, the client follows its addresses
         to a new cluster once no member of the old one can be reached, as after a restart of every node.
+    :param serializer: How to store other types: ``"json"``, ``"pickle"`` or a `Serializer`. Loading a pickle runs
+        code, so use it only if everyone who can write to the cache is trusted.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
     AuthenticationFailed for a wrong secret.
@@ -363,5 +367,6 @@ def connect(
             lazy=lazy,
             fail_fast=fail_fast,
             cluster_id=cluster_id,
+            serializer=serializer,
         )
     )

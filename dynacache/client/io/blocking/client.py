@@ -11,7 +11,7 @@ Why: the asynchronous client, this one and the two pipelines then cannot drift a
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import AtOnce, Steps
@@ -25,6 +25,7 @@ from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
+from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key, listed
@@ -323,6 +324,7 @@ class Client(BlockingSession, Operations):
         lazy: bool | None = None,
         fail_fast: bool | None = None,
         cluster_id: str | None = None,
+        serializer: Serializer | Literal["json", "pickle"] | None = None,
     ) -> None:
         """Connect to the first address that answers.
 
@@ -348,5 +350,6 @@ class Client(BlockingSession, Operations):
                 lazy=lazy,
                 fail_fast=fail_fast,
                 cluster_id=cluster_id,
+                serializer=serializer,
             )
         )

@@ -1,0 +1,83 @@
+"""MessagePack extension types for standard-library values and for the output of serializers.
+
+The codes and formats are stored data, so they never change. Codes 7 and 8 are sets, in `dynacache.client.values`.
+"""
+
+import contextlib
+import json
+import struct
+from collections.abc import Callable
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final, TypeVar
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+from dynacache.errors import ProtocolError
+
+__all__ = ["CUSTOM", "EXTENDED_TYPES", "JSON", "PICKLE", "decode_extension", "encode_extension"]
+
+JSON, PICKLE, CUSTOM = 16, 17, 18
+
+_Clock = TypeVar("_Clock", datetime, time)
+_TIMEDELTA: Final = struct.Struct(">iii")
+
+
+def _clock_bytes(kind: type[_Clock], value: _Clock) -> bytes:
+    """ISO 8601 with the UTC offset, then the fold and the name of the time zone."""
+    zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
+    return f"{kind.isoformat(value)} {value.fold} {zone or ''}".encode()
+
+
+def _clock_of(kind: type[_Clock], data: bytes) -> _Clock:
+    text, fold, zone = data.decode().split(" ", 2)
+    value = kind.fromisoformat(text).replace(fold=int(fold))
+    if zone:
+        # Keep the fixed offset if this machine lacks the zone, or its rules would give another instant.
+        with contextlib.suppress(KeyError, OSError):
+            zoned = value.replace(tzinfo=ZoneInfo(zone))
+            if zoned.utcoffset() == value.utcoffset():
+                return zoned
+    return value
+
+
+_TYPES: Final[dict[int, tuple[type, Callable[[Any], bytes], Callable[[bytes], Any]]]] = {
+    1: (datetime, lambda value: _clock_bytes(datetime, value), lambda data: _clock_of(datetime, data)),
+    2: (date, lambda value: date.isoformat(value).encode(), lambda data: date.fromisoformat(data.decode())),
+    3: (time, lambda value: _clock_bytes(time, value), lambda data: _clock_of(time, data)),
+    4: (
+        timedelta,
+        lambda value: _TIMEDELTA.pack(value.days, value.seconds, value.microseconds),
+        lambda data: timedelta(*_TIMEDELTA.unpack(data)),
+    ),
+    5: (Decimal, lambda value: Decimal.__str__(value).encode(), lambda data: Decimal(data.decode())),
+    6: (UUID, lambda value: value.bytes, lambda data: UUID(bytes=data)),
+}
+"""Type, encoder and decoder by code. A datetime is also a date, so it comes first."""
+
+EXTENDED_TYPES: Final = tuple(kind for kind, _, _ in _TYPES.values())
+
+
+def encode_extension(value: object) -> tuple[int, bytes]:
+    """Return (code, data), or raise TypeError."""
+    for code, (kind, encode, _) in _TYPES.items():
+        if isinstance(value, kind):
+            return code, encode(value)
+    raise TypeError(f"unsupported type {type(value).__name__}")
+
+
+def decode_extension(code: int, data: bytes, serializer: tuple[int, Callable[[bytes], Any]] | None = None) -> Any:
+    """Return the value. ``serializer`` is the code and ``loads`` of the client's own. JSON is safe for any client."""
+    if serializer is not None and code == serializer[0]:
+        return serializer[1](data)
+    if code == JSON:
+        return json.loads(data)
+    if code in (PICKLE, CUSTOM):
+        needed = 'serializer="pickle"' if code == PICKLE else "a custom serializer"
+        raise ProtocolError(f"the value was written with {needed}, which this client does not use")
+    if code not in _TYPES:
+        raise ValueError(f"unknown extension type {code}")
+    try:
+        return _TYPES[code][2](data)
+    except struct.error as error:
+        raise ValueError(str(error)) from error
