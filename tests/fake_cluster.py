@@ -116,7 +116,7 @@ class FakeCluster:
         """Send client messages in one batch; returns their replies in order, None for none yet."""
         if self.pinned:
             self._turn(name, [], [])
-            self.nodes[name].shared.is_lagging = False
+            self.nodes[name].cluster.is_lagging = False
             for link in self.nodes[name].links.by_node.values():
                 link.avoid_s = link.avoid_s or 0.001
         rids = []
@@ -175,7 +175,7 @@ class FakeCluster:
             changed = attrs.evolve(entry, state=state, version=entry.version + 1)
             self._turn(node_name, [], [])
             members._set_table(members.table.with_entry(changed))
-            self.perform(node_name, members.shared.effects)
+            self.perform(node_name, members.turn.effects)
 
     def holders(self, key: bytes) -> list[str]:
         """Return the nodes whose store has a record of the key."""

@@ -79,7 +79,7 @@ class CoreNode:
 
     def settle(self) -> None:
         """Let the clean-up finish what it has to do now: the trees take their level."""
-        while self.node.engine.collect(self.node.shared.now_ms, 10_000) >= 10_000:
+        while self.node.engine.collect(self.node.turn.now_ms, 10_000) >= 10_000:
             pass
 
 

@@ -20,10 +20,13 @@ happens while a node is away, or to a copy that is being filled, is not told.
 
 from collections import deque
 from collections.abc import Callable
+from random import Random
 
 import attrs
 
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.ports import StorePort
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_prefix, without_factor
@@ -134,17 +137,20 @@ class KeyEvents:
     """The subscriptions of one node. ``allowed`` tells of a prefix whether its namespace has key events on;
     ``listen`` is handed what the store shall tell of keys that go, or None."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    store: StorePort
+    random: Random
     allowed: Callable[[bytes], bool]
     listen: Callable[[Callable[[int, bytes, int], None] | None], None]
     queue_limit_count: int = QUEUE_LIMIT_COUNT
     batch_limit_count: int = BATCH_LIMIT_COUNT
     idle_limit_s: float = IDLE_LIMIT_S
-    _subscriptions: dict[int, Subscription] = attrs.field(factory=dict)
+    subscriptions: dict[int, Subscription] = attrs.field(factory=dict)
     _news: dict[int, Subscription] = attrs.field(factory=dict)
 
     def __len__(self) -> int:
-        return len(self._subscriptions)
+        return len(self.subscriptions)
 
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve SUBSCRIBE; a repeated one finds what it has begun. Raises ``InvalidRequest`` or ``Overloaded``."""
@@ -157,27 +163,27 @@ class KeyEvents:
         if type(changes) is not int or not 0 < changes <= _ALL:
             raise InvalidRequest(f"subscribe: changes: got {changes!r:.80}, expected 1 to {_ALL}")
         if number is None:
-            number = self.shared.random.getrandbits(62)
+            number = self.random.getrandbits(62)
         elif type(number) is not int:
             raise InvalidRequest(f"subscribe: subscription: got {number!r:.80}, expected a number")
         self._require_allowed(prefix)
-        if number not in self._subscriptions:
+        if number not in self.subscriptions:
             self._make_room()
-            self._subscriptions[number] = Subscription(
-                prefix, changes, connection, self.shared.now_s, limit_count=self.queue_limit_count
+            self.subscriptions[number] = Subscription(
+                prefix, changes, connection, self.turn.now_s, limit_count=self.queue_limit_count
             )
             self._follow()
-        self.shared.effects.send(connection, (SUBSCRIBED, message[1], number))
+        self.turn.effects.send(connection, (SUBSCRIBED, message[1], number))
 
     def unsubscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve UNSUBSCRIBE: the place is free at once. Raises ``InvalidRequest``."""
         number = message[2]
         if type(number) is not int or hops:
             raise InvalidRequest("unsubscribe: expected the number of a subscription")
-        is_known = number in self._subscriptions
+        is_known = number in self.subscriptions
         if is_known:
             self._end(number)
-        self.shared.effects.send(connection, (DONE, message[1], is_known))
+        self.turn.effects.send(connection, (DONE, message[1], is_known))
 
     def poll(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve EVENTS, at once if there is news. Raises ``InvalidRequest``."""
@@ -187,9 +193,9 @@ class KeyEvents:
             raise InvalidRequest("events: expected the number of a subscription and that of an event")
         if type(wait_ms) is not int or not 0 <= wait_ms <= WAIT_LIMIT_MS:
             raise InvalidRequest(f"events: wait_ms: got {wait_ms!r:.80}, expected 0 to {WAIT_LIMIT_MS}")
-        subscription = self._subscriptions.get(number)
+        subscription = self.subscriptions.get(number)
         if subscription is None:
-            self.shared.effects.send(connection, (HAPPENED, message[1], None, 0, []))
+            self.turn.effects.send(connection, (HAPPENED, message[1], None, 0, []))
             return
         if not self.allowed(subscription.prefix):
             self._end(number)
@@ -197,7 +203,7 @@ class KeyEvents:
         subscription.took(taken)
         if subscription.poll is not None:
             self._answer(subscription)
-        now_s = self.shared.now_s
+        now_s = self.turn.now_s
         subscription.connection, subscription.asked_s = connection, now_s
         subscription.poll = message[1], now_s + wait_ms / 1000
         if subscription.has_news or not wait_ms:
@@ -206,19 +212,19 @@ class KeyEvents:
     def happened(self, change: int, key: bytes) -> None:
         """Tell whoever wants to know of a change to a key."""
         key = without_factor(key)
-        for number, subscription in self._subscriptions.items():
+        for number, subscription in self.subscriptions.items():
             prefix = subscription.prefix
             # Without a prefix it is the default namespace that is meant, and keys of others begin with a zero byte.
             if subscription.changes & change and (key.startswith(prefix) if prefix else key[0] or not key[1:2] > b"\0"):
-                subscription.add((change, key, self.shared.now_ms))
+                subscription.add((change, key, self.turn.now_ms))
                 self._news[number] = subscription
 
     def gone(self, partition: int, key: bytes, change: int) -> None:
         """Tell of a key that this store expired or evicted, if it is for this node to tell."""
-        store, links, own = self.shared.store, self.shared.links, self.shared.node_id
+        store, links, own = self.store, self.cluster.links, self.cluster.node_id
         if partition in store.warming or partition in store.stale:
             return
-        for owner in self.shared.routes.placement.owners(partition):
+        for owner in self.cluster.routes.placement.owners(partition):
             if owner == own:
                 self.happened(change, key)
             elif not links.usable(owner):
@@ -235,8 +241,8 @@ class KeyEvents:
 
     def tick(self) -> None:
         """Answer polls whose time is up with nothing; forget who asks no more."""
-        now_s = self.shared.now_s
-        for number, subscription in list(self._subscriptions.items()):
+        now_s = self.turn.now_s
+        for number, subscription in list(self.subscriptions.items()):
             if subscription.poll is not None and subscription.poll[1] <= now_s:
                 self._answer(subscription)
             elif subscription.poll is None and now_s - subscription.asked_s > self.idle_limit_s:
@@ -244,12 +250,12 @@ class KeyEvents:
 
     def disconnected(self, connection: ConnectionId) -> None:
         """A connection ended: what its subscribers have not taken is kept for their next question."""
-        for subscription in self._subscriptions.values():
+        for subscription in self.subscriptions.values():
             if subscription.connection == connection:
                 subscription.connection = subscription.poll = None
 
     def _answer(self, subscription: Subscription) -> None:
-        subscription.asked_s = self.shared.now_s
+        subscription.asked_s = self.turn.now_s
         self._reply(subscription, *subscription.batch(self.batch_limit_count))
 
     def _reply(self, subscription: Subscription, last: int | None, lost: int, told: list[int | bytes]) -> None:
@@ -257,20 +263,20 @@ class KeyEvents:
         assert subscription.connection is not None
         assert subscription.poll is not None
         rid, subscription.poll = subscription.poll[0], None
-        self.shared.effects.send(subscription.connection, (HAPPENED, rid, last, lost, told))
+        self.turn.effects.send(subscription.connection, (HAPPENED, rid, last, lost, told))
 
     def _make_room(self) -> None:
         """Where all places are taken, free that of the subscriber who has been away longest. Raises ``Overloaded`` if
         all are there."""
-        if len(self._subscriptions) < SUBSCRIPTIONS_LIMIT:
+        if len(self.subscriptions) < SUBSCRIPTIONS_LIMIT:
             return
-        away = {number: one.asked_s for number, one in self._subscriptions.items() if one.connection is None}
+        away = {number: one.asked_s for number, one in self.subscriptions.items() if one.connection is None}
         if not away:
             raise Overloaded(f"{SUBSCRIPTIONS_LIMIT} clients already subscribe to events of this node")
         self._end(min(away, key=away.__getitem__))
 
     def _end(self, number: int) -> None:
-        subscription = self._subscriptions.pop(number)
+        subscription = self.subscriptions.pop(number)
         self._news.pop(number, None)
         if subscription.poll is not None:
             self._reply(subscription, None, 0, [])
@@ -278,8 +284,7 @@ class KeyEvents:
 
     def _follow(self) -> None:
         """Listen while there is anyone to be told."""
-        self.shared.happened = self.happened if self._subscriptions else None
-        self.listen(self.gone if self._subscriptions else None)
+        self.listen(self.gone if self.subscriptions else None)
 
     def _require_allowed(self, prefix: bytes) -> None:
         if not self.allowed(prefix):

@@ -9,23 +9,19 @@ Why: the coordinator can then be tested on a store of ten lines, and storage can
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol
+from typing import Protocol
 
 from pyroaring import BitMap
 
 from dynacache.cluster.metadata.catalogue import Entry
-from dynacache.errors import DynacacheError, NotReady
+from dynacache.errors import DynacacheError
 from dynacache.types import MissReason, NodeId
 
 __all__ = [
-    "CatalogueAlone",
     "CataloguePort",
     "CatalogueWaiter",
     "Completeness",
     "HintPort",
-    "HintsToReplay",
-    "KeptHint",
-    "Repaired",
     "StorePort",
 ]
 
@@ -176,60 +172,6 @@ class HintPort(Protocol):
         ...
 
 
-class KeptHint(Protocol):
-    """One hint as replay sees it."""
-
-    partition: int
-    record: bytes
-    stored_ms: int
-    counted: bool
-    queued: bool
-
-
-class HintsToReplay(Protocol):
-    """What replay needs of the hint store."""
-
-    def targets(self) -> list[NodeId]:
-        """Return the owners for whom hints are kept."""
-        ...
-
-    def keys(self, target: NodeId) -> list[bytes]:
-        """Return the keys of a target's hints, oldest first."""
-        ...
-
-    def get(self, target: NodeId, key: bytes) -> KeptHint | None:
-        """Return one hint, None if there is none."""
-        ...
-
-    def batch(self, target: NodeId, count: int, size_bytes: int) -> Sequence[tuple[bytes, KeptHint]]:
-        """Return the oldest hints for ``target``."""
-        ...
-
-    def ending(self, now_ms: int, before_end_ms: int, count: int) -> Sequence[tuple[NodeId, bytes, KeptHint]]:
-        """Return hints that have at most ``before_end_ms`` left to live and are not queued."""
-        ...
-
-    def delivered(self, target: NodeId, key: bytes, record: bytes) -> bool:
-        """Remove a hint if it still is the record that was delivered."""
-        ...
-
-    def remove(self, target: NodeId, key: bytes) -> None:
-        """Remove a hint."""
-        ...
-
-    def summary(self, now_ms: int) -> list[dict[str, Any]]:
-        """Return count, bytes and age of the oldest of each target's hints."""
-        ...
-
-
-class Repaired(Protocol):
-    """Whoever waits for a repair."""
-
-    def repaired(self, reached: bool) -> None:
-        """Take note whether enough replicas hold the record now."""
-        ...
-
-
 class CatalogueWaiter(Protocol):
     """Whoever must know a peer's part of the catalogue before it goes on."""
 
@@ -264,29 +206,3 @@ class CataloguePort(Protocol):
         """Have this node's clock follow those of all members. ``finished`` is called once: with None when it is past
         every time that any of them had issued before this call, else with what stands in the way."""
         ...
-
-
-class CatalogueAlone:
-    """The port of a node that knows no peers."""
-
-    def is_behind(self, node_id: NodeId, sequence: int) -> bool:
-        """Nobody has anything."""
-        return False
-
-    def wait(self, node_id: NodeId, sequence: int, waiter: CatalogueWaiter) -> None:
-        """Never asked for."""
-        raise NotReady("this node knows no peers")
-
-    def change(
-        self,
-        entries: Sequence[Entry],
-        level: int,
-        timeout_ms: int,
-        finished: Callable[[DynacacheError | None], None],
-    ) -> None:
-        """Nothing can be changed."""
-        raise NotReady("this node knows no peers")
-
-    def hear_clocks(self, timeout_ms: int, finished: Callable[[DynacacheError | None], None]) -> None:
-        """There is no other clock."""
-        finished(None)

@@ -16,9 +16,13 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
-from dynacache.coordinator.shared import Shared
-from dynacache.coordinator.watermarks import absence_for_peer, refusal
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.watermarks import absence, refusal
 from dynacache.coordinator.write.rivals import find_rival
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
@@ -44,17 +48,21 @@ ASK_WITH_A_SKETCH: list[Any] = []
 class Replica:
     """Serves other coordinators."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    settings: CoordinationConfig
+    catalogue: Catalogue
 
     def write(self, connection: ConnectionId, message: Message) -> None:
         """Merge a group of records and acknowledge it. The caller has checked the table digest."""
-        shared = self.shared
+        turn = self.turn
         _, request_id, clock, _, _, hint_for, payload = message[:7]
-        if not shared.clock_safe or not self._clock_accepted(clock):
+        if not turn.clock_safe or not self._clock_accepted(clock):
             self._refuse_group(connection, request_id, ClockUnsafe)
             return
-        if (shared.clock.last >> 16) - (clock >> 16) > shared.settings.max_message_age_ms:
-            shared.counters.old_messages += 1
+        if (turn.clock.last >> 16) - (clock >> 16) > self.settings.max_message_age_ms:
+            turn.counters.old_messages += 1
             return
         if type(payload) is not list or len(payload) & 1:
             self._refuse_group(connection, request_id, InvalidRequest)
@@ -66,38 +74,38 @@ class Replica:
             exceptions = self._keep_hints(hint_for, payload)
         else:
             exceptions = self._merge(payload, rivals)
-            if shared.store.stale:
+            if self.local.store.stale:
                 exceptions = self._except_stale(payload, exceptions)
-        shared.counters.replica_writes += len(payload) >> 1
-        reply = (WRITE_ACK, request_id, shared.clock.last, exceptions)
-        shared.effects.send(connection, (*reply, rivals) if rivals else reply)
+        turn.counters.replica_writes += len(payload) >> 1
+        reply = (WRITE_ACK, request_id, turn.clock.last, exceptions)
+        turn.effects.send(connection, (*reply, rivals) if rivals else reply)
 
     def read(self, connection: ConnectionId, message: Message) -> None:
         """Answer a group of keys. The caller has checked the table digest."""
-        shared = self.shared
+        turn = self.turn
         _, request_id, clock, _, _, payload = message[:6]
         self._clock_accepted(clock)
         answers: list[Any] = []
-        if not shared.clock_safe and type(payload) is list:
+        if not turn.clock_safe and type(payload) is list:
             answers = [False] * (len(payload) >> 1)
-            shared.effects.send(connection, (READ_REPLY, request_id, shared.clock.last, answers))
+            turn.effects.send(connection, (READ_REPLY, request_id, turn.clock.last, answers))
             return
         if type(payload) is list and not len(payload) & 1:
-            shared.counters.replica_reads += len(payload) >> 1
+            turn.counters.replica_reads += len(payload) >> 1
             answer = self._answer
             answers = [answer(payload[index], payload[index + 1]) for index in range(0, len(payload), 2)]
             if len(answers) > 1:
                 _keep_to_a_frame(answers)
-        reply: Message = (READ_REPLY, request_id, shared.clock.last, answers)
-        if shared.catalogue.sequence:
-            reply = (*reply, shared.catalogue.sequence)
-        shared.effects.send(connection, reply)
+        reply: Message = (READ_REPLY, request_id, turn.clock.last, answers)
+        if self.catalogue.sequence:
+            reply = (*reply, self.catalogue.sequence)
+        turn.effects.send(connection, reply)
 
     def _merge(self, payload: list[Any], rivals: list[tuple[int, bytes]] | None = None) -> list[list[int]] | None:
         """Merge records and collect their ``rivals``; returns the positions refused, None when all were taken."""
-        shared = self.shared
-        shift, now_ms = shared.partition_shift, shared.now_ms
-        merge_newer, merge, is_well_formed = shared.store.merge_newer, shared.merge, packed.is_well_formed
+        local = self.local
+        shift, now_ms = self.cluster.partition_shift, self.turn.now_ms
+        merge_newer, merge, is_well_formed = local.store.merge_newer, local.merge, packed.is_well_formed
         refused: list[list[int]] | None = None
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
@@ -109,22 +117,22 @@ class Replica:
                     continue
                 if not is_well_formed(record):
                     raise InvalidRequest("malformed record")
-                if rivals is not None and (rival := find_rival(shared, partition, key, record)):
+                if rivals is not None and (rival := find_rival(self.local, partition, key, record)):
                     rivals.append((index >> 1, rival))
-                if not shared.store.doubts(partition, key, record):
+                if not local.store.doubts(partition, key, record):
                     merge(partition, key, record)
-                elif (code := refusal(shared, record)) is not None:
+                elif (code := refusal(self.cluster.version, record)) is not None:
                     refused = [*(refused or ()), [index >> 1, code]]
             except DynacacheError as error:
                 refused = _except(refused, index, error)
-        if shared.hints.total_bytes:
+        if local.hints.total_bytes:
             self._refresh_hints(payload, refused)
         return refused
 
     def _take_whole(self, hint_for: NodeId | None, payload: list[Any]) -> list[list[int]] | None:
         """Take the records of a batch, all of them in this turn or none. Returns exceptions; where single places are
         named as needing the whole collection, nothing was taken."""
-        shared, store = self.shared, self.shared.store
+        store = self.local.store
         records = list(zip(payload[::2], payload[1::2], strict=True))
         try:
             if not all(type(key) is bytes and packed.is_well_formed(record) for key, record in records):
@@ -133,7 +141,7 @@ class Replica:
             if len(partitions) != 1 or len(dict(records)) != len(records):
                 raise InvalidRequest("a batch of several partitions, or with a key that comes twice")
             if hint_for is not None:
-                if type(hint_for) is not str or not shared.hints.admits(hint_for, records, shared.now_ms):
+                if type(hint_for) is not str or not self.local.hints.admits(hint_for, records, self.turn.now_ms):
                     raise Overloaded("hint budget")
                 return self._keep_hints(hint_for, payload)
             (partition,) = partitions
@@ -144,7 +152,7 @@ class Replica:
             ]
             with store.at_once(partition, merged):
                 # Only now: what made room may be the very collection that a change applies to.
-                lacking = [place for place, each in enumerate(records) if shared.lacks_base(partition, *each)]
+                lacking = [place for place, each in enumerate(records) if self.local.lacks_base(partition, *each)]
                 if lacking:
                     return [[place, NeedsWhole.code] for place in lacking]
                 exceptions = self._merge(payload)
@@ -154,13 +162,12 @@ class Replica:
 
     def _except_stale(self, payload: list[Any], refused: list[list[int]] | None) -> list[list[int]] | None:
         """Name what was taken into stale copies, so that nobody counts it."""
-        shared = self.shared
         positions = {position for position, _ in refused or ()}
         stale = [
             [index >> 1, TAKEN_UNCOUNTED]
             for index in range(0, len(payload), 2)
             if index >> 1 not in positions
-            and partition_of_key(payload[index], shared.partition_shift) in shared.store.stale
+            and partition_of_key(payload[index], self.cluster.partition_shift) in self.local.store.stale
         ]
         if len(stale) == len(payload) >> 1:
             return [[WHOLE_GROUP, TAKEN_UNCOUNTED]]
@@ -168,17 +175,15 @@ class Replica:
 
     def _refresh_hints(self, payload: list[Any], refused: list[list[int]] | None) -> None:
         """Let hints for others follow what this node has just taken."""
-        shared = self.shared
         left_out = {position for position, _ in refused or ()}
         for index in range(0, len(payload), 2):
             if index >> 1 not in left_out:
                 key, record = payload[index], payload[index + 1]
-                held = shared.store.peek(self._numbered(key), key) if packed.is_collected(record) else None
-                shared.hints.refresh(key, record, shared.now_ms, held)
+                held = self.local.store.peek(self._numbered(key), key) if packed.is_collected(record) else None
+                self.local.hints.refresh(key, record, self.turn.now_ms, held)
 
     def _keep_hints(self, hint_for: NodeId, payload: list[Any]) -> list[list[int]] | None:
         """Keep records for an absent owner; what the budget refuses is excepted, never acknowledged and dropped."""
-        shared = self.shared
         refused: list[list[int]] | None = None
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
@@ -186,53 +191,53 @@ class Replica:
                 if type(key) is not bytes or type(hint_for) is not str or not packed.is_well_formed(record):
                     raise InvalidRequest("malformed hint")
                 partition = self._numbered(key)
-                if not shared.hints.add(hint_for, partition, key, record, shared.now_ms, counted=True):
+                if not self.local.hints.add(hint_for, partition, key, record, self.turn.now_ms, counted=True):
                     raise Overloaded("hint budget")
-                shared.counters.hints_stored += 1
+                self.turn.counters.hints_stored += 1
             except DynacacheError as error:
                 refused = _except(refused, index, error)
         return refused
 
     def _answer(self, key: Any, prefix: Any) -> Any:
-        shared = self.shared
         if type(key) is not bytes:
             return False
-        partition = key_hash(key) >> shared.partition_shift if key and key[0] else self._numbered(key)
-        route = shared.routes.table[partition] or shared.routes.route(partition)
+        partition = key_hash(key) >> self.cluster.partition_shift if key and key[0] else self._numbered(key)
+        route = self.cluster.routes.table[partition] or self.cluster.routes.route(partition)
         if not route.is_owner:
-            hinted = shared.hints.find(key, shared.now_ms)
+            hinted = self.local.hints.find(key, self.turn.now_ms)
             if hinted is not None and packed.is_partial(hinted):
                 return [packed.wire(hinted)]
             return False if hinted is None else packed.wire(hinted)
-        record = shared.store.get(partition, key, shared.now_ms)
+        record = self.local.store.get(partition, key, self.turn.now_ms)
         if not route.complete:
-            return False if record is None else shared.incomplete_answer(partition, record)
+            return False if record is None else self.local.incomplete_answer(partition, record)
         if record is not None:
             if prefix is not None and packed.matches_prefix(record, prefix):
                 return True
             if prefix is not None and is_large(record):
                 return answer(record, prefix) if is_sketch(prefix) else ASK_WITH_A_SKETCH
             return packed.wire(record)
-        return absence_for_peer(shared, partition, key)
+        absent = absence(self.local.store, partition, key)
+        # Protocol 1 has no abstention, so it gets the watermark as a ghost, which hides older records.
+        return abs(absent) if absent and self.cluster.version < 2 else absent
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace; raises ``InvalidRequest`` for one that there is not."""
-        partition = partition_of_key(key, self.shared.partition_shift)
-        if not self.shared.routes.placement.has(partition):
+        partition = partition_of_key(key, self.cluster.partition_shift)
+        if not self.cluster.routes.placement.has(partition):
             raise InvalidRequest(f"key {key!r:.80}: no such partition, {partition}")
         return partition
 
     def _clock_accepted(self, clock: Any) -> bool:
         """Merge the sender's clock; False for one too far ahead or malformed."""
-        if type(clock) is int and self.shared.clock.observe(clock, self.shared.wall_ms):
+        if type(clock) is int and self.turn.clock.observe(clock, self.turn.wall_ms):
             return True
-        self.shared.counters.skewed_messages += 1
+        self.turn.counters.skewed_messages += 1
         return False
 
     def _refuse_group(self, connection: ConnectionId, request_id: int, error: type[DynacacheError]) -> None:
-        shared = self.shared
         exceptions = [[WHOLE_GROUP, error.code]]
-        shared.effects.send(connection, (WRITE_ACK, request_id, shared.clock.last, exceptions))
+        self.turn.effects.send(connection, (WRITE_ACK, request_id, self.turn.clock.last, exceptions))
 
 
 def _keep_to_a_frame(answers: list[Any]) -> None:

@@ -3,11 +3,10 @@
 from typing import Final
 
 from dynacache.coordinator.ports import StorePort
-from dynacache.coordinator.shared import Shared
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED
 
-__all__ = ["BELOW_WATERMARK", "absence", "absence_for_peer", "refusal"]
+__all__ = ["BELOW_WATERMARK", "absence", "refusal"]
 
 BELOW_WATERMARK: Final = 3
 """In place of an error code in a WRITE_ACK: the record was not stored, because a newer one may have been forgotten."""
@@ -18,17 +17,11 @@ def absence(store: StorePort, partition: int, key: bytes) -> int | None:
     return store.missing(partition, key) or -store.watermark_of(partition, key) or None
 
 
-def absence_for_peer(shared: Shared, partition: int, key: bytes) -> int | None:
-    """As ``absence``. Protocol 1 has no abstention, so it gets the watermark as a ghost, which hides older records."""
-    answer = absence(shared.store, partition, key)
-    return abs(answer) if answer and shared.cluster_version < 2 else answer
-
-
-def refusal(shared: Shared, record: bytes) -> int | None:
+def refusal(cluster_version: int, record: bytes) -> int | None:
     """Return the WRITE_ACK code for a record that the store doubts, or None to acknowledge it.
 
     The watermark already hides all that such a tombstone would hide, and a cache fill may always be dropped.
     """
     if record[1] == packed.TOMBSTONE or (record[1] == packed.VALUE and record[2] & packed.FILL):
         return None
-    return BELOW_WATERMARK if shared.cluster_version >= 2 else TAKEN_UNCOUNTED
+    return BELOW_WATERMARK if cluster_version >= 2 else TAKEN_UNCOUNTED

@@ -28,7 +28,7 @@ from dynacache.coordinator.shared import Shared
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.node.catalogue_change import GONE, Change, Levels
-from dynacache.node.repair_port import NodeRepairPort
+from dynacache.node.questions import Questions
 from dynacache.types import Level, NodeId
 from dynacache.wire.messages import CATALOGUE, CATALOGUE_PAGE, CATALOGUE_PULL, CATALOGUE_TAKEN
 
@@ -85,7 +85,7 @@ class CatalogueSync:
     """The protocol of one node's catalogue."""
 
     shared: Shared
-    port: NodeRepairPort
+    port: Questions
     members: "Members"
     incarnation: int
     pushes: int = 0
@@ -104,7 +104,7 @@ class CatalogueSync:
     @property
     def catalogue(self) -> Catalogue:
         """The map."""
-        return self.shared.catalogue
+        return self.shared.catalogue  # type: ignore[no-any-return]
 
     # Changes made here
 

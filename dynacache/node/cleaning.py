@@ -25,12 +25,11 @@ from typing import Any
 import attrs
 
 from dynacache.config.memory import MemoryConfig
-from dynacache.coordinator.shared import Shared
-from dynacache.events import Input, MemoryMeasured, TrimMemory
+from dynacache.coordinator.turn import Turn
+from dynacache.events import MemoryMeasured, TrimMemory
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.memory.governor import Governor
-from dynacache.types import Instant
 
 __all__ = [
     "DRAIN_S",
@@ -83,7 +82,7 @@ _IDLE_TICK_S = 0.5
 class Cleaning:
     """Clean-up and memory of one node. ``due_s`` is the monotonic second of the next slice."""
 
-    shared: Shared
+    turn: Turn
     engine: Engine
     memory: MemoryConfig
     due_s: float
@@ -113,62 +112,59 @@ class Cleaning:
     def act(self, ticking: bool = False, busy: bool = False) -> None:
         """Do a slice of clean-up if one is due; ``ticking`` in a turn of housekeeping, which counts as one, ``busy`` in
         a turn in which somebody waits for an answer."""
-        shared, engine = self.shared, self.engine
+        turn = self.turn
+        engine = self.engine
         engine.make_reserve()
         busy = busy and self._compaction is None
-        if (shared.now_s < self.due_s and not ticking) or (busy and shared.now_s < self.due_s + PATIENCE_S):
+        if (turn.now_s < self.due_s and not ticking) or (busy and turn.now_s < self.due_s + PATIENCE_S):
             return
-        if not shared.clock_safe:
-            self.due_s = shared.now_s + _TICK_S
+        if not turn.clock_safe:
+            self.due_s = turn.now_s + _TICK_S
             return
         count = self._next_count()
         lowering = self._lower()
-        engine.collect(shared.now_ms, count)
+        engine.collect(turn.now_ms, count)
         if self._compact():
-            self.due_s = shared.now_s
+            self.due_s = turn.now_s
         elif lowering:
-            self.due_s = shared.now_s + SLICE_S
+            self.due_s = turn.now_s + SLICE_S
         elif self._rate:
-            self.due_s = shared.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
+            self.due_s = turn.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
         elif engine.is_sweeping:
-            self.due_s = shared.now_s + SWEEP_SLICE_S
+            self.due_s = turn.now_s + SWEEP_SLICE_S
         else:
-            self.due_s = shared.now_s + self._pause_s()
-
-    def take(self, item: Input, now: Instant) -> None:
-        """Take a measurement as a node's input."""
-        assert isinstance(item, MemoryMeasured)
-        self.measured(item)
+            self.due_s = turn.now_s + self._pause_s()
 
     def measured(self, item: MemoryMeasured) -> None:
         """Move the store's limit to where resident memory wants it."""
+        turn = self.turn
         self.resident_bytes, self.buffer_bytes = item.resident_bytes, item.buffer_bytes
         if self.governor is None:
             return
-        shared, engine = self.shared, self.engine
+        engine = self.engine
         promised_bytes = engine.promised_bytes  # deletes may take them at any moment: they count as if they had
         verdict = self.governor.measured(
             item.resident_bytes + promised_bytes,
             engine.used_bytes + promised_bytes,
-            shared.now_s,
+            turn.now_s,
             reserve_bytes=engine.reserve_bytes,
         )
         self._goal_bytes = goal_bytes = verdict.store_limit_bytes
         if goal_bytes >= engine.limit_bytes:
             engine.set_limit(goal_bytes)
         else:
-            self.due_s = min(self.due_s, shared.now_s)
+            self.due_s = min(self.due_s, turn.now_s)
         if verdict.compact:
-            self._has_gaps, self.due_s = True, min(self.due_s, shared.now_s)
+            self._has_gaps, self.due_s = True, min(self.due_s, turn.now_s)
         if verdict.trim:
             self._trim()
         if verdict.at_floor != self.at_floor:
             self.at_floor = verdict.at_floor
             figures: dict[str, Any] = {"resident_bytes": item.resident_bytes, "store_limit_bytes": goal_bytes}
             if self.at_floor:
-                shared.note("memory.floor", level="error", **figures)
+                turn.note("memory.floor", level="error", **figures)
             else:
-                shared.note("memory.followed", **figures)
+                turn.note("memory.followed", **figures)
 
     def statistics(self) -> dict[str, object]:
         """Return the figures of the governor; nothing where the store has a fixed size."""
@@ -189,8 +185,8 @@ class Cleaning:
 
     def _next_count(self) -> int:
         """Return how many entries the next slice looks at, and keep the rate that follows from the backlog."""
-        largest, now_s = self.engine.settings.collect_count, self.shared.now_s
-        backlog = self.engine.due_count(self.shared.now_ms)
+        largest, now_s = self.engine.settings.collect_count, self.turn.now_s
+        backlog = self.engine.due_count(self.turn.now_ms)
         since_s = now_s - self._looked_s if self._rate else EXPIRY_SLICE_S
         self._looked_s = now_s
         if not backlog:
@@ -213,7 +209,7 @@ class Cleaning:
 
     def _trim(self) -> None:
         self.trims += 1
-        self.shared.effects.others.append(TrimMemory())
+        self.turn.effects.others.append(TrimMemory())
 
     def _lower(self) -> bool:
         """Lower the limit by a step towards the goal; True while it has not got there.
@@ -242,4 +238,4 @@ class Cleaning:
         due_ms = self.engine.next_deadline_ms()
         if due_ms is None:
             return _IDLE_TICK_S
-        return min(_IDLE_TICK_S, max(_TICK_S, (due_ms - self.shared.now_ms) / 1000))
+        return min(_IDLE_TICK_S, max(_TICK_S, (due_ms - self.turn.now_ms) / 1000))

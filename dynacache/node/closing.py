@@ -11,15 +11,14 @@ deadline end with the process, counted and told. Draining drops nothing.
 Why drain at all: requests end before the process does, so a restart by hand or by a supervisor fails none of them.
 """
 
-from collections.abc import Callable
-
 import attrs
 
-from dynacache.coordinator.dispatch.gate import Gate
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.sliced_calls import ITSELF
 from dynacache.events import Stopped
 from dynacache.node.members import Members
+from dynacache.node.questions import count_foreground
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.types import Instant
 
@@ -28,13 +27,12 @@ __all__ = ["Closing"]
 
 @attrs.define(eq=False)
 class Closing:
-    """How one node ends. ``in_flight`` counts requests under way that are not repair's own."""
+    """How one node ends."""
 
-    shared: Shared
-    gate: Gate
+    turn: Turn
+    in_flight: InFlight
     replay: HintReplay
     members: Members
-    in_flight: Callable[[], int]
     stop_timeout_s: float
     is_drained: bool = False
     is_handed_over: bool = False
@@ -57,36 +55,31 @@ class Closing:
         if self.is_ending or drained == self.is_drained:
             return
         self.is_drained, self.is_handed_over = drained, False
-        if drained:
-            self.gate.stop()
-        else:
-            self.gate.resume()
         self.members.tell_stopping(drained)
-        self.shared.note("node.drained" if drained else "node.undrained")
+        self.turn.note("node.drained" if drained else "node.undrained")
 
     def stop(self, deadline_s: float) -> None:
         """Stop, keeping the place, by a monotonic second."""
         self._deadline_s = deadline_s
-        self.gate.stop()
         self.members.tell_stopping(True)
 
     def leave(self) -> None:
         """The place is given up and all is handed over: stop, as if asked to."""
-        self.stop(self.shared.now_s + self.stop_timeout_s)
+        self.stop(self.turn.now_s + self.stop_timeout_s)
 
     def tick(self, now: Instant) -> None:
         """Hand over, finish what is in flight, announce, and report the end."""
         if self._deadline_s is not None:
             self._end(now, late=now.monotonic_s >= self._deadline_s)
         elif self.is_drained:
-            self.is_handed_over = self.replay.offer_all() and not self.in_flight()
+            self.is_handed_over = self.replay.offer_all() and not count_foreground(self.in_flight)
 
     def _end(self, now: Instant, late: bool) -> None:
         # A part that was answered in this very turn is followed by another one.
-        is_idle = not self.shared.pending and ITSELF not in self.shared.effects.sends
+        is_idle = not self.in_flight.pending and ITSELF not in self.turn.effects.sends
         if not self._announced and (late or (self.replay.hand_over() and is_idle)):
             self._announced = True
             self.replay.give_up()
             self.members.stop(now)
         if self._announced and (late or self.members.swim.is_announced):
-            self.shared.effects.others.append(Stopped())
+            self.turn.effects.others.append(Stopped())

@@ -11,29 +11,43 @@ answer is an error message or a closed connection, never an exception.
 Why a turn and not a request: many requests share one decode, one tally, one encode and one send.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from random import Random
+from typing import assert_never
 
 from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.metadata.catalogue import Catalogue
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_shift
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.cluster.rebalance.change import RingChange
+from dynacache.cluster.swim.core import Swim
+from dynacache.cluster.swim.state import Member
 from dynacache.config import Config
-from dynacache.coordinator.counters import Counters
+from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder, in_frames
-from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.dispatch.gate import Gate, Handler
+from dynacache.coordinator.dispatch.key_order import KeyOrder
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.invalidate import Invalidator
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.links import Links
 from dynacache.coordinator.quorum.routes import Routes
 from dynacache.coordinator.read.batch import Asker
+from dynacache.coordinator.read.collection_calls import Caller
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reconcile import Reconciler
+from dynacache.coordinator.read.scan import Scanner
 from dynacache.coordinator.read.sliding_ttl import Slider
 from dynacache.coordinator.read.touch_digests import TouchDigests
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.clock_pruner import ClockPruner
-from dynacache.coordinator.update.conditional import Conditional
+from dynacache.coordinator.update.fills import FillLimits
+from dynacache.coordinator.update.operations import Operations
+from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.coordinator.write.writer import Writer
 from dynacache.events import (
@@ -51,35 +65,34 @@ from dynacache.events import (
     StopRequested,
     Writable,
 )
-from dynacache.node.assembly import (
-    closing_of,
-    engine_of,
-    invalidator_of,
-    quarantine_of,
-    retention_ms,
-    swim_of,
-    transfer_of,
-)
+from dynacache.node.admin.commands import Commands
+from dynacache.node.admin.explanation import Explainer
+from dynacache.node.admin.namespaces import NamespaceAdmin
+from dynacache.node.admin.reports import Reports
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
-from dynacache.node.commands import Commands
+from dynacache.node.clock_watch import ClockWatch
+from dynacache.node.closing import Closing
 from dynacache.node.lag import LagWatch
 from dynacache.node.members import Members
-from dynacache.node.namespace_orders import NamespaceOrders
 from dynacache.node.observed import Observed
 from dynacache.node.peer_messages import Peer, PeerMessages
+from dynacache.node.quarantine import Quarantine
+from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
 from dynacache.node.repair_port import NodeRepairPort
-from dynacache.node.reports import Reports
 from dynacache.node.upkeep import Upkeep
 from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.anti_entropy.sync_times import STALE_SHARE
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.repair.hints.store import HintStore
+from dynacache.repair.ports import Core
+from dynacache.repair.transfer.core import Transfer
+from dynacache.storage.engine import Engine
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import FORWARD_REPLY, REPORT
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, INVALIDATE, REPORT, SCAN
 
 __all__ = ["Node"]
 
@@ -111,90 +124,173 @@ class Node:
         random: Random,
         now: Instant,
     ) -> None:
-        self.config = config
-        self.node_id = node_id
         settings = config.coordination
-        self.engine = engine_of(config, table, random)
+        self.config, self.node_id, self.random = config, node_id, random
+        self.shared = Shared(self)
+        self.turn = turn = Turn(HybridClock(settings.max_clock_skew_ms), now.monotonic_s, now.wall_ms, now.wall_ms)
+        turn.clock.tick(now.wall_ms)
+        self.counters = turn.counters
+        self.engine = _engine(config, table, random)
         self.hints = HintStore(config.hints, self.engine.left)
+        stale_after_ms = int(config.storage.gc_grace_max_ms * STALE_SHARE)
+        self.local = LocalStore(turn, self.engine, self.hints, ActorIssuer(incarnation), stale_after_ms)
         self.links = Links(settings)
-        self.counters = Counters()
-        clock = HybridClock(settings.max_clock_skew_ms)
-        clock.tick(now.wall_ms)
-        self.shared = shared = Shared(
-            node_id=node_id,
-            settings=settings,
-            store=self.engine,
-            hints=self.hints,
-            clock=clock,
-            issuer=ActorIssuer(incarnation),
-            links=self.links,
-            routes=Routes(node_id, Placement.from_table(table), self.links, self.engine),
-            random=random,
-            counters=self.counters,
-            partition_shift=partition_shift(table.partition_count),
-            stale_after_ms=int(config.storage.gc_grace_max_ms * STALE_SHARE),
-            now_s=now.monotonic_s,
-            now_ms=now.wall_ms,
-            wall_ms=now.wall_ms,
+        routes = Routes(node_id, Placement.from_table(table), self.links, self.engine)
+        self.cluster = cluster = ClusterView(node_id, self.links, routes, partition_shift(table.partition_count))
+        self.in_flight = InFlight(turn, settings)
+        self.questions = Questions(turn, self.links, self.in_flight)
+        self.catalogue = Catalogue()
+        self.namespaces = Namespaces(self.catalogue, table.replication_factor)
+        swim = _swim(config, table, node_id, random)
+        self.members = Members(
+            turn, cluster, self.namespaces, table, swim, birth, self._owners_changed, self.begin_warming
         )
-        self.members = Members(shared, table, swim_of(self, table, random), birth, random)
-        self.operations = OperationIds(settings.operation_id_limit, settings.operation_id_lifetime_s)
-        self.asker = Asker(shared)
-        self.reader = Reader(shared, self.asker)
-        self.writer = Writer(shared, self.operations)
-        self.forwarder = Forwarder(shared)
-        self.conditional = Conditional(shared, self.reader, self.writer)
-        self.gate = Gate(shared, self.reader, self.writer, self.conditional, self.forwarder)
-        self.replica = Replica(shared)
-        self.replay = HintReplay(shared, config.hints, self.hints)
-        self.repair_port = NodeRepairPort(shared, lambda: self.members.placement)
-        self.catalogue_sync = CatalogueSync(shared, self.repair_port, self.members, incarnation)
-        shared.catalogue_port = self.catalogue_sync
-        self.namespaces = NamespaceOrders(shared, self.engine, self.members, retention_ms(config))
-        self.rehoming = Rehoming(shared, self.engine)
-        self.closing = closing_of(self)
-        self.reports = Reports(self)
-        self.gate.command = Commands(self).carry_out
-        self.observed = Observed(shared, config.observability, self.engine)
-        self.invalidator = invalidator_of(self)
-        self.upkeep = Upkeep(shared, self.repair_port, self.members.refuse_stale)
-        self.members.owners_changed = self._owners_changed
-        self._add_repair_cores()
+        self.catalogue_sync = CatalogueSync(self.shared, self.questions, self.members, incarnation)
+        self.observed = Observed(turn, cluster, self.namespaces, config.observability, self.engine, random)
+        self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
+        self._build_repair()
+        self._build_housekeeping(now)
+        self._build_entry_points(self._build_admin())
         if not complete:
-            self._start_empty()
-        self.quarantine = quarantine_of(self, now)
-        self.peer_messages = PeerMessages(
-            shared, self.members, self.replica, self.gate, self.upkeep, self.quarantine, self.catalogue_sync, self.lag
-        )
+            self.transfer.start_empty()
+            self.namespaces.is_known = not table.factors
         self._peers: dict[ConnectionId, Peer] = {}
         self._started = False
         self._next_tick_s = now.monotonic_s
-        self._on_input = self._input_table()
+
+    def _build_coordinator(self, founded_ms: int) -> None:
+        turn, cluster, local, in_flight = self.turn, self.cluster, self.local, self.in_flight
+        settings, key_events = self.config.coordination, self.observed.key_events
+        self.key_order = KeyOrder(ANSWERS_LIMIT_BYTES)
+        self.forwarder = Forwarder(turn, cluster, in_flight, settings, self.key_order)
+        self.replica = Replica(turn, cluster, local, settings, self.catalogue)
+        self.asker = Asker(turn, cluster, local, in_flight, settings, self.catalogue_sync)
+        self.reader = Reader(turn, cluster, local, in_flight, settings, self.asker)
+        self.operations = OperationIds(settings.operation_id_limit, settings.operation_id_lifetime_s)
+        self.writer = Writer(turn, cluster, local, in_flight, key_events, self.operations)
+        self.fill_limits = FillLimits(min(settings.fill_lifetime_ms, self.config.storage.gc_grace_min_ms), founded_ms)
+        operations = Operations(turn, cluster, local, self.namespaces, self.random, self.fill_limits)
+        self.updater = Updater(
+            turn, cluster, local, in_flight, self.key_order, key_events, operations, self.reader, self.writer
+        )
+        self.slider = Slider(turn, cluster, local, self.namespaces, self.reader, self.writer)
+        self.pruner = ClockPruner(turn, cluster, local, self.reader, self.writer)
+
+    def _build_repair(self) -> None:
+        turn, cluster, local, engine, config = self.turn, self.cluster, self.local, self.engine, self.config
+        settings, sync = config.coordination, self.catalogue_sync
+        self.replay = HintReplay(turn, cluster, local, self.in_flight, config.hints, self.hints)
+        self.closing = Closing(turn, self.in_flight, self.replay, self.members, config.network.stop_timeout_s)
+        port = NodeRepairPort(turn, cluster, self.in_flight, self.catalogue, sync, self.questions, self.random)
+        self.repair_port = port
+        reconciler = Reconciler(turn, cluster, local, self.reader)
+        self.exchange = exchange = Exchange(
+            port,
+            config.repair,
+            engine,
+            local.receive_repair,
+            config.storage.gc_grace_max_ms,
+            reconciler.reconcile,
+            reconciler.verify,
+            sync.has_heard,
+        )
+        self.transfer = Transfer(
+            port,
+            config.transfer,
+            engine,
+            local.receive_repair,
+            lambda node_id: self.hints.counts().get(node_id, 0),
+            settle_s=(settings.max_message_age_ms + 2 * settings.max_clock_skew_ms) / 1000,
+            keep_ms=config.storage.gc_grace_min_ms,
+            stale_after_ms=local.stale_after_ms,
+            ended=exchange.synced,
+        )
+        engine.tombstones.confirmed, engine.tombstones.replicated_ms = exchange.is_clean, exchange.replicated_ms
+        self.lag = LagWatch(turn, cluster, exchange.is_repaired)
+        self.ring = RingChange(
+            port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave
+        )
+        touches = TouchDigests(turn, cluster, engine)
+        cores: dict[str, Core] = {"transfer": self.transfer, "exchange": exchange, "ring": self.ring, "touch": touches}
+        self.upkeep = Upkeep(turn, cluster, self.questions, self.members.refuse_stale, cores)
+
+    def _build_housekeeping(self, now: Instant) -> None:
+        turn, cluster, engine, config = self.turn, self.cluster, self.engine, self.config
+        skew_ms = config.coordination.max_clock_skew_ms
+        retention_ms = config.storage.gc_grace_max_ms + 2 * skew_ms  # a replica that was away for longer is stale
+        self.namespace_admin = NamespaceAdmin(
+            turn, cluster, self.namespaces, self.catalogue, engine, self.members, retention_ms
+        )
+        self.invalidator = Invalidator(self.shared, engine, retention_ms)
+        self.rehoming = Rehoming(turn, cluster, self.local, self.namespaces, engine)
+        self.cleaning = Cleaning(turn, engine, config.memory, now.monotonic_s)
+        self.quarantine = Quarantine(
+            turn,
+            self.links,
+            self.local.issuer,
+            engine,
+            self.hints,
+            ClockWatch.starting(skew_ms, now),
+            self.begin_warming,
+            self.catalogue_sync.forget_after,
+            self.writer.give_up,
+        )
+
+    def _build_admin(self) -> Commands:
+        turn, cluster, members, exchange = self.turn, self.cluster, self.members, self.exchange
+        explainer = Explainer(turn, cluster, members, self.engine, self.hints, exchange, self.quarantine.watch)
+        sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator
+        self.reports = Reports(
+            turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
+            self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.operations,
+            [source.statistics for source in sources],
+        )  # fmt: skip
+        return Commands(
+            turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,
+            self.namespace_admin, self.catalogue_sync, self.reports,
+        )  # fmt: skip
+
+    def _build_entry_points(self, commands: Commands) -> None:
+        turn, cluster, in_flight, settings = self.turn, self.cluster, self.in_flight, self.config.coordination
+        caller = Caller(turn, self.local, in_flight, settings, self.random, self.reader)
+        scanner = Scanner(turn, cluster, self.engine, in_flight, settings, self.namespaces, self.forwarder)
+        handlers: dict[int, Handler] = {
+            SCAN: scanner.serve,
+            INVALIDATE: self.invalidator.serve,
+            **self.observed.served(),
+        }
+        self.gate = Gate(
+            turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,
+            self.updater, caller, self.forwarder, handlers, commands.run,
+        )  # fmt: skip
+        self.peer_messages = PeerMessages(
+            turn, cluster, in_flight, settings, self.members, self.replica, self.gate, self.upkeep, self.quarantine,
+            self.catalogue_sync, self.lag,
+        )  # fmt: skip
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""
-        shared = self.shared
-        shared.effects = effects = Effects()
-        shared.turn_reply_bytes = 0
-        shared.orders.next_turn()
-        shared.key_order.turn += 1
-        if (now.monotonic_s - self._next_tick_s) * 1000 > shared.settings.replica_timeout_ms:
+        self.turn.effects = effects = Effects()
+        self.turn.reply_bytes = 0
+        self.local.orders.next_turn()
+        self.key_order.turn += 1
+        if (now.monotonic_s - self._next_tick_s) * 1000 > self.config.coordination.replica_timeout_ms:
             self.lag.paused()
-        shared.now_s = now.monotonic_s
-        clock = shared.clock
-        if not 0 <= now.wall_ms - shared.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
+        self.turn.now_s = now.monotonic_s
+        clock = self.turn.clock
+        if not 0 <= now.wall_ms - self.turn.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
             self._next_tick_s = now.monotonic_s
-        shared.wall_ms = now.wall_ms
-        clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if shared.clock_safe else 0)
-        shared.now_ms = clock.last >> 16
-        if shared.now_ms >= self.exchange.stale_due_ms:
+        self.turn.wall_ms = now.wall_ms
+        clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if self.turn.clock_safe else 0)
+        self.turn.now_ms = clock.last >> 16
+        if self.turn.now_ms >= self.exchange.stale_due_ms:
             self.exchange.mark_stale()
         if not self._started:
             self._started = True
             self.members.start(now)
         for each in inputs:
-            self._on_input[type(each)](each, now)
-        shared.routes.refresh()
+            self._take_input(each, now)
+        self.cluster.routes.refresh()
         self.lag.refresh()
         peers = self._peers
         for connection, messages in received:
@@ -207,7 +303,7 @@ class Node:
             self.slider.flush()
             self.pruner.flush()
             self.writer.flush()
-            self.conditional.parts.end_turn()
+            self.updater.parts.end_turn()
             if not self.gate.advance():
                 break
         self.asker.flush()
@@ -219,10 +315,9 @@ class Node:
 
     def next_deadline(self) -> float:
         """Return the monotonic second at which ``handle`` must be called even if nothing arrives."""
-        shared = self.shared
         return min(
-            shared.deadlines.next_due(shared.pending),
-            shared.attention.next_due(shared.pending),
+            self.in_flight.deadlines.next_due(self.in_flight.pending),
+            self.in_flight.attention.next_due(self.in_flight.pending),
             self.members.swim_due_s,
             self.cleaning.due_s,
             self._next_tick_s,
@@ -234,11 +329,30 @@ class Node:
 
     # Inputs
 
-    def _connected(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, Connected)
+    def _take_input(self, item: Input, now: Instant) -> None:
+        match item:
+            case DatagramReceived():
+                self.members.handle_datagram(item.payload, item.address, now)
+            case Connected():
+                self._connected(item, now)
+            case Disconnected():
+                self._disconnected(item)
+            case Blocked() | Writable():
+                self.links.set_blocked(item.connection, isinstance(item, Blocked))
+            case LoopLag():
+                self.members.note_loop_lag(item.seconds)
+            case MemoryMeasured():
+                self.cleaning.measured(item)
+            case StopRequested():
+                self._next_tick_s = now.monotonic_s
+                self.closing.stop(item.deadline_s)
+            case _:
+                assert_never(item)
+
+    def _connected(self, item: Connected, now: Instant) -> None:
         if item.role == Role.CLIENT:
             self.members.clients.add(item.connection)
-            self.shared.effects.send(item.connection, self.members.topology_message())
+            self.turn.effects.send(item.connection, self.members.topology_message())
             return
         node_id = item.node_id or ""
         self._peers[item.connection] = Peer(node_id, item.role, item.outbound)
@@ -246,45 +360,20 @@ class Node:
             bulk = item.role == Role.BULK
             self.links.connected(node_id, item.connection, bulk=bulk, now_s=now.monotonic_s)
             if not bulk:
-                self.shared.effects.send(item.connection, self.members.table_message())
+                self.turn.effects.send(item.connection, self.members.table_message())
                 self.members.links_changed()
                 self.catalogue_sync.linked(node_id)
 
-    def _disconnected(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, Disconnected)
+    def _disconnected(self, item: Disconnected) -> None:
         self.members.clients.discard(item.connection)
         self.observed.key_events.disconnected(item.connection)
-        self.shared.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
+        self.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         self._peers.pop(item.connection, None)
         if self.links.disconnected(item.connection) is None:
             return
         self.members.links_changed()
-        self.shared.routes.refresh()
-        pending = self.shared.pending
-        for request_id, request in list(pending.items()):
-            if request.lost(item.connection):
-                pending.pop(request_id, None)
-
-    def _blocked(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, Blocked)
-        self.links.set_blocked(item.connection, True)
-
-    def _writable(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, Writable)
-        self.links.set_blocked(item.connection, False)
-
-    def _datagram(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, DatagramReceived)
-        self.members.handle_datagram(item.payload, item.address, now)
-
-    def _loop_lag(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, LoopLag)
-        self.members.note_loop_lag(item.seconds)
-
-    def _stop_requested(self, item: Input, now: Instant) -> None:
-        assert isinstance(item, StopRequested)
-        self._next_tick_s = now.monotonic_s
-        self.closing.stop(item.deadline_s)
+        self.cluster.routes.refresh()
+        self.in_flight.connection_lost(item.connection)
 
     # Messages
 
@@ -300,16 +389,7 @@ class Node:
     # Time
 
     def _act_on_time(self, now: Instant, busy: bool) -> None:
-        shared = self.shared
-        pending = shared.pending
-        for request_id in shared.attention.due(now.monotonic_s):
-            request = pending.get(request_id)
-            if request is not None:
-                request.slow()
-        for request_id in shared.deadlines.due(now.monotonic_s):
-            request = pending.pop(request_id, None)
-            if request is not None:
-                request.overdue()
+        self.in_flight.fire_timers(now.monotonic_s)
         self.members.tick(now)
         is_tick = now.monotonic_s >= self._next_tick_s
         self.cleaning.act(is_tick, busy)
@@ -318,12 +398,12 @@ class Node:
         self.links.tick(now.monotonic_s)
         self.operations.tick(now.monotonic_s)
         self.quarantine.tick(now)
-        if shared.clock_safe and not self.closing.is_ending:
+        if self.turn.clock_safe and not self.closing.is_ending:
             self.replay.tick()
             self.upkeep.tick()
             self.catalogue_sync.tick()
             self.invalidator.tick()
-            self.namespaces.tick()
+            self.namespace_admin.tick()
             self.rehoming.tick()
         self.closing.tick(now)
         self.observed.tick()
@@ -335,14 +415,9 @@ class Node:
         if is_busy or self.hints.targets() or self.links.any_avoided():
             return _TICK_S
         due_s = min(self.upkeep.next_due_s(), self.catalogue_sync.next_due_s())
-        pause_s = min(_IDLE_TICK_S, due_s - self.shared.now_s)
-        pause_s = min(pause_s, self.quarantine.next_due_s() - self.shared.now_s)
+        pause_s = min(_IDLE_TICK_S, due_s - self.turn.now_s)
+        pause_s = min(pause_s, self.quarantine.next_due_s() - self.turn.now_s)
         return max(_TICK_S, pause_s)
-
-    def _start_empty(self) -> None:
-        self.shared.founded_ms = 0
-        self.transfer.start_empty()
-        self.shared.namespaces.is_known = not self.members.table.factors
 
     def begin_warming(self, reason: str) -> None:
         """Have everything this node owns filled anew from the other owners."""
@@ -354,52 +429,6 @@ class Node:
         self.upkeep.table_changed(before, after)
         self.replay.table_changed()
 
-    # Parts
-
-    def _input_table(self) -> dict[type, Callable[[Input, Instant], None]]:
-        return {
-            Connected: self._connected,
-            Disconnected: self._disconnected,
-            Blocked: self._blocked,
-            Writable: self._writable,
-            DatagramReceived: self._datagram,
-            LoopLag: self._loop_lag,
-            MemoryMeasured: self.cleaning.take,
-            StopRequested: self._stop_requested,
-        }
-
-    def news(self, partition: int, key: bytes, record: bytes) -> bytes | None:
-        """Let hints follow a record that repair brings, and return what of it this node has not seen superseded."""
-        if self.hints.total_bytes:
-            self.hints.refresh(key, record, self.shared.now_ms)
-        return self.shared.not_superseded(partition, key, record)
-
-    def _add_repair_cores(self) -> None:
-        port, config, engine = self.repair_port, self.config, self.engine
-        self.slider = Slider(self.shared, self.reader, self.writer)
-        self.pruner = ClockPruner(self.shared, self.reader, self.writer)
-        self.cleaning = Cleaning(self.shared, engine, config.memory, self.shared.now_s)
-        self.transfer = transfer_of(self)
-        self.members.place_learned = self.begin_warming
-        self.exchange = exchange = Exchange(port, config.repair, engine, self.news, config.storage.gc_grace_max_ms)
-        reconciler = Reconciler(self.shared, self.reader)
-        exchange.ground.reconcile, exchange.ground.verify = reconciler.reconcile, reconciler.verify
-        exchange.ground.has_heard = self.catalogue_sync.has_heard
-        self.lag = LagWatch(self.shared, exchange.is_repaired)
-        engine.tombstones.confirmed, engine.tombstones.replicated_ms = exchange.is_clean, exchange.replicated_ms
-        self.transfer.ended = exchange.synced
-        self.ring = RingChange(
-            port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave
-        )
-        touches = TouchDigests(self.shared, engine, lambda: self.members.placement)
-        for name, core in (
-            ("transfer", self.transfer),
-            ("exchange", exchange),
-            ("ring", self.ring),
-            ("touch", touches),
-        ):
-            self.upkeep.add(name, core)
-
     def _wrap_forward_replies(self, effects: Effects) -> None:
         """Replies to forwarded requests were collected under the negative connection; send them as one message."""
         if not effects.sends or min(effects.sends) >= 0:
@@ -409,4 +438,22 @@ class Node:
             replies = effects.sends.pop(connection)
             if -connection in self._peers:
                 for part in in_frames(replies):
-                    effects.send(-connection, (FORWARD_REPLY, self.shared.clock.last, part))
+                    effects.send(-connection, (FORWARD_REPLY, self.turn.clock.last, part))
+
+
+def _engine(config: Config, table: MemberTable, random: Random) -> Engine:
+    engine = Engine(config.storage, table.partition_count, random)
+    for factor, _ in table.factors:
+        engine.add_factor(factor)
+    engine.set_hash_seed(int.from_bytes(table.cluster_id[:4], "big"))
+    settings = config.coordination
+    in_flight_ms = max(settings.max_message_age_ms, 2 * settings.write_timeout_ms)
+    engine.watermarks.trace_ms = in_flight_ms + 2 * settings.max_clock_skew_ms
+    return engine
+
+
+def _swim(config: Config, table: MemberTable, node_id: NodeId, random: Random) -> Swim:
+    entry = table.entries[node_id]
+    member = Member(entry.node_id, entry.host, entry.port, entry.generation, zone=entry.zone, weight=entry.weight)
+    keyring = [config.network.secret.encode()] if config.network.secret else []
+    return Swim(config.membership, member, random, keyring, table.cluster_id)

@@ -9,8 +9,9 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.quorum.links import Link
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 from dynacache.wire.messages import LAG, LAG_REPLY
@@ -24,7 +25,8 @@ _POLL_S = 1.0
 class LagWatch:
     """Maintains ``Shared.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy has covered the writes up to then."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
     is_repaired: Callable[[NodeId, int], bool]
     _cleared: set[NodeId] = attrs.field(factory=set)
     """Peers that have confirmed that this node has all their writes."""
@@ -40,24 +42,24 @@ class LagWatch:
 
     def refresh(self) -> None:
         """Follow changes of the links, and ask the peers in doubt when that is due."""
-        shared = self.shared
-        if self._epoch != shared.links.epoch and shared.cluster_version >= 2:
-            self._epoch = shared.links.epoch
-            self._cleared = set(filter(shared.links.usable, self._cleared))
+        cluster = self.cluster
+        if self._epoch != cluster.links.epoch and cluster.version >= 2:
+            self._epoch = cluster.links.epoch
+            self._cleared = set(filter(cluster.links.usable, self._cleared))
             self._question += 1
-        elif not shared.is_lagging or shared.now_s < self._poll_s:
+        elif not cluster.is_lagging or self.turn.now_s < self._poll_s:
             return
-        self._poll_s = shared.now_s + _POLL_S
+        self._poll_s = self.turn.now_s + _POLL_S
         for link in self._update():
-            shared.effects.send(link.connection, (LAG, self._question))
+            self.turn.effects.send(link.connection, (LAG, self._question))
 
     def asked(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
         """Tell a peer whether it lacks writes that this node coordinated."""
-        link = self.shared.links.link(peer)
+        link = self.cluster.links.link(peer)
         if link.missed_ms and self.is_repaired(peer, link.missed_ms):
             link.missed_ms = 0
         link.asked_on = connection
-        self.shared.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms)))
+        self.turn.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms)))
 
     def answered(self, peer: NodeId, message: Message) -> None:
         """Take a peer's answer, or its notice of a missed write."""
@@ -69,7 +71,7 @@ class LagWatch:
 
     def _update(self) -> list[Link]:
         """Set the flag, and return the links to the peers in doubt."""
-        links = self.shared.links.by_node.values() if self.shared.cluster_version >= 2 else ()
+        links = self.cluster.links.by_node.values() if self.cluster.version >= 2 else ()
         doubted = [link for link in links if link.usable() and link.node_id not in self._cleared]
-        self.shared.is_lagging = bool(doubted)
+        self.cluster.is_lagging = bool(doubted)
         return doubted

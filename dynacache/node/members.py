@@ -12,18 +12,19 @@ Why apart from the data path: nothing here happens per request.
 
 from collections.abc import Callable
 from hashlib import blake2b
-from random import Random
 
 import attrs
 import msgpack
 
 from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT, MemberEntry, MemberState, MemberTable
 from dynacache.cluster.swim import effects as swim_effects
 from dynacache.cluster.swim.core import Swim
 from dynacache.cluster.swim.state import Member, NodeState
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import AddressInUse, DynacacheError
 from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Message, Note
 from dynacache.node.cluster_version import PeerVersions
@@ -33,14 +34,6 @@ from dynacache.wire.messages import BIRTH, MEMBERSHIP, PROTOCOL_VERSION_MAX, STA
 __all__ = ["Members"]
 
 
-def _nobody(before: Placement, after: Placement) -> None:
-    """Nobody asked to be told."""
-
-
-def _unheard(reason: str) -> None:
-    """Nobody asked to be told."""
-
-
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
 
 
@@ -48,31 +41,31 @@ _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
 class Members:
     """Cluster membership as one node sees it."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    namespaces: Namespaces
     table: MemberTable
     swim: Swim
     birth: Birth
-    random: Random
-    placement: Placement = attrs.field(init=False)
+    owners_changed: Callable[[Placement, Placement], None]
+    """Called with the placements before and after whenever the owners change."""
+    place_learned: Callable[[str], None]
+    """Called, with the reason in words, when others knew more of our own place than we did."""
     peers: dict[NodeId, Address] = attrs.field(factory=dict)
     clients: set[ConnectionId] = attrs.field(factory=set)
     inbound: dict[NodeId, ConnectionId] = attrs.field(factory=dict)
-    owners_changed: Callable[[Placement, Placement], None] = attrs.field(default=_nobody)
-    """Called with the placements before and after whenever the owners change."""
-    place_learned: Callable[[str], None] = attrs.field(default=_unheard)
-    """Called, with the reason in words, when others knew more of our own place than we did."""
     versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
-    is_stopping: bool = False
-    """Clients are told to go elsewhere."""
     swim_due_s: float = float("-inf")
     """When SWIM must be called; looked up after each call of it and not in every turn."""
 
     def __attrs_post_init__(self) -> None:
-        """Derive the placement from the first table."""
-        self.placement = Placement.from_table(self.table)
-        self.shared.routes.replace(self.placement)
-        self.shared.digest = _placement_digest(self.table)
+        self.cluster.digest = _placement_digest(self.table)
+
+    @property
+    def placement(self) -> Placement:
+        """The owners under the current table."""
+        return self.cluster.routes.placement
 
     def start(self, now: Instant) -> None:
         """Ask for links to every member and tell SWIM about them."""
@@ -87,24 +80,23 @@ class Members:
             theirs = MemberTable.from_wire(wire)
             merged = self.table.merge(theirs)
         except DynacacheError as error:
-            self.shared.counters.malformed_messages += 1
-            self.shared.note("table.refused", "warning", reason=str(error))
+            self.turn.counters.malformed_messages += 1
+            self.turn.note("table.refused", "warning", reason=str(error))
             return
         if merged is not self.table:
-            known = self.table.entries[self.shared.node_id]
+            known = self.table.entries[self.cluster.node_id]
             self._set_table(merged)
-            own = merged.entries[self.shared.node_id]
+            own = merged.entries[self.cluster.node_id]
             if (known.place, known.version) != (own.place, own.version):
                 # We were started with an older table: whatever was filled by it may have missed what came later.
                 self.place_learned("this node's place had changed since the table it was started with")
         if theirs.digest != self.table.digest:
-            self.shared.effects.send(connection, self.table_message())
+            self.turn.effects.send(connection, self.table_message())
 
     def refuse_stale(self, connection: ConnectionId, request_id: int) -> None:
         """Refuse a request unread, because its sender's table is not ours; it asks again after merging."""
-        shared = self.shared
-        shared.counters.stale_tables += 1
-        shared.effects.send(connection, (STALE_TABLE, request_id, shared.clock.last, self.table.to_wire()))
+        self.turn.counters.stale_tables += 1
+        self.turn.effects.send(connection, (STALE_TABLE, request_id, self.turn.clock.last, self.table.to_wire()))
 
     def write_entry(self, entry: MemberEntry) -> None:
         """Merge an entry that this node wrote into the table, and tell everyone."""
@@ -120,7 +112,7 @@ class Members:
 
     def liveness(self, node_id: NodeId) -> str:
         """Return "alive", "suspect", "dead" or "stopped"; a member that SWIM has not heard of counts as dead."""
-        if node_id == self.shared.node_id:
+        if node_id == self.cluster.node_id:
             return "alive"
         member = self.swim.member(node_id)
         if member is None:
@@ -129,17 +121,17 @@ class Members:
 
     def table_message(self) -> Message:
         """Return the message that carries our table."""
-        return (TABLE, self.shared.clock.last, self.table.to_wire(), PROTOCOL_VERSION_MAX, self.shared.cluster_version)
+        return (TABLE, self.turn.clock.last, self.table.to_wire(), PROTOCOL_VERSION_MAX, self.cluster.version)
 
     def merge_versions(self, peer: NodeId, announced: Message) -> None:
         """Take the protocol versions at the end of a peer's TABLE message."""
         self.versions.announced(peer, *announced)
-        self.shared.cluster_version = self.versions.common(self.peers)
+        self.cluster.version = self.versions.common(self.peers)
 
     def answer_birth(self, connection: ConnectionId, message: object, now: Instant) -> None:
         """Answer a node that is not part of the cluster yet."""
         reply = self.birth.handle_request(now.monotonic_s, message)
-        self.shared.effects.send(connection, (BIRTH, reply))
+        self.turn.effects.send(connection, (BIRTH, reply))
 
     def handle_stream(self, connection: ConnectionId, sender: NodeId, payload: object, now: Instant) -> None:
         """Hand a membership message that came over a connection to SWIM."""
@@ -162,13 +154,13 @@ class Members:
 
     def stop(self, now: Instant) -> None:
         """Announce that this node stops: it keeps its place, or it is gone for good where it gave that up."""
-        has_left = self.table.entries[self.shared.node_id].state is MemberState.LEFT
+        has_left = self.table.entries[self.cluster.node_id].state is MemberState.LEFT
         announce = self.swim.leave if has_left else self.swim.stop
         self._perform(announce(now.monotonic_s, now.wall_ms))
 
     def links_changed(self) -> None:
         """Tell the birth machine which members are linked; the others are asked whether they know the cluster."""
-        linked = [link.node_id for link in self.shared.links.by_node.values() if link.connection]
+        linked = [link.node_id for link in self.cluster.links.by_node.values() if link.connection]
         self.birth.set_connected(frozenset(linked))
 
     def push_topology(self) -> None:
@@ -177,7 +169,7 @@ class Members:
             return
         self.topology_changed = False
         if self.clients:
-            self.shared.effects.shared.append((tuple(sorted(self.clients)), self.topology_message()))
+            self.turn.effects.shared.append((tuple(sorted(self.clients)), self.topology_message()))
 
     def topology_message(
         self,
@@ -185,16 +177,16 @@ class Members:
         """Return the message that tells a client the table, the states, this node's monotonic time, and what it must
         know of namespaces."""
         states = self.states()
-        if self.is_stopping:
-            states[self.shared.node_id] = MEMBER_STOPPING
-        namespaces = self.shared.namespaces
+        if self.cluster.is_stopping:
+            states[self.cluster.node_id] = MEMBER_STOPPING
+        namespaces = self.namespaces
         told = (namespaces.for_clients(), namespaces.factors_for_clients())
-        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.shared.now_s * 1000), *told)
+        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told)
 
     def tell_stopping(self, stopping: bool) -> None:
         """Tell every client whether to ask other nodes instead of this one."""
-        self.topology_changed = self.topology_changed or stopping != self.is_stopping
-        self.is_stopping = stopping
+        self.topology_changed = self.topology_changed or stopping != self.cluster.is_stopping
+        self.cluster.is_stopping = stopping
 
     def states(self) -> dict[NodeId, int]:
         """Return the liveness of every member of the table; a member SWIM does not know counts as dead."""
@@ -205,35 +197,36 @@ class Members:
         return states
 
     def _set_table(self, table: MemberTable) -> None:
+        cluster = self.cluster
         before = self.table
         self.table = table
-        self.shared.digest = _placement_digest(table)
+        cluster.digest = _placement_digest(table)
         self.birth.set_table(table)
-        if _placement_digest(before) != self.shared.digest:
-            placement, self.placement = self.placement, Placement.from_table(table)
-            self.shared.routes.replace(self.placement)
-            self.shared.routes.refresh()
+        if _placement_digest(before) != cluster.digest:
+            placement = self.placement
+            cluster.routes.replace(Placement.from_table(table))
+            cluster.routes.refresh()
             self.owners_changed(placement, self.placement)
             self._warn_of_zones()
         self.topology_changed = True
         self._follow_table()
-        links = self.shared.links.by_node.values()
+        links = cluster.links.by_node.values()
         connections = tuple(link.connection for link in links if link.connection)
         if connections:
-            self.shared.effects.shared.append((connections, self.table_message()))
+            self.turn.effects.shared.append((connections, self.table_message()))
 
     def _warn_of_zones(self) -> None:
         """Say that a zone holds more copies of some partitions than it should, because the zones cannot hold them."""
         partitions = self.placement.zone_violations
         if partitions:
-            self.shared.note("placement.zone_violation", "warning", partitions=partitions)
+            self.turn.note("placement.zone_violation", "warning", partitions=partitions)
 
     def _others(self) -> list[MemberEntry]:
-        return [entry for entry in self.table.entries.values() if entry.node_id != self.shared.node_id]
+        return [entry for entry in self.table.entries.values() if entry.node_id != self.cluster.node_id]
 
     def _follow_table(self) -> None:
         """Keep links to exactly the members of the table."""
-        effects = self.shared.effects.others
+        effects = self.turn.effects.others
         wanted = {entry.node_id: (entry.host, entry.port) for entry in self._others() if entry.state not in _GONE}
         for node_id in [node_id for node_id, address in self.peers.items() if wanted.get(node_id) != address]:
             del self.peers[node_id]
@@ -242,13 +235,13 @@ class Members:
             if node_id not in self.peers:
                 self.peers[node_id] = address
                 effects.append(Connect(node_id, address))
-        self.shared.cluster_version = self.versions.common(self.peers)
+        self.cluster.version = self.versions.common(self.peers)
         self.swim.set_ring_members([entry.node_id for entry in self._others() if entry.state != MemberState.OUTSIDE])
         self.swim_due_s = self.swim.next_deadline()
 
     def _perform(self, asked: list[swim_effects.Effect]) -> None:
         self.swim_due_s = self.swim.next_deadline()
-        effects: Effects = self.shared.effects
+        effects: Effects = self.turn.effects
         for effect in asked:
             if isinstance(effect, swim_effects.SendDatagram):
                 effects.datagrams.append((effect.payload, effect.address))
@@ -268,22 +261,22 @@ class Members:
         node_id = effect.node_id or self._node_at(effect.address)
         if node_id is None:
             return
-        connection = self.shared.links.link(node_id).connection or self.inbound.get(node_id, 0)
+        connection = self.cluster.links.link(node_id).connection or self.inbound.get(node_id, 0)
         if connection:
-            self.shared.effects.send(connection, (MEMBERSHIP, effect.payload))
+            self.turn.effects.send(connection, (MEMBERSHIP, effect.payload))
 
     def _node_at(self, address: Address | None) -> NodeId | None:
         return next((node_id for node_id, at in self.peers.items() if at == address), None)
 
     def _member_changed(self, member: Member, previous: NodeState | None) -> None:
-        if member.node_id == self.shared.node_id:
+        if member.node_id == self.cluster.node_id:
             return
         down = member.state in (NodeState.DEAD, NodeState.LEFT)
-        self.shared.links.set_down(member.node_id, down)
+        self.cluster.links.set_down(member.node_id, down)
         self.topology_changed = True
         fields = {"node": member.node_id, "state": member.state.name.lower(), "stopped": member.stopped}
         before = "unknown" if previous is None else previous.name.lower()
-        self.shared.effects.others.append(Note("member.changed", {**fields, "before": before}))
+        self.turn.effects.others.append(Note("member.changed", {**fields, "before": before}))
 
 
 def _placement_digest(table: MemberTable) -> int:

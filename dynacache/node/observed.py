@@ -11,13 +11,16 @@ node.
 """
 
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.config.observability import ObservabilityConfig
+from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.key_events import KeyEvents
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, HotKeys
@@ -37,18 +40,23 @@ REPORTED_PREFIXES_LIMIT = 200
 class Observed:
     """The observers of one node."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    namespaces: Namespaces
     settings: ObservabilityConfig
     engine: Engine
+    random: Random
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Make the parts."""
-        self.hot_keys = HotKeys(self.shared.now_s)
+        self.hot_keys = HotKeys(self.turn.now_s)
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
-        self.key_events = KeyEvents(self.shared, self._may_subscribe, self._listen)
+        self.key_events = KeyEvents(
+            self.turn, self.cluster, self.engine, self.random, self._may_subscribe, self._listen
+        )
 
     def served(self) -> dict[int, Callable[[ConnectionId, Message, int], None]]:
         """Return what the gate hands to these parts."""
@@ -64,20 +72,20 @@ class Observed:
 
     def end_turn(self) -> None:
         """Count the turn's misses and answer subscribers."""
-        if self.shared.misses.fresh:
-            self.miss_counts.count(self.shared.misses.settle())
+        if self.turn.misses.fresh:
+            self.miss_counts.count(self.turn.misses.settle())
         self.key_events.flush()
 
     def tick(self) -> None:
         """Do what is due."""
-        self.hot_keys.tick(self.shared.now_s)
+        self.hot_keys.tick(self.turn.now_s)
         self.key_events.tick()
 
     def hot(self) -> dict[str, Any]:
         """Return the keys that are read most here: [key, reads a second, of which at most so many are not its]."""
-        top = self.hot_keys.top(HOT_KEYS_LIMIT, self.shared.now_s)
+        top = self.hot_keys.top(HOT_KEYS_LIMIT, self.turn.now_s)
         return {
-            "node": self.shared.node_id,
+            "node": self.cluster.node_id,
             "sampled": self.hot_keys.sampled,
             "keys": [[each.key, each.reads_per_s, each.error_per_s] for each in top],
         }
@@ -94,7 +102,7 @@ class Observed:
         for row in rows[REPORTED_PREFIXES_LIMIT:]:
             other = [one + more for one, more in zip(other, row.by_reason, strict=True)]
         return {
-            "node": self.shared.node_id,
+            "node": self.cluster.node_id,
             "delimiter": self.settings.prefix_delimiter,
             "by_reason": named(counts.by_reason),
             "prefixes": [
@@ -109,5 +117,5 @@ class Observed:
     def _may_subscribe(self, prefix: bytes) -> bool:
         """Tell whether the namespace of a qualified prefix has key events on: by its settings, else by the node's."""
         name = namespace_of(prefix) if prefix else DEFAULT
-        settings = self.shared.namespaces.by_name.get(name)
+        settings = self.namespaces.by_name.get(name)
         return self.settings.key_events if settings is None else settings.key_events

@@ -13,9 +13,12 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.replica import Replica
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError, NotReady
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
@@ -74,7 +77,10 @@ _Handler = Callable[[ConnectionId, Peer, Message, Instant], None]
 class PeerMessages:
     """Serves what peers send."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    in_flight: InFlight
+    settings: CoordinationConfig
     members: Members
     replica: Replica
     gate: Gate
@@ -115,39 +121,39 @@ class PeerMessages:
                     raise ValueError(f"message kind {message[0]!r} from a peer")
                 handler(connection, peer, message, now)
             except (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as error:
-                self.shared.counters.malformed_messages += 1
-                self.shared.note(
+                self.turn.counters.malformed_messages += 1
+                self.turn.note(
                     "message.malformed", "warning", peer=peer.node_id, kind=str(message[0]), reason=str(error)
                 )
-                self.shared.effects.others.append(Close(connection, "a malformed message"))
+                self.turn.effects.others.append(Close(connection, "a malformed message"))
                 return
 
     def _write(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        if message[3] != self.shared.digest:
+        if message[3] != self.cluster.digest:
             self.members.refuse_stale(connection, message[1])
         else:
             self.replica.write(connection, message)
 
     def _read(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        if message[3] != self.shared.digest:
+        if message[3] != self.cluster.digest:
             self.members.refuse_stale(connection, message[1])
         else:
             self.replica.read(connection, message)
 
     def _reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         request_id = message[1]
-        request = self.shared.pending.get(request_id)
-        self.shared.clock.observe(message[2], self.shared.wall_ms)
+        request = self.in_flight.pending.get(request_id)
+        self.turn.clock.observe(message[2], self.turn.wall_ms)
         if request is not None and request.replied(connection, message):
-            self.shared.pending.pop(request_id, None)
+            self.in_flight.pending.pop(request_id, None)
 
     def _forward(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         _, clock, digest, hops, requests = message[:5]
-        self.shared.clock.observe(clock, self.shared.wall_ms)
-        if digest != self.shared.digest:
+        self.turn.clock.observe(clock, self.turn.wall_ms)
+        if digest != self.cluster.digest:
             for request in requests:
                 self.members.refuse_stale(connection, request[1])
-        elif (self.shared.clock.last >> 16) - (clock >> 16) > self.shared.settings.max_message_age_ms:
+        elif (self.turn.clock.last >> 16) - (clock >> 16) > self.settings.max_message_age_ms:
             self._refuse_late(connection, requests)
         else:
             self.gate.serve(-connection, requests, hops)
@@ -156,24 +162,24 @@ class PeerMessages:
         """A request that lay somewhere for so long was given up by its client: done now, it would undo what came
         after it."""
         for request in requests:
-            self.shared.counters.old_messages += 1
-            self.shared.fail(-connection, request[1], NotReady("the request came too late to be served"))
+            self.turn.counters.old_messages += 1
+            self.turn.fail(-connection, request[1], NotReady("the request came too late to be served"))
 
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        self.shared.clock.observe(message[1], self.shared.wall_ms)
+        self.turn.clock.observe(message[1], self.turn.wall_ms)
         self.gate.forwarder.take_replies(connection, message[2])
 
     def _stale_table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.merge_table(message[3], connection)
-        self.shared.routes.refresh()
-        request = self.shared.pending.get(message[1])
+        self.cluster.routes.refresh()
+        request = self.in_flight.pending.get(message[1])
         if request is not None and not request.refused(connection) and request.lost(connection):
-            self.shared.pending.pop(message[1], None)
+            self.in_flight.pending.pop(message[1], None)
 
     def _table(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.merge_table(message[2], connection)
         self.members.merge_versions(peer.node_id, message[3:5])
-        self.shared.routes.refresh()
+        self.cluster.routes.refresh()
 
     def _membership(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.handle_stream(connection, peer.node_id, message[1], now)
@@ -194,7 +200,7 @@ class PeerMessages:
         self.quarantine.asked(connection, message)
 
     def _clocked(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        self.shared.links.heard_from(peer.node_id)
+        self.cluster.links.heard_from(peer.node_id)
         self.quarantine.answered(peer.node_id, message, now)
 
     def _catalogue(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:

@@ -33,7 +33,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.quorum.links import Links
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
 from dynacache.node.clock_watch import ClockWatch, Trust
 from dynacache.repair.hints.store import HintStore
@@ -41,6 +42,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.records import deleted_ms, is_tombstone
 from dynacache.types import Instant, NodeId
 from dynacache.versioning import packed
+from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import CLOCK, CLOCKED
 
@@ -66,16 +68,16 @@ def is_dated_after(record: bytes, limit_ms: int) -> bool:
 class Quarantine:
     """Keeps one node from doing harm with a wrong clock.
 
-    ``closed`` is called with True when the node must stop serving clients and with False when it may again;
     ``begin_warming`` has the whole memory filled anew; ``forget_after`` drops what the catalogue holds that is dated
     beyond a hybrid timestamp; ``give_up_writes`` ends what was minted and is not acknowledged.
     """
 
-    shared: Shared
+    turn: Turn
+    links: Links
+    issuer: ActorIssuer
     engine: Engine
     hints: HintStore
     watch: ClockWatch
-    closed: Callable[[bool], None]
     begin_warming: Callable[[str], None]
     forget_after: Callable[[int], None]
     give_up_writes: Callable[[], None]
@@ -92,7 +94,7 @@ class Quarantine:
         before = self.watch.offset_ms
         jumped = self.watch.moved(now)
         if jumped:
-            self.shared.note("clock.moved", "warning", wall_ms=now.wall_ms)
+            self.turn.note("clock.moved", "warning", wall_ms=now.wall_ms)
         if jumped or abs(self.watch.offset_ms - before) > _LOOKED_AT_MS:
             self._judge(now)
         return jumped
@@ -103,7 +105,7 @@ class Quarantine:
         is_due = now.monotonic_s >= self.watch.next_round_s
         questions = self.watch.questions(now, self._linked()) if is_due else []
         for node_id, sequence in questions:
-            self.shared.effects.send(self.shared.links.link(node_id).connection, (CLOCK, sequence))
+            self.turn.effects.send(self.links.link(node_id).connection, (CLOCK, sequence))
         if questions or self.watch.trust is not Trust.SAFE:
             self._judge(now)
         if self._cleansed is not None and self.watch.trust is Trust.SAFE:
@@ -111,11 +113,11 @@ class Quarantine:
 
     def next_due_s(self) -> float:
         """Return the monotonic second of the next thing to do."""
-        return self.watch.next_round_s if self.shared.clock_safe else self.shared.now_s
+        return self.watch.next_round_s if self.turn.clock_safe else self.turn.now_s
 
     def asked(self, connection: ConnectionId, message: Message) -> None:
         """Tell a peer what this machine's clock shows."""
-        self.shared.effects.send(connection, (CLOCKED, message[1], self.shared.wall_ms))
+        self.turn.effects.send(connection, (CLOCKED, message[1], self.turn.wall_ms))
 
     def answered(self, node_id: NodeId, message: Message, now: Instant) -> None:
         """Take a peer's time."""
@@ -128,7 +130,7 @@ class Quarantine:
 
     def report(self) -> dict[str, object]:
         """Return what is held of this clock, and of the peers' (ms ahead of ours)."""
-        now = Instant(self.shared.now_s, self.shared.wall_ms)
+        now = Instant(self.turn.now_s, self.turn.wall_ms)
         differences = self.watch.differences_ms(now, self._linked())
         return {
             "trust": self.watch.trust.value if self._cleansed is None else "cleaning",
@@ -138,22 +140,22 @@ class Quarantine:
         }
 
     def _linked(self) -> list[NodeId]:
-        return sorted(link.node_id for link in self.shared.links.by_node.values() if link.connection)
+        return sorted(link.node_id for link in self.links.by_node.values() if link.connection)
 
     def _judge(self, now: Instant) -> None:
-        linked, shared = self._linked(), self.shared
+        linked = self._linked()
         before = self.watch.trust
         trust = self.watch.judge(now, linked)
         agreed_ms = self.watch.agreed_ms(now, linked)
         if agreed_ms is not None and (trust is Trust.UNSAFE or (trust is Trust.SAFE and self.watch.doubtful)):
             self.watch.doubtful = False
-            if (shared.clock.last >> 16) > agreed_ms + shared.clock.max_skew_ms:
+            if (self.turn.clock.last >> 16) > agreed_ms + self.turn.clock.max_skew_ms:
                 self._ran_ahead = True
         if trust is Trust.UNSAFE:
             if before is not Trust.UNSAFE:
                 self.times += 1
                 off_ms = None if agreed_ms is None else round(now.wall_ms - agreed_ms)
-                shared.note("clock.unsafe", "error", ahead_of_peers_ms=off_ms, peers=len(linked))
+                self.turn.note("clock.unsafe", "error", ahead_of_peers_ms=off_ms, peers=len(linked))
         else:
             self._tell_skewed(now, linked)
         if trust is Trust.SAFE and self._ran_ahead and self._cleansed is None:
@@ -165,19 +167,18 @@ class Quarantine:
         """Note once that a peer's clock is off: it will find out by itself."""
         skewed = set(self.watch.skewed(self.watch.differences_ms(now, linked)))
         for node_id in sorted(skewed - self._told):
-            self.shared.note("clock.peer_skewed", "warning", peer=node_id)
+            self.turn.note("clock.peer_skewed", "warning", peer=node_id)
         self._told = skewed
 
     def _set(self, safe: bool) -> None:
-        if safe == self.shared.clock_safe:
+        if safe == self.turn.clock_safe:
             return
-        self.shared.clock_safe = safe
-        self.closed(not safe)
-        self.shared.note("clock.safe" if safe else "clock.doubted", "info")
+        self.turn.clock_safe = safe
+        self.turn.note("clock.safe" if safe else "clock.doubted", "info")
 
     def _cleanse(self, now: Instant) -> None:
         """Remove a slice of what the wrong clock has dated; at the end serve again, as a node that must be filled."""
-        limit_ms = now.wall_ms + self.shared.clock.max_skew_ms
+        limit_ms = now.wall_ms + self.turn.clock.max_skew_ms
         looked = 0
         while self._cleansed is not None and looked < _CLEANSED_PER_TICK:
             if self._cleansed >= self.engine.shard_count:
@@ -191,16 +192,16 @@ class Quarantine:
             self._cleansed += 1
 
     def _return(self, now: Instant, limit_ms: int) -> None:
-        shared = self.shared
+        turn = self.turn
         suspect = [each for each in self.hints.items() if is_dated_after(each[2].record, limit_ms)]
         for target, key, hint in suspect:
             self.hints.remove(target, key)
             if hint.counted:
-                shared.counters.hints_lost += 1
-                shared.note("hint.lost", "warning", target=target, partition=hint.partition)
-        self.forget_after((limit_ms + shared.clock.max_skew_ms) << 16)  # an epoch may lie in the future by the skew
-        shared.clock.set_back(now.wall_ms)
-        shared.issuer.last_birth = min(shared.issuer.last_birth, (limit_ms + 1) << 16)
+                turn.counters.hints_lost += 1
+                turn.note("hint.lost", "warning", target=target, partition=hint.partition)
+        self.forget_after((limit_ms + turn.clock.max_skew_ms) << 16)  # an epoch may lie in the future by the skew
+        turn.clock.set_back(now.wall_ms)
+        self.issuer.last_birth = min(self.issuer.last_birth, (limit_ms + 1) << 16)
         self._cleansed, self._ran_ahead = None, False
         self.begin_warming("clock")
         self._set(True)

@@ -19,8 +19,11 @@ record has been moved do not see it; an operator is told so, and gives a namespa
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import namespace_of, without_factor
 from dynacache.storage.engine import Engine
@@ -45,7 +48,10 @@ RECORDS_A_TICK = 256
 class Rehoming:
     """What one node does about keys with another factor than their namespace has."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    namespaces: Namespaces
     engine: Engine
     moved: int = 0
     dropped: int = 0
@@ -58,7 +64,7 @@ class Rehoming:
 
     def __attrs_post_init__(self) -> None:
         """Look again whenever settings change."""
-        self.shared.namespaces.changed.append(self._changed)
+        self.namespaces.changed.append(self._changed)
 
     @property
     def is_walking(self) -> bool:
@@ -72,17 +78,16 @@ class Rehoming:
 
     def tick(self) -> None:
         """Go on with a walk, or look whether one is due."""
-        shared = self.shared
-        if not shared.namespaces.any_factor:
+        if not self.namespaces.any_factor:
             return
-        if not self._left and shared.now_s >= self._next_look_s:
-            self._next_look_s = shared.now_s + INTERVAL_S
+        if not self._left and self.turn.now_s >= self._next_look_s:
+            self._next_look_s = self.turn.now_s + INTERVAL_S
             if self._wanted or self._holds_misplaced():
                 self._wanted = False
                 self._left = [partition for numbers in self.engine.partitions for partition in numbers]
         self._go_on()
         if self._untold:
-            shared.note("namespace.entries_dropped", "warning", entries=self._untold)
+            self.turn.note("namespace.entries_dropped", "warning", entries=self._untold)
             self._untold = 0
 
     def statistics(self) -> dict[str, int]:
@@ -90,15 +95,15 @@ class Rehoming:
         return {"rehomed_entries": self.moved, "rehoming_dropped_entries": self.dropped}
 
     def _changed(self, name: str) -> None:
-        self._wanted = self._wanted or self.shared.namespaces.any_factor
+        self._wanted = self._wanted or self.namespaces.any_factor
 
     def _holds_misplaced(self) -> bool:
-        is_placed = self.shared.namespaces.is_placed
+        is_placed = self.namespaces.is_placed
         tenants = self.engine.census.tenants.values()
         return any(tenant.entries and not is_placed(tenant.prefix) for tenant in tenants)
 
     def _go_on(self) -> None:
-        room, looks, is_placed = RECORDS_A_TICK, ENTRIES_A_TICK, self.shared.namespaces.is_placed
+        room, looks, is_placed = RECORDS_A_TICK, ENTRIES_A_TICK, self.namespaces.is_placed
         for _ in range(min(PARTITIONS_A_TICK, len(self._left))):
             entries = self._entries(self._left[-1])
             looks -= len(entries)
@@ -121,25 +126,24 @@ class Rehoming:
 
     def _move(self, partition: int, key: bytes, record: bytes) -> bool:
         """Bring one record to its place; False if there is no room for it now."""
-        shared = self.shared
-        namespaces, placement = shared.namespaces, shared.routes.placement
+        namespaces, placement = self.namespaces, self.cluster.routes.placement
         since_ms = namespaces.version(namespace_of(key)) >> 16
-        if shared.now_ms - since_ms > shared.stale_after_ms:
+        if self.turn.now_ms - since_ms > self.local.stale_after_ms:
             self.dropped += 1
             self._untold += 1
             self.engine.remove(partition, key)
             return True
         placed, record = namespaces.placed(without_factor(key)), strip_local(record)
-        number = partition_of_key(placed, shared.partition_shift)
+        number = partition_of_key(placed, self.cluster.partition_shift)
         owners = placement.write_owners(number) if placement.has(number) else ()
         try:
             for owner in owners:
-                if owner == shared.node_id:
-                    shared.merge(number, placed, record)
-                elif not shared.hints.add(owner, number, placed, record, shared.now_ms, counted=True):
+                if owner == self.cluster.node_id:
+                    self.local.merge(number, placed, record)
+                elif not self.local.hints.add(owner, number, placed, record, self.turn.now_ms, counted=True):
                     return False
                 else:
-                    shared.counters.hints_stored += 1
+                    self.turn.counters.hints_stored += 1
         except DynacacheError:
             return False
         if not owners:

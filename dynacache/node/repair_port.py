@@ -9,15 +9,18 @@ refused because the member tables differ counts as failed; the tables have been 
 Why an adapter: the repair cores know neither the coordinator nor each other (ranks).
 """
 
-from collections.abc import Callable
 from random import Random
 
 import attrs
 
+from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.placement.placement import Placement
-from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.ports import CataloguePort
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
+from dynacache.node.questions import Questions
 from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
@@ -29,134 +32,92 @@ BUSY_PENDING_COUNT = 2_000
 
 
 @attrs.define(eq=False)
-class _Question:
-    """One question under way."""
+class _AfterCatalogue:
+    """Holds back a page of a state transfer until this node knows every invalidation that its sender knew."""
 
-    port: "NodeRepairPort"
+    catalogue: CataloguePort
     node_id: NodeId
-    connection: ConnectionId
     waiter: Waiter
-    held: Message = ()
+    page: Message = ()
 
-    def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Hand the answer on; a page that was made by a node which knows of more invalidations once we know them too.
-
-        What was filled from a source then stands for all that the source knew: a copy is never complete and ignorant.
-        """
-        catalogue = self.port.shared.catalogue_port
-        if message[0] == PAGE and len(message) > 6 and catalogue.is_behind(self.node_id, message[6]):
-            self.held = message
-            catalogue.wait(self.node_id, message[6], self)
+    def answered(self, message: Message) -> None:
+        if message[0] == PAGE and len(message) > 6 and self.catalogue.is_behind(self.node_id, message[6]):
+            self.page = message
+            self.catalogue.wait(self.node_id, message[6], self)
         else:
             self.waiter.answered(message)
-        return True
+
+    def failed(self) -> None:
+        self.waiter.failed()
 
     def caught_up(self, reached: bool) -> None:
-        """Hand the page on."""
         if reached:
-            self.waiter.answered(self.held)
+            self.waiter.answered(self.page)
         else:
             self.waiter.failed()
-
-    def lost(self, connection: ConnectionId) -> bool:
-        """The link ended."""
-        if connection != self.connection:
-            return False
-        self.waiter.failed()
-        return True
-
-    def slow(self) -> None:
-        """Repair is patient."""
-
-    def overdue(self) -> None:
-        """No answer in time."""
-        self.waiter.failed()
-
-    def refused(self, connection: ConnectionId) -> bool:
-        """The tables differed: the core asks again when it sees fit; ``lost`` ends this question."""
-        return False
 
 
 @attrs.define(eq=False)
 class NodeRepairPort:
     """What the repair cores use of one node."""
 
-    shared: Shared
-    _placement: Callable[[], Placement]
-    _unasked: list[Waiter] = attrs.field(init=False, factory=list)
+    turn: Turn
+    cluster: ClusterView
+    in_flight: InFlight
+    catalogue: Catalogue
+    catalogue_port: CataloguePort
+    questions: Questions
+    random: Random
 
     @property
     def node_id(self) -> NodeId:
         """This node."""
-        return self.shared.node_id
-
-    @property
-    def random(self) -> Random:
-        """The node's generator."""
-        return self.shared.random
+        return self.cluster.node_id
 
     @property
     def now_s(self) -> float:
         """Monotonic seconds of this turn."""
-        return self.shared.now_s
+        return self.turn.now_s
 
     @property
     def now_ms(self) -> int:
         """The hybrid clock in milliseconds."""
-        return self.shared.now_ms
+        return self.turn.now_ms
 
     @property
     def hybrid(self) -> int:
         """The hybrid clock's timestamp."""
-        return self.shared.clock.last
+        return self.turn.clock.last
 
     @property
     def digest(self) -> int:
         """The placement digest of our table."""
-        return self.shared.digest
+        return self.cluster.digest
 
     @property
     def placement(self) -> Placement:
         """The owners under our table."""
-        return self._placement()
+        return self.cluster.routes.placement
 
     @property
     def load(self) -> float:
         """Requests in flight beside ``BUSY_PENDING_COUNT``, at most 1."""
-        return min(1.0, len(self.shared.pending) / BUSY_PENDING_COUNT)
-
-    def other_requests(self) -> int:
-        """Return how many requests in flight are not questions of repair."""
-        return sum(type(request) is not _Question for request in self.shared.pending.values())
+        return min(1.0, len(self.in_flight.pending) / BUSY_PENDING_COUNT)
 
     def is_up(self, node_id: NodeId) -> bool:
         """Tell whether a peer can be asked now."""
-        return self.shared.links.usable(node_id)
+        return self.cluster.links.usable(node_id)
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
         """Ask a peer over its bulk link; see ``RepairPort.ask``."""
-        shared = self.shared
-        if not shared.links.usable(node_id):
-            self._unasked.append(waiter)
-            return
-        link = shared.links.link(node_id)
-        connection = link.bulk_connection or link.connection
-        timeout_ms = timeout_class_ms(timeout_ms)
-        request_id = shared.new_request(_Question(self, node_id, connection, waiter), timeout_ms, timeout_ms)
-        shared.effects.send(connection, (kind, request_id, shared.clock.last, *fields))
-
-    def fail_unasked(self) -> None:
-        """Tell those who asked a peer that was away; called once a turn."""
-        unasked, self._unasked = self._unasked, []
-        for waiter in unasked:
-            waiter.failed()
+        self.questions.ask(node_id, kind, fields, _AfterCatalogue(self.catalogue_port, node_id, waiter), timeout_ms)
 
     def reply(self, connection: ConnectionId, message: Message) -> None:
         """Answer on the connection that a request came on."""
-        if message[0] == PAGE and self.shared.catalogue.sequence:
-            message = (*message, self.shared.catalogue.sequence)
-        self.shared.effects.send(connection, message)
+        if message[0] == PAGE and self.catalogue.sequence:
+            message = (*message, self.catalogue.sequence)
+        self.turn.effects.send(connection, message)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
         """Emit a note."""
-        self.shared.note(event, level, **fields)
+        self.turn.note(event, level, **fields)

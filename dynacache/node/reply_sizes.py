@@ -8,8 +8,10 @@ from typing import Final
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.ports import StorePort
 from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
@@ -46,12 +48,13 @@ _FLAGS_POSITION: Final = {SET: 8, DELETE: 5}
 class ReplySizes:
     """Estimates from one node's store."""
 
-    shared: Shared
+    cluster: ClusterView
+    store: StorePort
+    namespaces: Namespaces
 
     def estimate(self, messages: list[Message], room_bytes: int, guess_bytes: int, request_bytes: int) -> Estimate:
         """Estimate the leading messages that fit ``room_bytes``, at least one. ``request_bytes`` is their mean size."""
-        shared = self.shared
-        peek, shift = shared.store.peek, shared.partition_shift
+        peek, shift = self.store.peek, self.cluster.partition_shift
         sizes: list[int] = []
         guessed: list[int] = []
         written = largest = 0  # a later read may return the largest value that these messages write
@@ -100,13 +103,12 @@ class ReplySizes:
         return None if kind in (SCAN, REPORT) else 0
 
     def _record_bytes(self, key: bytes) -> int | None:
-        shared = self.shared
-        key = shared.namespaces.placed(key)
-        partition = partition_of_key(key, shared.partition_shift)
-        if not shared.routes.placement.has(partition):
+        key = self.namespaces.placed(key)
+        partition = partition_of_key(key, self.cluster.partition_shift)
+        if not self.cluster.routes.placement.has(partition):
             return 0
-        record = shared.store.peek(partition, key)
+        record = self.store.peek(partition, key)
         if record is not None:
             return len(record)
-        route = shared.routes.route(partition)
-        return 0 if route.complete and (route.is_alone or shared.store.missing(partition, key) is None) else None
+        route = self.cluster.routes.route(partition)
+        return 0 if route.complete and (route.is_alone or self.store.missing(partition, key) is None) else None

@@ -16,9 +16,10 @@ from collections.abc import Callable, Mapping
 import attrs
 
 from dynacache.cluster.placement.placement import Placement
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
-from dynacache.node.repair_port import NodeRepairPort
+from dynacache.node.questions import Questions
 from dynacache.repair.ports import Core, Handler
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE
@@ -30,34 +31,33 @@ __all__ = ["Upkeep"]
 class Upkeep:
     """The repair cores of one node. ``refuse_stale(connection, request_id)`` corrects a sender's member table."""
 
-    shared: Shared
-    port: NodeRepairPort
+    turn: Turn
+    cluster: ClusterView
+    questions: Questions
     refuse_stale: Callable[[ConnectionId, int], None]
-    cores: dict[str, Core] = attrs.field(factory=dict)
-    _handlers: dict[int, Handler] = attrs.field(init=False, factory=dict)
+    cores: dict[str, Core]
+    _handlers: dict[int, Handler] = attrs.field(init=False)
 
-    def add(self, name: str, core: Core) -> None:
-        """Drive another core from now on."""
-        self.cores[name] = core
-        self._handlers.update(core.handlers)
+    def __attrs_post_init__(self) -> None:
+        self._handlers = {kind: handler for core in self.cores.values() for kind, handler in core.handlers.items()}
 
     def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Serve a request of a peer: (kind, request id, clock, digest, ...). Raises what a malformed one raises."""
-        shared = self.shared
-        if not shared.clock_safe and message[0] != FENCE:
+        turn = self.turn
+        if not turn.clock_safe and message[0] != FENCE:
             return
-        if not shared.clock.observe(message[2], shared.wall_ms):
-            shared.counters.skewed_messages += 1
+        if not turn.clock.observe(message[2], turn.wall_ms):
+            turn.counters.skewed_messages += 1
             return
-        shared.now_ms = shared.clock.last >> 16
-        if message[3] != shared.digest:
+        turn.now_ms = turn.clock.last >> 16
+        if message[3] != self.cluster.digest:
             self.refuse_stale(connection, message[1])
             return
         self._handlers[message[0]](connection, node_id, message)
 
     def tick(self) -> None:
         """Let every core act."""
-        self.port.fail_unasked()
+        self.questions.fail_unasked()
         for core in self.cores.values():
             core.tick()
 

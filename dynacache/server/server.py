@@ -236,7 +236,7 @@ class Server:
         hello = _Hello(self.birth, self.config.network.secret or None)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
         self.loop.replace_core(node)
-        self.loop.admission.estimate = ReplySizes(node.shared).estimate
+        self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
         if self.owns_process:
             calm()
         cluster_id = outcome.record.cluster_id.hex()

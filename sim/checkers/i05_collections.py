@@ -6,7 +6,7 @@ What:
 - A call leaves a collection the life that it has, the longest where writers gave it several at the same time.
 - What was written before a delete began, and by nobody since, is gone, whether its node had seen it or not.
 
-Invariant kept by: ``coordinator.shared`` (``merge``), ``datatypes.collections``, ``versioning.collecting``.
+Invariant kept by: ``coordinator.local_store`` (``merge``), ``datatypes.collections``, ``versioning.collecting``.
 
 What is let pass: bits and registers, since who writes one writes all of its chunk or block anew.
 

@@ -2,7 +2,7 @@
 
 What: each gauge has its limit beside it. The store may pass its limit by one entry, as it says itself.
 
-Invariant kept by: ``storage.store``, ``repair.hints.store``, ``coordinator.shared``,
+Invariant kept by: ``storage.store``, ``repair.hints.store``, ``coordinator.in_flight``,
 ``coordinator.write.operation_ids``, ``coordinator.key_events``, ``coordinator.invalidate``.
 
 A namespace with a share of the memory has no more than that for longer than a moment, in which clean-up brings it down

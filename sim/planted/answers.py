@@ -9,8 +9,8 @@ from typing import Any
 import attrs
 
 from dynacache.coordinator.dispatch.key_order import KeyOrder
-from dynacache.coordinator.update import conditional
-from dynacache.coordinator.update.minting import Prepared
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.update import updater
 from dynacache.errors import OutOfMemory
 from dynacache.storage.memory.admission import Admission
 from dynacache.types import Level
@@ -29,14 +29,13 @@ def _never_queued(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _reads_as_at_quorum(original: Callable[..., bool]) -> Callable[..., bool]:
-    def needs_read(writer: Any, prepared: Prepared, route: Any) -> bool:
-        request = attrs.evolve(prepared.request, level=min(prepared.request.level, Level.QUORUM))
-        return original(writer, attrs.evolve(prepared, request=request), route)
+    def always_reads(request: Request, *given: Any) -> bool:
+        return original(attrs.evolve(request, level=min(request.level, Level.QUORUM)), *given)
 
-    return needs_read
+    return always_reads
 
 
-WITHOUT_READ = Patch(conditional, "needs_read", _reads_as_at_quorum)
+WITHOUT_READ = Patch(updater, "always_reads", _reads_as_at_quorum)
 """Also used by bugs in the write path that the read before a strict write would mask."""
 
 

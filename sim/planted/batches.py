@@ -9,9 +9,8 @@ Invariant: as in ``bug``. Repair mends the first within seconds, so that nobody 
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.coordinator.write.batch import Batcher
+from dynacache.coordinator.update.updater import Job, Updater
 from dynacache.coordinator.write.batch_group import BatchGroup
-from dynacache.wire.messages import BATCHED
 
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
@@ -30,20 +29,14 @@ def _without_the_last(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _one_by_one(original: Callable[..., None]) -> Callable[..., None]:
-    def apply(self: Batcher, batch: Any) -> None:
-        conditional, requests = self.conditional, batch.requests
-        minter, writer = conditional.minter, conditional.writer
-        route = conditional.shared.routes.route(requests[0].partition)
-        for place, prepared in enumerate(requests):
-            minter.look(prepared, route, batch.read[place][1].record if place in batch.read else None)
-            if not minter.holds(prepared):
-                conditional.shared.effects.send(batch.connection, (BATCHED, batch.rid, [place], []))
-                return
-            if place < len(requests) - 1:
-                local = minter.mint(prepared, route).local
-                if local is not None:
-                    writer.keep(route, prepared.partition, prepared.request.key, local)
-        original(self, batch)
+    def apply(self: Updater, job: Job, route: Any) -> None:
+        for update in job.updates[:-1] if job.is_batch else ():
+            if not self.operations.holds(update):
+                break
+            if (stored := self.operations.apply(update, route).stored) is not None:
+                self.local.put(route, update.partition, update.request.key, stored)
+                update.held = stored
+        original(self, job, route)
 
     return apply
 
@@ -79,7 +72,7 @@ BUGS = (
     Bug(
         "conditions of a batch are checked while it is written", "I18",
         "each write of a batch is stored before the condition of the next one is judged",
-        (Patch(Batcher, "_apply", _one_by_one),), _taken_already,
+        (Patch(Updater, "_apply", _one_by_one),), _taken_already,
     ),
 )  # fmt: skip
 """Bugs in what is promised of several keys together."""

@@ -15,7 +15,7 @@ import attrs
 import msgpack
 
 from dynacache.coordinator import replica
-from dynacache.coordinator.update.collection_calls import Caller
+from dynacache.coordinator.read.collection_calls import Caller
 from dynacache.datatypes import collections
 from dynacache.repair.hints import store as hints
 from dynacache.types import Level

@@ -12,7 +12,7 @@ from typing import Any
 import attrs
 
 from dynacache.coordinator.invalidate import Invalidator
-from dynacache.coordinator.update import conditional, minting
+from dynacache.coordinator.update import operations
 from dynacache.coordinator.update.fills import parse_fill
 from dynacache.node.catalogue_change import Levels
 from dynacache.node.catalogue_sync import CatalogueSync
@@ -300,13 +300,13 @@ BUGS = (
     Bug(
         "a fill is dated when it is written", "I3",
         "a fill has the time of its write, and not that of the miss it began with",
-        (Patch(conditional, "parse_fill", _now),), lambda: _slow_fill(OperationKind.INVALIDATE_TAG),
+        (Patch(operations, "parse_fill", _now),), lambda: _slow_fill(OperationKind.INVALIDATE_TAG),
     ),
     Bug(
         "a fill is a write like any other", "I3",
         "a fill is stored whatever happened to its key meanwhile, with the time of its write, and yields to nothing",
         (
-            Patch(conditional, "parse_fill", _now), Patch(minting, "may_fill", _always),
+            Patch(operations, "parse_fill", _now), Patch(operations, "may_fill", _always),
             Patch(kernel, "_fills_yield", _never),
         ), lambda: _slow_fill(OperationKind.DELETE),
     ),
@@ -328,12 +328,12 @@ BUGS = (
     Bug(
         "an ended value has a version still", "I3",
         "a write on condition of a version is applied though the value has ended, if nothing was written since",
-        (Patch(minting, "current", _whatever_is_there),), _derived,
+        (Patch(operations, "current", _whatever_is_there),), _derived,
     ),
     Bug(
         "only known versions are invalidated", "I3",
         "a version is not invalidated by a coordinator that has something else and has never seen it",
-        (Patch(minting, "may_end", _if_known),), _known_to_one,
+        (Patch(operations, "may_end", _if_known),), _known_to_one,
     ),
     Bug(
         "a lock is given that is over", "I3",

@@ -41,7 +41,7 @@ def _uncounted(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _noted_only(original: Callable[..., None]) -> Callable[..., None]:
-    return lambda self, connection, message, hops: self.shared.effects.send(connection, (DONE, message[1], True))
+    return lambda self, connection, message, hops: self.turn.effects.send(connection, (DONE, message[1], True))
 
 
 def _endless(original: Callable[..., None]) -> Callable[..., None]:
@@ -66,7 +66,7 @@ def _untagged(original: Callable[..., None]) -> Callable[..., None]:
         self: Writer, connection: int, rid: int, key: bytes, partition: int, route: Any, flags: int, payload: bytes,
         *given: Any,
     ) -> None:  # fmt: skip
-        if flags & TAGGED and not flags & SLIDING and self.shared.store.peek(partition, key) is not None:
+        if flags & TAGGED and not flags & SLIDING and self.local.store.peek(partition, key) is not None:
             flags, payload = flags & ~TAGGED, payload[value_start(flags, payload, 0) :]
         original(self, connection, rid, key, partition, route, flags, payload, *given)
 
@@ -97,7 +97,7 @@ def _all_haunted(original: Callable[..., None]) -> Callable[..., None]:
 def _without_maximum(original: Callable[..., int]) -> Callable[..., int]:
     def later_end(self: Slider, key: bytes, record: bytes) -> int:
         ttl_ms, expire_ms = life_of(record)
-        now_ms = self.shared.now_ms
+        now_ms = self.turn.now_ms
         return now_ms + ttl_ms if now_ms < expire_ms < now_ms + ttl_ms - ttl_ms // 8 else 0
 
     return later_end

@@ -11,7 +11,7 @@ from typing import Any
 
 from dynacache.coordinator.quorum import routes
 from dynacache.coordinator.quorum.tally import Tally
-from dynacache.coordinator.read import operation as read_operation
+from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.write.group import WriteGroup
 from dynacache.node import Node
@@ -216,7 +216,7 @@ BUGS = (
     Bug(
         "a read repairs nobody", "I2",
         "a read that meets different versions answers with the merged one and leaves the replicas as they are",
-        (Patch(read_operation, "repair_targets", _no_targets),), _no_room_for_hints,
+        (Patch(ReadOperation, "_repair_targets", _no_targets),), _no_room_for_hints,
     ),
     Bug(
         "a miss by a node that does not know", "I9",

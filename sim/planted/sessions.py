@@ -9,8 +9,9 @@ not, and one session is at both.
 from collections.abc import Callable
 
 from dynacache.coordinator.dispatch import gate
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.types import Level
 from dynacache.versioning.marks import parse_mark
 
@@ -21,26 +22,26 @@ from .bug import Bug, Patch, Script
 
 __all__ = ["BUGS"]
 
-_LevelFor = Callable[[Shared, Route, int, bytes, int, int], int]
+_LevelFor = Callable[[LocalStore, Route, int, bytes, int, int], int]
 
 
 def _always_alone(original: _LevelFor) -> _LevelFor:
-    return lambda shared, route, partition, key, digest, level: Level.ONE
+    return lambda local, route, partition, key, digest, level: Level.ONE
 
 
 def _whatever_it_has(original: _LevelFor) -> _LevelFor:
-    return lambda shared, route, partition, key, digest, level: Level.ONE if digest else level
+    return lambda local, route, partition, key, digest, level: Level.ONE if digest else level
 
 
 def _forgotten_alone(original: _LevelFor) -> _LevelFor:
-    def level_for(shared: Shared, route: Route, partition: int, key: bytes, digest: int, level: int) -> int:
-        return original(shared, route, partition, key, digest, level) if digest else Level.ONE
+    def level_for(local: LocalStore, route: Route, partition: int, key: bytes, digest: int, level: int) -> int:
+        return original(local, route, partition, key, digest, level) if digest else Level.ONE
 
     return level_for
 
 
-def _no_clock(original: Callable[[Shared, bytes], int]) -> Callable[[Shared, bytes], int]:
-    return lambda shared, mark: parse_mark(mark)[1]
+def _no_clock(original: Callable[[Turn, bytes], int]) -> Callable[[Turn, bytes], int]:
+    return lambda turn, mark: parse_mark(mark)[1]
 
 
 def _one_behind(*, forgets: bool = False) -> Scenario:

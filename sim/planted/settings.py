@@ -7,7 +7,7 @@ Invariant: as in ``bug``.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, cast
 
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.write.writer import Writer
@@ -35,7 +35,8 @@ def _backwards(original: Callable[..., Any]) -> Callable[..., Any]:
 def _uncounted(original: Callable[..., bool]) -> Callable[..., bool]:
     def join(self: ReadOperation, record: bytes) -> bool:
         merged = record if self.merged is None else packed.merge(self.merged, record)
-        if merged[1] == packed.MANY and self.shared.namespaces.keeps_newest(self.key):
+        keeps_newest = cast(engine.Engine, self.local.store).keeps_newest
+        if merged[1] == packed.MANY and keeps_newest is not None and keeps_newest(self.key):
             merged, _ = newest.keep_newest(merged)
         self.merged = merged
         return True

@@ -30,7 +30,7 @@ Merge = Callable[[State, State], State]
 def _reuse_actors(original: Callable[..., None]) -> Callable[..., None]:
     def init(self: Node, config: Any, node_id: str, *rest: Any) -> None:
         original(self, config, node_id, *rest)
-        issuer = self.shared.issuer
+        issuer = self.local.issuer
         issuer.incarnation, issuer.last_birth = crc32(node_id.encode()), 2**62
         issuer.__attrs_post_init__()
 

@@ -51,7 +51,7 @@ class Counts:
 
     def halve(self) -> None:
         """Let everything read so far weigh half."""
-        now_s = self.node.shared.now_s
+        now_s = self.node.turn.now_s
         self.window_s = (self.window_s + now_s - self.halved_s) / 2
         self.halved_s = now_s
         self.read = Counter({key: count >> 1 for key, count in self.read.items()})
@@ -62,14 +62,14 @@ class Counts:
         node = self.node
         return NodeReport(
             node_id=node_id,
-            incarnation=node.shared.issuer.incarnation,
+            incarnation=node.local.issuer.incarnation,
             misses=node.observed.misses(),
             hot=node.observed.hot(),
             missed=dict(self.missed),
             read=dict(self.read),
             reads=self.reads,
             requests=self.requests,
-            window_s=self.window_s + node.shared.now_s - self.halved_s,
+            window_s=self.window_s + node.turn.now_s - self.halved_s,
         )
 
 
@@ -103,7 +103,7 @@ def follow(node: Node) -> Counts:
             counts.halve()
 
     parts: list[tuple[Any, type]] = [
-        (node.shared.misses, CountedMisses),
+        (node.turn.misses, CountedMisses),
         (node.observed, CountedRequests),
         (node.observed.hot_keys._table, CountedTable),
     ]

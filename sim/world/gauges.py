@@ -52,12 +52,12 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
         hint_count_by_target=hints.counts(),
         hint_target_limit_count=config.hints.target_limit_count,
         hint_recounted_bytes=hints.recount_bytes() if recount else None,
-        pending=len(node.shared.pending),
+        pending=len(node.in_flight.pending),
         pending_limit=config.coordination.pending_limit,
         operation_ids=len(node.operations),
         operation_id_limit=config.coordination.operation_id_limit,
         ghosts=statistics.ghosts,
-        catalogue=len(node.shared.catalogue.entries),
+        catalogue=len(node.catalogue.entries),
         catalogue_limit=2 * ENTRIES_LIMIT,
         trees=sum(map(len, engine.partitions)),
         trees_right=sum(map(engine.check_trees, chain(*engine.partitions))) if recount else None,
@@ -70,8 +70,8 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
 
 def _queues(node: Node) -> dict[str, tuple[int, int]]:
     """Return how much waits for subscribers and is remembered as invalidated, each with its limit."""
-    events, epochs, settings = node.observed.key_events, node.engine.epochs, node.shared.settings
-    subscriptions = events._subscriptions.values()
+    events, epochs, settings = node.observed.key_events, node.engine.epochs, node.config.coordination
+    subscriptions = events.subscriptions.values()
     waiting = max((len(each._queue) for each in subscriptions), default=0)
     prefixes = max((len(epochs.prefixes(name)) for name in epochs.namespaces()), default=0)
     return {
@@ -122,7 +122,7 @@ def _without_room(node: Node) -> frozenset[str]:
 
 
 def _settings(node: Node) -> dict[bytes, tuple[int, bytes]]:
-    entries = node.shared.catalogue.entries
+    entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] == SETTINGS_KIND}
 
 
@@ -168,19 +168,19 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
     records = {without_factor(key): record for key, record in items}
     return NodeSnapshot(
         node_id=machine.name,
-        incarnation=node.shared.issuer.incarnation,
-        hybrid_ms=node.shared.now_ms,
+        incarnation=node.local.issuer.incarnation,
+        hybrid_ms=node.turn.now_ms,
         records=records,
         complete=not len(engine.warming),
         warming_partitions=tuple(engine.warming),
         hints=tuple((target, without_factor(key), hint.record) for target, key, hint in node.hints.items()),
-        pending=len(node.shared.pending),
+        pending=len(node.in_flight.pending),
         used_bytes=engine.usage().total_bytes,
         promised_bytes=engine.promised_bytes,
         recounted_bytes=engine.recount().total_bytes,
         evicted=engine.evicted,
         table_digest=members.table.digest,
-        catalogue_digest=node.shared.catalogue.digest,
+        catalogue_digest=node.catalogue.digest,
         settings=_settings(node),
         without_room=_without_room(node),
         member_states=members.states(),
@@ -192,7 +192,7 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
 
 def inside_of(node: Node, key: bytes) -> bytes:
     """Return a client's key as a node knows it."""
-    factor = 0 if key[0] else node.shared.namespaces.factor(namespace_of(key))
+    factor = 0 if key[0] else node.namespaces.factor(namespace_of(key))
     return with_factor(key, factor) if factor else key
 
 

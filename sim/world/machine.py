@@ -279,8 +279,8 @@ class Machine:
         if self.turn_s:
             self._busy_until_s = now_s + self.turn_s
         self._perform(process, effects)
-        if node.shared.digest != process.digest:
-            process.digest = node.shared.digest
+        if node.cluster.digest != process.digest:
+            process.digest = node.cluster.digest
             self.table_changed(self, node)
         process.due_s = due_s = node.next_deadline()
         if due_s < process.wake_s or process.wake_s <= now_s:

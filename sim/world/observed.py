@@ -14,8 +14,8 @@ after every turn would cost more than the turn.
 from typing import Any
 
 from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.replica import Replica
-from dynacache.coordinator.shared import Shared
 from dynacache.node import Node
 from dynacache.node.clock_watch import ClockWatch
 from dynacache.repair.hints.store import HintStore
@@ -36,8 +36,8 @@ _PLAIN_FIELDS = 7
 def observe(node_id: str, node: Node, recorder: Recorder) -> Observer:
     """Observe a node from its start on. Call ``lost`` of the result when the process ends."""
     observer = Observer(node_id, node, recorder)
-    node.shared.catalogue.listeners.append(observer.catalogued)
-    node.shared.__class__ = _shared_class(observer)
+    node.catalogue.listeners.append(observer.catalogued)
+    node.local.__class__ = _local_class(observer)
     observe_engine(node.engine, observer)
     node.hints.__class__ = _hints_class(observer)
     node.observed.key_events.__class__ = _events_class(observer)
@@ -119,17 +119,17 @@ def _replica_class(observer: Observer) -> type[Replica]:
     return ObservedReplica
 
 
-def _shared_class(observer: Observer) -> type[Shared]:
-    class ObservedShared(Shared):
+def _local_class(observer: Observer) -> type[LocalStore]:
+    class ObservedLocal(LocalStore):
         __slots__ = ()
 
         def incomplete_answer(self, partition: int, record: bytes) -> list[Any]:
-            answer: list[Any] = Shared.incomplete_answer(self, partition, record)
+            answer: list[Any] = LocalStore.incomplete_answer(self, partition, record)
             if len(answer) > 1:
                 observer.answered_stale(*answer)
             return answer
 
-    return ObservedShared
+    return ObservedLocal
 
 
 def _watch_class(observer: Observer) -> type[ClockWatch]:

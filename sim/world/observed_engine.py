@@ -49,7 +49,7 @@ def observe_engine(engine: Engine, observer: Observer) -> None:
 
     def is_nearly_reaped(record: bytes) -> bool:
         """Repair hands such a tombstone to nobody."""
-        last_s = (observer.node.shared.now_ms + NEAR_MS) // 1000 - engine.store.reaper.grace_s
+        last_s = (observer.node.turn.now_ms + NEAR_MS) // 1000 - engine.store.reaper.grace_s
         return is_tombstone(record) and deleted_s(record) <= last_s
 
     engine.listen("simulator", changed)

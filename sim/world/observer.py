@@ -61,7 +61,7 @@ class Observer:
         """Tell a replacement, and before it, if what was replaced had ended, its expiry: a plain value stays in the
         store until its second, and what comes after its expiry follows nothing."""
         held = self.held.get(("", key))
-        if held is not None and packed.clean(held, self.node.shared.now_ms) is None:
+        if held is not None and packed.clean(held, self.node.turn.now_ms) is None:
             self.changed("", key, None, StoreCause.EXPIRE)
         self.changed("", key, record, cause)
 
@@ -98,18 +98,17 @@ class Observer:
 
     def _tell(self, place: str, key: bytes, before: bytes | None, after: bytes | None, cause: StoreCause) -> None:
         sequence, at_s = self.recorder.stamp()
-        shared = self.node.shared
         self.recorder.store_events.append(
             StoreEvent(
                 sequence,
                 at_s,
                 self.node_id,
-                shared.issuer.incarnation,
+                self.node.local.issuer.incarnation,
                 without_factor(key),
                 before,
                 after,
                 cause,
-                shared.now_ms,
+                self.node.turn.now_ms,
                 place,
             )
         )
@@ -141,14 +140,15 @@ class Observer:
     def catalogued(self, name: bytes, stamp: int, value: bytes) -> None:
         """Tell that the node took an entry into its catalogue."""
         sequence, at_s = self.recorder.stamp()
-        incarnation = self.node.shared.issuer.incarnation
+        incarnation = self.node.local.issuer.incarnation
         event = CatalogueEvent(sequence, at_s, self.node_id, incarnation, name, stamp, value)
         self.recorder.catalogue.append(event)
 
     def happened(self, change: int, key: bytes) -> None:
         """Tell that there was an event for subscribers; with an empty key, whether there are any."""
         sequence, at_s = self.recorder.stamp()
-        shared = self.node.shared
-        incarnation = shared.issuer.incarnation
-        event = KeyHappening(sequence, at_s, self.node_id, incarnation, int(change), without_factor(key), shared.now_ms)
+        incarnation = self.node.local.issuer.incarnation
+        event = KeyHappening(
+            sequence, at_s, self.node_id, incarnation, int(change), without_factor(key), self.node.turn.now_ms
+        )
         self.recorder.happenings.append(event)

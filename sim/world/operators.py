@@ -27,8 +27,7 @@ def command(machine: Machine, what: Callable[[Node], None]) -> bool:
     process = machine.process
     if process is None or process.node is None or machine.paused or process.node.closing.is_ending:
         return False
-    shared = process.node.shared
-    shared.effects = effects = Effects()
+    process.node.turn.effects = effects = Effects()
     try:
         what(process.node)
     except InvalidRequest:

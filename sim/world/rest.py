@@ -48,7 +48,7 @@ def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], 
             return f"{node.node_id}: {left}"
     if len({node.members.table.digest for node in nodes}) > 1:
         return "there are different member tables"
-    now_ms = max(node.shared.now_ms for node in nodes)
+    now_ms = max(node.turn.now_ms for node in nodes)
     if any(lasting_entries(node, now_ms) != lasting_entries(nodes[0], now_ms) for node in nodes):
         return "the nodes' catalogues differ"
     return differing(nodes, full) if trees else ""
@@ -62,7 +62,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
             not _waits_for_room(without_factor(key), hint.record, *waited_for.get(target, (True, ())))
             for target, key, hint in node.hints.items()
         ),
-        "requests under way": len(node.shared.pending),
+        "requests under way": len(node.in_flight.pending),
         "partitions to be filled": len(engine.warming),
         "stale partitions": len(engine.stale - BitMap(full)),
         "departing partitions": len(node.exchange.departing),
@@ -74,7 +74,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
         return "it is stopping"
     if not engine.is_swept:
         return "it has not been swept since the last invalidation"
-    if not node.shared.clock_safe:
+    if not node.turn.clock_safe:
         return "its clock is in doubt"
     if ring["wants"]:
         return f"it wants to be {ring['wants']}, and waits for {ring['waiting_for']}"
@@ -93,7 +93,7 @@ def _waits_for_room(key: bytes, record: bytes, admits: bool, refused: Collection
 def lasting_entries(node: Node, now_ms: int) -> dict[bytes, tuple[int, bytes]]:
     """Return a node's catalogue without epochs whose time is over: each node forgets those when it comes to it."""
     least = now_ms - node.invalidator.retention_ms
-    entries = node.shared.catalogue.entries
+    entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] != EPOCH_PREFIX or entry[0] >> 16 >= least}
 
 

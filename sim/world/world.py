@@ -152,7 +152,7 @@ class World:
             about["settings"] = {"replication_factor": factor}
             self.clients[0].start(Operation(_FACTOR_OPERATION, 0.0, 0, OperationKind.CONFIGURE, b"", about))
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
-        return lambda: all(node.shared.namespaces.factor(FIRST_NAMESPACE) == factor for node in nodes)
+        return lambda: all(node.namespaces.factor(FIRST_NAMESPACE) == factor for node in nodes)
 
     def begin_safety(self, operations: Sequence[Operation], faults: Sequence[Fault]) -> None:
         """Put the workload and the faults on the heap, from now on."""
@@ -237,7 +237,7 @@ class World:
     def is_drained(self) -> bool:
         """Tell whether no hint is kept and no request waits anywhere."""
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
-        return all(not node.hints.targets() and not node.shared.pending for node in nodes)
+        return all(not node.hints.targets() and not node.in_flight.pending for node in nodes)
 
     def is_filled(self) -> bool:
         """Tell whether every node's memory is complete."""
@@ -378,7 +378,7 @@ class World:
         factors = tuple(factor for factor, _ in table.factors)
         sequence, at_s = self.recorder.stamp()
         self.recorder.tables.append(
-            TableEvent(sequence, at_s, machine.name, node.shared.digest, members, owners, factors)
+            TableEvent(sequence, at_s, machine.name, node.cluster.digest, members, owners, factors)
         )
 
     def _failed(self, machine: Machine, error: BaseException) -> None:

@@ -71,7 +71,7 @@ def test_counts_that_begin_in_the_millisecond_of_a_flush_go_on(was_ahead_ms: int
 @pytest.mark.parametrize("silent", [False, True])
 def test_while_a_member_does_not_answer_nobody_is_told_what_is_over_already(silent: bool) -> None:
     """It may have written anything that clocks allow, so the invalidation reaches ahead."""
-    cluster = FakeCluster(3)
+    cluster = FakeCluster(3, pinned=True)
     if silent:
         cluster.paused.add("n3")
     else:

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from dynacache.coordinator.dispatch.requests import parse
-from dynacache.coordinator.update.conditional import prepare
 from dynacache.types import Level, WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import (
@@ -80,9 +79,9 @@ def test_what_was_read_and_has_ended_before_the_write_is_decided_is_not_there() 
     node = cluster.nodes["n1"]
     read = cluster.record("n1", b"k")
     assert cluster.ask("n1", list(ENDS["flush"]))[0] == DONE
-    prepared = prepare(node.shared, parse([SET, 1, b"k", RAW, b"v2", 0, 0, 0, 0, 2], 2, 500, 60_000))
-    node.gate.conditional.minter.look(prepared, node.shared.routes.route(prepared.partition), read)
-    assert not prepared.found
+    update = node.updater.operations.prepare(parse([SET, 1, b"k", RAW, b"v2", 0, 0, 0, 0, 2], 2, 500, 60_000))
+    update.record = read
+    assert not node.updater.operations.holds(update)
 
 
 # By version.

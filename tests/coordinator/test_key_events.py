@@ -118,16 +118,15 @@ def test_what_was_never_sent_cannot_be_taken() -> None:
 
 
 @attrs.define
-class FakeShared:
+class FakeTurn:
     """What the subscriptions of a node need of it."""
 
     now_s: float = 0.0
     now_ms: int = 0
-    happened: Any = None
     sent: list[tuple[int, Any]] = attrs.field(factory=list)
 
     @property
-    def effects(self) -> "FakeShared":
+    def effects(self) -> "FakeTurn":
         """Itself."""
         return self
 
@@ -142,17 +141,17 @@ STEPS = st.tuples(st.sampled_from([SUBSCRIBE, EVENTS, UNSUBSCRIBE, None]), st.in
 @given(st.lists(STEPS, max_size=40))
 def test_a_place_is_taken_from_nobody_who_is_there(steps: list[tuple[int | None, int, int]]) -> None:
     """Beside a plain model of three places: subscriber to the connection over which he last asked, the latest last."""
-    shared = FakeShared()
-    events = KeyEvents(shared, lambda _: True, lambda _: None)  # type: ignore[arg-type]
+    turn = FakeTurn()
+    events = KeyEvents(turn, None, None, None, lambda _: True, lambda _: None)  # type: ignore[arg-type]
     places: dict[int, int | None] = {}
     for kind, number, connection in steps:
-        shared.now_s += 1.0
+        turn.now_s += 1.0
         if kind is None:
             events.disconnected(connection)
             places = {each: None if by == connection else by for each, by in places.items()}
         elif kind == UNSUBSCRIBE:
             events.unsubscribe(connection, (kind, 7, number), 0)
-            assert shared.sent[-1] == (connection, (DONE, 7, number in places))
+            assert turn.sent[-1] == (connection, (DONE, 7, number in places))
             places.pop(number, None)
         elif kind == EVENTS:
             events.poll(connection, (kind, 7, number, 0, 9_000), 0)
@@ -160,7 +159,7 @@ def test_a_place_is_taken_from_nobody_who_is_there(steps: list[tuple[int | None,
                 del places[number]
                 places[number] = connection
             else:
-                assert shared.sent[-1] == (connection, (HAPPENED, 7, None, 0, []))
+                assert turn.sent[-1] == (connection, (HAPPENED, 7, None, 0, []))
         else:
             away = [each for each, by in places.items() if by is None]
             with patch("dynacache.coordinator.key_events.SUBSCRIPTIONS_LIMIT", 3):
@@ -169,13 +168,13 @@ def test_a_place_is_taken_from_nobody_who_is_there(steps: list[tuple[int | None,
                         events.subscribe(connection, (kind, 7, b"", 15, number), 0)
                     continue
                 events.subscribe(connection, (kind, 7, b"", 15, number), 0)
-            assert shared.sent[-1] == (connection, (SUBSCRIBED, 7, number))
+            assert turn.sent[-1] == (connection, (SUBSCRIBED, 7, number))
             if number not in places:
                 if len(places) == 3:
                     del places[away[0]]
                 places[number] = connection
         assert len(events) == len(places)
-        assert (shared.happened is not None) == bool(places)
+        assert bool(events) == bool(places)
 
 
 # In whole nodes.
@@ -295,10 +294,10 @@ def test_a_lost_connection_loses_nothing_but_the_question() -> None:
 def test_who_asks_no_more_is_forgotten_and_nothing_is_done_for_nobody() -> None:
     cluster, numbers = watched()
     node = cluster.nodes["n1"]
-    assert (node.shared.happened is None, node.engine.store.on_change is None) == (False, False)
+    assert (not node.observed.key_events, node.engine.store.on_change is None) == (False, False)
     cluster.run(IDLE_LIMIT_S + 2)
     assert len(node.observed.key_events) == 0
-    assert (node.shared.happened is None, node.engine.store.on_change is None) == (True, True)
+    assert (not node.observed.key_events, node.engine.store.on_change is None) == (True, True)
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[2:] == [None, 0, []]
 
 
@@ -309,7 +308,7 @@ def test_whoever_unsubscribes_frees_the_place_at_once_and_may_do_so_again() -> N
     waiting = cluster.next_rid - 1
     assert cluster.ask("n1", [UNSUBSCRIBE, number], 0.0)[0::2] == [DONE, True]
     assert cluster.replies[waiting] == [[HAPPENED, waiting, None, 0, []]], "the question under way ends, too"
-    assert (node.shared.happened is None, node.engine.store.on_change is None) == (True, True)
+    assert (not node.observed.key_events, node.engine.store.on_change is None) == (True, True)
     for unknown in (number, 12):
         assert cluster.ask("n1", [UNSUBSCRIBE, unknown], 0.0)[0::2] == [DONE, False]
     assert len(cluster.nodes["n2"].observed.key_events) == 1
@@ -356,7 +355,7 @@ def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "team", "options": {"key_events": False}}], 1.0)
     reply = cluster.ask("n2", [EVENTS, number, 0, 0])
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert cluster.nodes["n2"].shared.happened is None
+    assert not cluster.nodes["n2"].observed.key_events
 
 
 @pytest.mark.parametrize(

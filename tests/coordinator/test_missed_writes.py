@@ -65,6 +65,6 @@ def test_a_returning_node_consults_a_quorum_until_it_has_caught_up(fault):
     cluster.heal()
     assert [value(cluster, away, Level.ONE, key) for key in (b"v", b"d")] == [b"new", None]
     assert cluster.ask(away, [INCREMENT, b"n", 1])[2] == 102
-    cluster.run(10)
-    assert not any(node.shared.is_lagging for node in cluster.nodes.values())
+    cluster.run(2.5 * cluster.config.repair.exchange_interval_s)  # each peer starts a round every other interval
+    assert not any(node.cluster.is_lagging for node in cluster.nodes.values())
     assert cluster.ask(away, [GET, b"w"], 0)[3] == b"new"

@@ -6,12 +6,13 @@ import pytest
 
 from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import ClockUnsafe, InvalidRequest, Overloaded
+from dynacache.datatypes.reading import read
+from dynacache.errors import ClockUnsafe, InvalidRequest
 from dynacache.types import Level, MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.context import make_context, parse_context
-from dynacache.versioning.layout import encode_clock
+from dynacache.versioning.layout import ENTRY_LIMIT, decode, encode_clock
 from dynacache.wire.messages import (
     CALL,
     DONE,
@@ -42,7 +43,7 @@ def _deliver(cluster: FakeCluster, message: list[Any]) -> list[Any]:
 
 
 def _clock(cluster: FakeCluster) -> int:
-    return cluster.nodes["n2"].shared.clock.last
+    return cluster.nodes["n2"].turn.clock.last
 
 
 def _record(cluster: FakeCluster) -> bytes:
@@ -67,7 +68,7 @@ def test_a_sender_with_another_table_is_corrected_before_it_is_served() -> None:
 def test_malformed_records_are_refused_by_position() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     payload = [b"a", record, b"b", b"garbage", b"", record, b"d", record]
     ((kind, request_id, _, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, None, payload])
     assert (kind, request_id) == (WRITE_ACK, 9)
@@ -78,7 +79,7 @@ def test_malformed_records_are_refused_by_position() -> None:
 def test_a_message_from_the_future_is_not_merged() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     ahead = (cluster.instant("n2").wall_ms + 501) << 16
     ((_, _, _, exceptions),) = _deliver(cluster, [WRITE, 9, ahead, digest, 100, None, [b"a", record]])
     assert exceptions == [[-1, ClockUnsafe.code]]
@@ -89,7 +90,7 @@ def test_a_message_from_the_future_is_not_merged() -> None:
 def test_a_clock_that_runs_ahead_drags_this_one_no_further_than_the_bound() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     wall_ms = cluster.instant("n2").wall_ms
     told = []
     for ahead_ms in (400, 800, 1_200):
@@ -103,7 +104,7 @@ def test_a_clock_that_runs_ahead_drags_this_one_no_further_than_the_bound() -> N
 def test_a_message_that_waited_too_long_is_dropped_unacknowledged() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     old = _clock(cluster) - (5_001 << 16)
     with pytest.raises(KeyError):
         _deliver(cluster, [WRITE, 9, old, digest, 100, None, [b"a", record]])
@@ -114,7 +115,7 @@ def test_a_message_that_waited_too_long_is_dropped_unacknowledged() -> None:
 def test_the_shortest_true_answer() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     from dynacache.versioning.packed import version_prefix
 
     payload = [b"key", version_prefix(record), b"key", None, b"nothing", None]
@@ -131,8 +132,7 @@ def test_a_malformed_group_closes_the_connection_and_the_node_serves_on() -> Non
     assert cluster.ask("n2", [GET, b"key", Level.ONE]) is not None
 
 
-def test_a_clock_that_grew_too_long_is_refused_by_position() -> None:
-    """Two copies whose clocks fit apart but not together: refused, hinted, and no node falls over them."""
+def test_clocks_that_are_too_long_together_are_pruned_in_replicas_and_hints() -> None:
     cluster = FakeCluster(3)
     actors = [{(9, base): 1 for base in range(low, low + 200)} for low in (1, 1_000)]
     records: list[bytes] = []
@@ -141,15 +141,14 @@ def test_a_clock_that_grew_too_long_is_refused_by_position() -> None:
         context = parse_context(token, fingerprint(b"key"))
         issuer = ActorIssuer(len(records) + 50)
         records.append(packed.write(None, issuer, _clock(cluster), 0, RAW, b"value", 1, context)[1])
-    digest = cluster.nodes["n2"].shared.digest
-    expected: list[Any] = [None, [[0, Overloaded.code]]]
-    for record, exceptions in zip(records, expected, strict=True):
-        (reply,) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, None, [b"key", record]])
-        assert reply[3] == exceptions
-    (reply,) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, "n1", [b"key", records[0]]])
-    assert reply[3] is None
-    (reply,) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, "n1", [b"key", records[1]]])
-    assert reply[3] == [[0, Overloaded.code]]
+    digest = cluster.nodes["n2"].cluster.digest
+    for hint_for in (None, "n1"):
+        for record in records:
+            (reply,) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, hint_for, [b"key", record]])
+            assert reply[3] is None
+    for merged in (cluster.record("n2", b"key"), cluster.nodes["n2"].hints.get("n1", b"key").record):
+        assert len(decode(merged).context) <= ENTRY_LIMIT
+        assert read(merged, 0).payload == b"value"
     partition = cluster.partition(b"key")
     cluster.nodes["n1"].engine.put(partition, b"key", records[1])
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], 1.0)[0] in (VALUE, ERROR)
@@ -166,7 +165,7 @@ def test_what_an_evicted_version_superseded_does_not_come_back() -> None:
     engine.collect(cluster.instant("n2").wall_ms)
     engine.set_limit(limit_bytes)
     assert cluster.record("n2", b"key") is None
-    digest = cluster.nodes["n2"].shared.digest
+    digest = cluster.nodes["n2"].cluster.digest
     ((kind, _, _, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, None, [b"key", old]])
     assert (kind, exceptions) == (WRITE_ACK, None)
     assert cluster.record("n2", b"key") is None
@@ -186,7 +185,7 @@ def test_a_late_change_of_a_collection_is_no_news_for_hints(late: int) -> None:
     assert [packed.is_partial(change) for change in changes] == [False, True, True, True]
     node = cluster.nodes["n2"]
     node.hints.add("n3", cluster.partition(b"key"), b"key", changes[3], 1, counted=True)
-    message = [WRITE, 9, _clock(cluster), node.shared.digest, 100, None, [b"key", changes[late]]]
+    message = [WRITE, 9, _clock(cluster), node.cluster.digest, 100, None, [b"key", changes[late]]]
     assert _deliver(cluster, message)[0][3] is None
     assert [hint.record for _, hint in node.hints.of_key(b"key")] == [changes[3]]
 
@@ -196,7 +195,7 @@ def test_what_stale_copies_take_is_named_by_position_or_as_a_whole() -> None:
     record = _record(cluster)
     node = cluster.nodes["n2"]
     node.engine.stale.add(cluster.partition(b"a"))
-    digest = node.shared.digest
+    digest = node.cluster.digest
     payload = [b"a", record, b"b", record, b"c", b"not a record"]
     ((*_, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, None, payload])
     assert sorted(exceptions) == [[0, TAKEN_UNCOUNTED], [2, InvalidRequest.code]]
@@ -209,7 +208,7 @@ def test_an_incomplete_copy_answers_with_data_that_does_not_count() -> None:
     cluster = FakeCluster(3, repair=False)
     record = _record(cluster)
     node = cluster.nodes["n2"]
-    message = [READ, 9, _clock(cluster), node.shared.digest, 100, [b"key", None, b"nothing", None]]
+    message = [READ, 9, _clock(cluster), node.cluster.digest, 100, [b"key", None, b"nothing", None]]
     node.engine.warming.add(cluster.partition(b"key"))
     node.engine.warming.add(cluster.partition(b"nothing"))
     ((*_, answers),) = _deliver(cluster, message)
@@ -217,17 +216,17 @@ def test_an_incomplete_copy_answers_with_data_that_does_not_count() -> None:
     node.engine.warming.clear()
     node.engine.stale.add(cluster.partition(b"key"))
     ((*_, answers),) = _deliver(cluster, message)
-    assert answers == [[record, (node.shared.now_ms - node.shared.stale_after_ms) << 16], None]
+    assert answers == [[record, (node.turn.now_ms - node.local.stale_after_ms) << 16], None]
 
 
 def test_in_quarantine_a_replica_takes_nothing_and_knows_nothing() -> None:
     cluster = FakeCluster(3, repair=False)
     record = _record(cluster)
     node = cluster.nodes["n2"]
-    node.shared.clock_safe = False
-    ((*_, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), node.shared.digest, 100, None, [b"a", record]])
+    node.turn.clock_safe = False
+    ((*_, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), node.cluster.digest, 100, None, [b"a", record]])
     assert exceptions == [[WHOLE_GROUP, ClockUnsafe.code]]
-    ((*_, answers),) = _deliver(cluster, [READ, 9, _clock(cluster), node.shared.digest, 100, [b"key", None]])
+    ((*_, answers),) = _deliver(cluster, [READ, 9, _clock(cluster), node.cluster.digest, 100, [b"key", None]])
     assert answers == [False]
     assert cluster.record("n2", b"a") is None
 
@@ -240,8 +239,8 @@ def test_what_was_deleted_and_reaped_does_not_come_back() -> None:
     node.engine.remove(partition, b"key")
     time = packed.HEADER.unpack_from(record)[5] + 1
     fingerprint = node.engine.fingerprint(partition, b"key")
-    node.engine.witness_many(partition, [(fingerprint, 4, time, node.shared.now_ms // 1000 + 1_000, True)])
-    message = [WRITE, 9, _clock(cluster), node.shared.digest, 100, None, [b"key", record]]
+    node.engine.witness_many(partition, [(fingerprint, 4, time, node.turn.now_ms // 1000 + 1_000, True)])
+    message = [WRITE, 9, _clock(cluster), node.cluster.digest, 100, None, [b"key", record]]
     ((*_, exceptions),) = _deliver(cluster, message)
     assert exceptions is None, "it counts as taken: something newer was witnessed"
     assert cluster.record("n2", b"key") is None
@@ -256,7 +255,7 @@ def test_siblings_that_a_merge_creates_are_counted_once() -> None:
     _record(cluster)
     node = cluster.nodes["n2"]
     other = packed.write(None, ActorIssuer(77), _clock(cluster), 0, RAW, b"other", 1)[1]
-    message = [WRITE, 9, _clock(cluster), node.shared.digest, 100, None, [b"key", other]]
+    message = [WRITE, 9, _clock(cluster), node.cluster.digest, 100, None, [b"key", other]]
     for _ in range(2):
         _deliver(cluster, message)
     assert node.counters.siblings_created == 1

@@ -42,11 +42,11 @@ def test_the_expiry_of_a_counter_is_told_as_well() -> None:
 
 def test_it_is_created_anew_after_a_flush() -> None:
     cluster = FakeCluster(1)
-    shared = cluster.nodes["n1"].shared
+    node = cluster.nodes["n1"]
     cluster.ask("n1", [SET, b"k", RAW, b"old"])
     cluster.run(2.0)
-    flushed_ms = shared.now_ms - 1
-    shared.catalogue.merge(epoch_name(FLUSH, b""), flushed_ms << 16, b"")
+    flushed_ms = node.turn.now_ms - 1
+    node.catalogue.merge(epoch_name(FLUSH, b""), flushed_ms << 16, b"")
     cluster.ask("n1", [SET, b"k", RAW, b"new"])
     assert created_and_updated_ms(cluster)[0] > flushed_ms
 

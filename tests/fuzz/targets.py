@@ -115,7 +115,7 @@ class World:
         self.handle([], CONNECTED)
 
     def _samples(self, table: object) -> list[Message]:
-        digest = self.node.shared.digest
+        digest = self.node.cluster.digest
         clock = 1_700_000_000_000 << 16
         return [
             [wire.GET, 1, b"key", 2, 100, 7, None],

@@ -31,10 +31,10 @@ class Bench:
 
     def run(self, seconds: float) -> None:
         """Act whenever it is due."""
-        shared = self.cleaning.shared
-        end_s = shared.now_s + seconds
+        turn = self.cleaning.turn
+        end_s = turn.now_s + seconds
         while self.cleaning.due_s <= end_s:
-            self.set(max(shared.now_s, self.cleaning.due_s))
+            self.set(max(turn.now_s, self.cleaning.due_s))
             before = self.engine.expired + self.engine.evicted
             self.cleaning.act()
             self.slices.append(self.engine.expired + self.engine.evicted - before)
@@ -42,9 +42,9 @@ class Bench:
 
     def set(self, now_s: float) -> None:
         """Let it be that second."""
-        shared = self.cleaning.shared
-        shared.now_s = now_s
-        shared.now_ms = self.start_ms + int((now_s - self.start_s) * 1000)
+        turn = self.cleaning.turn
+        turn.now_s = now_s
+        turn.now_ms = self.start_ms + int((now_s - self.start_s) * 1000)
 
 
 NO_LIMIT = MemoryConfig()
@@ -54,12 +54,12 @@ def bench_of(memory: MemoryConfig = NO_LIMIT, limit_bytes: int = 64 * 2**20, evi
     cluster = FakeCluster(1, Config(storage=StorageSettings(eviction=eviction, limit_bytes=limit_bytes)))
     node: Node = cluster.nodes["n1"]
     node.engine.set_limit(limit_bytes)
-    shared = node.shared
-    return Bench(Cleaning(shared, node.engine, memory, shared.now_s), node.engine, shared.now_s, shared.now_ms)
+    turn = node.turn
+    return Bench(Cleaning(turn, node.engine, memory, turn.now_s), node.engine, turn.now_s, turn.now_ms)
 
 
 def fill(bench: Bench, count: int, ttl_ms: int = 0, size: int = 20) -> None:
-    now_ms = bench.cleaning.shared.now_ms
+    now_ms = bench.cleaning.turn.now_ms
     for number in range(count):
         bench.engine.put(number % 1024, key_of(number), value(size, ttl_ms=ttl_ms, now_ms=now_ms))
 
@@ -81,7 +81,7 @@ def test_entries_of_long_lives_are_got_ready_in_small_slices_and_freed_as_soon()
     bench, life_ms = bench_of(), 3 * 3_600_000
     bench.run(1)
     fill(bench, COUNT, ttl_ms=life_ms)
-    due_s = -(-(bench.cleaning.shared.now_ms + life_ms) // 1000) - bench.cleaning.shared.now_ms / 1000
+    due_s = -(-(bench.cleaning.turn.now_ms + life_ms) // 1000) - bench.cleaning.turn.now_ms / 1000
     bench.run(due_s - 0.001)
     assert bench.engine.expired == 0
     bench.run(DRAIN_S + 0.6)
@@ -102,7 +102,7 @@ def test_who_slept_for_hours_frees_what_ended_meanwhile_at_the_same_pace() -> No
 def test_a_turn_with_messages_leaves_the_slice_to_the_next_but_not_for_long() -> None:
     bench = bench_of()
     fill(bench, COUNT, ttl_ms=1_000, size=1)
-    cleaning, shared = bench.cleaning, bench.cleaning.shared
+    cleaning, turn = bench.cleaning, bench.cleaning.turn
     while not bench.engine.expired:
         bench.run(0.01)
     expired = bench.engine.expired
@@ -110,27 +110,27 @@ def test_a_turn_with_messages_leaves_the_slice_to_the_next_but_not_for_long() ->
     cleaning.act(busy=True)
     cleaning.act(ticking=True, busy=True)
     assert bench.engine.expired == expired
-    assert cleaning.due_s <= shared.now_s, "so the next turn comes at once"
+    assert cleaning.due_s <= turn.now_s, "so the next turn comes at once"
     bench.set(cleaning.due_s + PATIENCE_S)
     cleaning.act(busy=True)
     late = bench.engine.expired - expired
     assert late >= COUNT / DRAIN_S * (EXPIRY_SLICE_S + PATIENCE_S) * 0.9, "a late slice is the larger"
-    assert cleaning.due_s > shared.now_s
+    assert cleaning.due_s > turn.now_s
 
 
 def test_who_is_far_behind_takes_more_slices_and_no_larger_ones() -> None:
     bench = bench_of()
     fill(bench, 3 * COUNT, ttl_ms=1_000, size=1)
-    cleaning, shared = bench.cleaning, bench.cleaning.shared
+    cleaning, turn = bench.cleaning, bench.cleaning.turn
     while not bench.engine.expired:
         bench.run(0.01)
     expired = bench.engine.expired
-    bench.set(shared.now_s + 0.05)
+    bench.set(turn.now_s + 0.05)
     cleaning.act()
     assert bench.engine.expired - expired == EXPIRY_COUNT
-    assert cleaning.due_s == shared.now_s, "the next one at once"
+    assert cleaning.due_s == turn.now_s, "the next one at once"
     cleaning.act()
-    assert cleaning.due_s > shared.now_s, "without end in one instant only where there is no time at all"
+    assert cleaning.due_s > turn.now_s, "without end in one instant only where there is no time at all"
     bench.run(1.0)
     assert bench.engine.expired == 3 * COUNT
     assert max(bench.slices) <= EXPIRY_COUNT
@@ -148,11 +148,11 @@ def test_a_backlog_beyond_all_pace_is_freed_in_full_slices() -> None:
 def test_nothing_is_expired_while_the_clock_is_in_doubt() -> None:
     bench = bench_of()
     fill(bench, 100, ttl_ms=1_000)
-    bench.cleaning.shared.clock_safe = False
+    bench.cleaning.turn.clock_safe = False
     bench.run(5)
     assert bench.engine.expired == 0
     assert len(bench.slices) < 5 * 25
-    bench.cleaning.shared.clock_safe = True
+    bench.cleaning.turn.clock_safe = True
     bench.run(1)
     assert bench.engine.expired == 100
 
@@ -195,7 +195,7 @@ def test_a_lowered_limit_is_reached_in_steps() -> None:
     bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20))
     bench.run(2.5)
     bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20, 7))
-    assert any(isinstance(each, TrimMemory) for each in bench.cleaning.shared.effects.others)
+    assert any(isinstance(each, TrimMemory) for each in bench.cleaning.turn.effects.others)
     assert bench.cleaning.statistics()["memory_buffer_bytes"] == 7
 
 
@@ -229,7 +229,7 @@ def test_the_floor_is_told_once_and_its_end_too() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20)
     for resident_bytes in (2**30, 2**30, 2**20, 2**20):
         bench.cleaning.measured(MemoryMeasured(resident_bytes))
-    noted = [each.event for each in bench.cleaning.shared.effects.others if isinstance(each, Note)]
+    noted = [each.event for each in bench.cleaning.turn.effects.others if isinstance(each, Note)]
     assert noted == ["memory.floor", "memory.followed"]
 
 

@@ -82,7 +82,7 @@ def test_a_stop_tells_clients_and_goes_on_from_a_drain() -> None:
     drain(cluster, "n1")
     cluster.stop("n1", 2.0)
     drain(cluster, "n1", undo=True)
-    assert cluster.nodes["n1"].gate.closed, "a stop is not taken back"
+    assert cluster.nodes["n1"].cluster.is_stopping, "a stop is not taken back"
     assert cluster.ask("n1", [REPORT, "ready"])[2]["reason"] == "the node is stopping"
     cluster.run(2.5)
     assert "n1" in cluster.stopped

@@ -182,7 +182,7 @@ def test_sides_of_a_split_that_each_add_a_factor() -> None:
     tables = {node.members.table.factors for node in cluster.nodes.values()}
     assert len(tables) == 1
     assert [factor for factor, _ in tables.pop()] == [1, 2]
-    digests = {node.shared.digest for node in cluster.nodes.values()}
+    digests = {node.cluster.digest for node in cluster.nodes.values()}
     assert len(digests) == 1
     for name, factor in ((ONE, 1), ("pair", 2)):
         keys = fill(cluster, name, 20)
@@ -230,7 +230,7 @@ def test_a_factor_needs_every_member() -> None:
     assert "it spreads on" in reply[3]
     cluster.restart("n3")
     cluster.run(2.0)
-    assert cluster.nodes["n3"].shared.namespaces.factor(ONE) == 1
+    assert cluster.nodes["n3"].namespaces.factor(ONE) == 1
 
 
 def test_scans_see_the_keys_of_their_namespace_as_clients_know_them() -> None:

@@ -17,11 +17,11 @@ def _states(cluster: FakeCluster, name: str) -> dict[str, str]:
 
 def test_a_later_node_is_known_to_all_and_moves_nothing() -> None:
     cluster = FakeCluster(3)
-    before = cluster.nodes["n1"].shared.digest
+    before = cluster.nodes["n1"].cluster.digest
     cluster.join("n4")
     cluster.run(2.0)
     assert all(set(_states(cluster, name)) == {"n1", "n2", "n3", "n4"} for name in cluster.nodes)
-    assert all(node.shared.digest == before for node in cluster.nodes.values())
+    assert all(node.cluster.digest == before for node in cluster.nodes.values())
     assert cluster.ask("n1", [48, "status"])[2]["members"][3]["partitions"] == 0
 
 
@@ -73,27 +73,27 @@ def test_an_entry_that_is_written_here_reaches_everyone() -> None:
     cluster = FakeCluster(3)
     members = cluster.nodes["n1"].members
     members.write_entry(members.table.entries["n3"].at_removal(1))
-    cluster.perform("n1", members.shared.effects)
+    cluster.perform("n1", members.turn.effects)
     cluster.run(0.1)
     assert {node.members.table.entries["n3"].removal for node in cluster.nodes.values()} == {1}
-    assert len({node.shared.digest for node in cluster.nodes.values()}) == 1
+    assert len({node.cluster.digest for node in cluster.nodes.values()}) == 1
 
 
 def test_a_removal_and_how_far_its_member_had_come_are_part_of_the_digest() -> None:
     cluster = FakeCluster(3)
     members = cluster.nodes["n1"].members
-    digests = [members.shared.digest]
+    digests = [members.cluster.digest]
     for written in (
         members.table.entries["n3"].at_removal(1),
         attrs.evolve(members.table.entries["n3"], version=5),
         members.table.entries["n3"].at_removal(2),
     ):
         members.write_entry(written)
-        digests.append(members.shared.digest)
+        digests.append(members.cluster.digest)
     assert len(set(digests)) == 4
     restarted = attrs.evolve(members.table.entries["n2"], generation=99, version=2)
     members.write_entry(restarted)
-    assert members.shared.digest == digests[-1]
+    assert members.cluster.digest == digests[-1]
 
 
 def test_liveness_in_words() -> None:
@@ -111,9 +111,9 @@ def test_zones_that_cannot_hold_the_copies_are_told() -> None:
     members = cluster.nodes["n1"].members
     members._warn_of_zones()
     lopsided = [entry("a", zone="a"), *(entry(f"b{index}", zone="b") for index in range(4))]
-    members.placement = Placement.from_table(table_of(lopsided, replication_factor=4))
+    members.cluster.routes.replace(Placement.from_table(table_of(lopsided, replication_factor=4)))
     members._warn_of_zones()
-    told = [each for each in members.shared.effects.others if isinstance(each, Note)]
+    told = [each for each in members.turn.effects.others if isinstance(each, Note)]
     assert [(each.event, each.level, each.fields) for each in told] == [
         ("placement.zone_violation", "warning", {"partitions": 1024})
     ]

@@ -48,12 +48,12 @@ def test_a_jump_is_caught_in_the_turn_that_first_sees_it() -> None:
     cluster = FakeCluster(3)
     cluster.run(1.5)
     cluster.ask("n3", [SET, b"key", RAW, b"value", Level.ALL, 0, 60_000])
-    before = cluster.nodes["n3"].shared.clock.last
+    before = cluster.nodes["n3"].turn.clock.last
     cluster.wall_offset_ms["n3"] = HOUR_MS
     assert cluster.ask("n3", [SET, b"key", RAW, b"later", Level.ONE], 0.0)[2] == ClockUnsafe.code
     assert cluster.ask("n3", [GET, b"key", Level.ONE], 0.0)[2] == ClockUnsafe.code
     cluster.run(5.0)
-    assert cluster.nodes["n3"].shared.clock.last >> 16 <= (before >> 16) + 6_000
+    assert cluster.nodes["n3"].turn.clock.last >> 16 <= (before >> 16) + 6_000
     assert cluster.record("n3", b"key") is not None, "nothing expired by the wrong clock"
 
 
@@ -68,7 +68,7 @@ def test_a_jump_that_one_peer_contradicts_while_the_other_is_silent_dates_nothin
     cluster.paused.clear()
     cluster.run(2.0)
     node = cluster.nodes["n3"]
-    assert node.shared.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
+    assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
     assert cluster.ask("n3", [SET, b"key", RAW, b"value", Level.ALL])[0] == DONE, "others take what it writes"
     assert not node.engine.warming
 
@@ -83,7 +83,7 @@ def test_a_clock_set_back_while_nobody_answers_lets_nothing_live_longer(back_ms:
     cluster.wall_offset_ms["n3"] = -back_ms
     cluster.run(2.5)
     node = cluster.nodes["n3"]
-    assert node.shared.clock_safe
+    assert node.turn.clock_safe
     assert cluster.ask("n3", [GET, b"key", Level.ONE], 0.0)[3] == b"value"
     cluster.run(2.0)
     reply = cluster.ask("n3", [GET, b"key", Level.ONE, 300], 0.5)
@@ -98,7 +98,7 @@ def test_a_clock_set_back_while_nobody_answers_lets_nothing_live_longer(back_ms:
     cluster.paused.clear()
     cluster.run(3.0)
     assert node.quarantine.watch.lead_ms == 0.0, "peers have answered"
-    assert not node.shared.clock_safe, "and contradicted"
+    assert not node.turn.clock_safe, "and contradicted"
 
 
 def test_a_clock_that_jumped_ahead_and_back_while_nobody_answered_is_found_out() -> None:
@@ -116,13 +116,13 @@ def test_a_clock_that_jumped_ahead_and_back_while_nobody_answered_is_found_out()
     cluster.wall_offset_ms["n3"] = 0
     cluster.run(2.0)
     node = cluster.nodes["n3"]
-    assert node.shared.clock.last >> 16 > cluster.instant("n3").wall_ms + 40_000
+    assert node.turn.clock.last >> 16 > cluster.instant("n3").wall_ms + 40_000
     cluster.paused.clear()
     cluster.run(12.0)
-    assert node.shared.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
+    assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
     assert cluster.record("n3", b"key") is None
     assert cluster.record("n3", b"kept") is not None
-    assert node.shared.clock_safe
+    assert node.turn.clock_safe
     assert not node.engine.warming, "it was filled anew"
     assert cluster.ask("n3", [SET, b"key", RAW, b"later", Level.ALL])[0] == DONE, "others take what it writes"
     assert cluster.record("n1", b"tried") is None, "it was given up before the clock was right again (seed 904)"
@@ -146,8 +146,8 @@ def test_a_clock_that_jumped_unanswered_is_stopped_by_the_first_peer_that_answer
     cluster.wall_offset_ms["n3"] = 0
     cluster.paused.clear()
     cluster.run(12.0)
-    assert node.shared.clock_safe
-    assert node.shared.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1, "nothing is dated ahead any more"
+    assert node.turn.clock_safe
+    assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1, "nothing is dated ahead any more"
 
 
 def test_after_a_suspension_time_goes_on_where_the_others_are() -> None:
@@ -162,7 +162,7 @@ def test_after_a_suspension_time_goes_on_where_the_others_are() -> None:
     cluster.paused.clear()
     cluster.run(3.0)
     node = cluster.nodes["n3"]
-    assert node.shared.clock_safe
+    assert node.turn.clock_safe
     assert not node.quarantine.watch.doubtful
     assert not node.engine.warming
     assert node.quarantine.times == 0
@@ -214,9 +214,9 @@ def test_a_clock_that_had_run_ahead_leaves_no_traces() -> None:
     cluster.wall_offset_ms["n3"] = 0
     cluster.run(0.7)
     node = cluster.nodes["n3"]
-    assert node.shared.clock_safe
+    assert node.turn.clock_safe
     cluster.run(10.0)
-    assert node.shared.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
+    assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1
     for name in cluster.nodes:
         assert cluster.ask(name, [GET, b"lives", Level.ALL])[3] == b"value"
         assert cluster.ask(name, [GET, b"stays", Level.ALL])[3] == b"value"

@@ -106,7 +106,7 @@ def test_two_sides_that_chose_differently_end_with_one_factor_and_every_entry() 
     assert far
     cluster.heal()
     cluster.run(60.0)
-    assert {node.shared.namespaces.factor("web") for node in cluster.nodes.values()} == {5}
+    assert {node.namespaces.factor("web") for node in cluster.nodes.values()} == {5}
     assert values(cluster, "n2", near) == {b"1"}
     assert values(cluster, "n5", far) == {b"1"}
     assert all(copies(cluster, with_factor(key, 1)) == 0 for key in near)
@@ -132,7 +132,7 @@ def test_what_is_too_old_is_dropped_and_told() -> None:
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 8)
     node = cluster.nodes["n1"]
-    node.shared.stale_after_ms = -1
+    node.local.stale_after_ms = -1
     assert set_factor(cluster, "n1", "web", 1)[0] == REPORTED
     cluster.run(3.0)
     assert node.rehoming.dropped == len(keys)
@@ -187,7 +187,7 @@ def test_a_node_that_has_begun_serves_no_namespace_before_it_knows_them() -> Non
     cluster.kill("n2")
     cluster.run(0.5)
     cluster.restart("n2")
-    begun = cluster.nodes["n2"].shared.namespaces
+    begun = cluster.nodes["n2"].namespaces
     assert [begun.is_known] == [False]
     reply = cluster.ask("n2", [GET, keys[0], Level.QUORUM], 0.0)
     assert reply is None or reply[0] not in (MISS, VALUE)
@@ -215,7 +215,7 @@ def begun_cut_off(*names: str, members: int) -> tuple[FakeCluster, list[bytes]]:
 
 
 def known(cluster: FakeCluster, *names: str) -> list[bool]:
-    return [cluster.nodes[name].shared.namespaces.is_known for name in names]
+    return [cluster.nodes[name].namespaces.is_known for name in names]
 
 
 def test_who_has_begun_as_well_is_not_believed_to_know_of_namespaces() -> None:
@@ -255,7 +255,7 @@ def test_an_invalidation_is_counted_where_every_namespace_may_be_before_they_are
         seen.append(factors)
 
     monkeypatch.setattr(Levels, "lacking", lacking)
-    node.shared.effects = Effects()
-    entry = (epoch_name(FLUSH, b"web"), node.shared.clock.last, b"")
+    node.turn.effects = Effects()
+    entry = (epoch_name(FLUSH, b"web"), node.turn.clock.last, b"")
     node.catalogue_sync.change([entry], Level.QUORUM, 1_000, lambda error: None)
     assert seen == [frozenset({0, 2})]

@@ -75,7 +75,7 @@ class Asker:
 def _ask(cluster: FakeCluster, waiter: Asked, *, digest: int | None = None, timeout_ms: int = 1_000) -> None:
     node = cluster.nodes["n1"]
     asker = Asker(node.repair_port, waiter, node.repair_port.digest if digest is None else digest, timeout_ms)
-    node.upkeep.add("asker", asker)
+    node.upkeep.cores["asker"] = asker
     cluster.run(1.0)
     assert asker.asked
 
@@ -126,5 +126,5 @@ def test_load_is_what_is_in_flight() -> None:
     port = FakeCluster(3).nodes["n1"].repair_port
     assert port.load == 0.0
     for request_id in range(BUSY_PENDING_COUNT + 1):
-        port.shared.pending[10**9 + request_id] = object()  # type: ignore[assignment]
+        port.in_flight.pending[10**9 + request_id] = object()  # type: ignore[assignment]
     assert port.load == 1.0

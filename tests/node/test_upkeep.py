@@ -48,7 +48,9 @@ class FakeCore:
 def _cluster() -> tuple[FakeCluster, FakeCore]:
     cluster = FakeCluster(3)
     core = FakeCore()
-    cluster.nodes["n1"].upkeep.add("fake", core)
+    upkeep = cluster.nodes["n1"].upkeep
+    upkeep.cores["fake"] = core
+    upkeep._handlers.update(core.handlers)
     return cluster, core
 
 

@@ -8,6 +8,7 @@ import trio
 
 from dynacache.config import NetworkConfig
 from dynacache.datatypes.operations import OPERATIONS
+from dynacache.node import Node
 from dynacache.node.reply_sizes import ReplySizes
 from dynacache.server.admission import Admission
 from dynacache.server.transport import STALL_S, Transport
@@ -29,10 +30,10 @@ async def limited(nodes=1):
         cluster.ask("n1", [SET, b"k", 1, bytes(SIZE)])
     else:
         cluster.nodes["n1"].begin_warming("test")
-        cluster.nodes["n1"].shared.routes.refresh()
+        cluster.nodes["n1"].cluster.routes.refresh()
     replies = {GET: lambda rid: [[VALUE, rid, 1, bytes(SIZE)]], SET: lambda rid: [[DONE, rid]], STAMP: lambda _: []}
     async with running_loop(core=ScriptedCore(lambda message: replies[message[0]](message[1]))) as bench:
-        bench.loop.admission = Admission(bench.loop.transport, BUDGET, ReplySizes(cluster.nodes["n1"].shared).estimate)
+        bench.loop.admission = Admission(bench.loop.transport, BUDGET, _sizes(cluster.nodes["n1"]).estimate)
         yield bench
 
 
@@ -128,5 +129,9 @@ def test_estimates():
         ([SET, 1, b"new", 1, bytes(SIZE)], 1),
         ([GET, 1, b"new"], 1),
     ]
-    sizes, _, _ = ReplySizes(cluster.nodes["n1"].shared).estimate([each for each, _ in expected], BUDGET, 4096, 0)
+    sizes, _, _ = _sizes(cluster.nodes["n1"]).estimate([each for each, _ in expected], BUDGET, 4096, 0)
     assert [size // SIZE for size in sizes] == [count for _, count in expected]
+
+
+def _sizes(node: Node) -> ReplySizes:
+    return ReplySizes(node.cluster, node.engine, node.namespaces)

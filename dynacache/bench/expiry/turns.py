@@ -113,7 +113,7 @@ class _Stream:
 
     def _look(self, node: Node) -> None:
         """Note for how long something that is due has been there."""
-        if not node.engine.due_count(node.shared.now_ms):
+        if not node.engine.due_count(node.turn.now_ms):
             self._due_since_s = 0.0
             return
         self._due_since_s = self._due_since_s or self.core.now_s
@@ -158,7 +158,7 @@ def run_here(entries: int, within_s: float) -> TurnFigures:
 
 
 def _fill(node: Node, entries: int, ends_ms: int, within_ms: int) -> None:
-    issuer, shift, engine, now_ms = ActorIssuer(2), node.shared.partition_shift, node.engine, node.shared.now_ms
+    issuer, shift, engine, now_ms = ActorIssuer(2), node.cluster.partition_shift, node.engine, node.turn.now_ms
     for number in range(entries):
         key, time = b"key:%d" % number, (now_ms << 16) + number % 65_536
         expire_ms = ends_ms + number * within_ms // entries

@@ -114,7 +114,7 @@ def _invalidate(bench: CoreNode, tag: bytes) -> tuple[float, float]:
 
 
 def _fill(node: Node, entries: int) -> None:
-    issuer, shift, engine = ActorIssuer(2), node.shared.partition_shift, node.engine
+    issuer, shift, engine = ActorIssuer(2), node.cluster.partition_shift, node.engine
     flags = packed.RAW | packed.TAGGED
     for number in range(entries):
         key = b"key:%d" % number

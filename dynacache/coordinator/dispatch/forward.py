@@ -15,28 +15,25 @@ from typing import Any
 import attrs
 
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.dispatch.key_order import only_reads, size_of
-from dynacache.coordinator.dispatch.requests import Request
-from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
-from dynacache.coordinator.update.collection_calls import only_adds
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.key_order import KeyOrder, only_reads, size_of
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
-from dynacache.types import Level
 from dynacache.wire.cursors import unpack_cursor
 from dynacache.wire.messages import (
     ANSWERS_LIMIT_BYTES,
     BATCH,
     DELETE,
     ERROR,
-    FLAG_APPEND,
-    FLAG_PREVIOUS,
     FORWARD,
     SCAN,
     SET,
 )
 
-__all__ = ["LOOPBACK", "Forwarder", "in_frames", "needs_first_owner"]
+__all__ = ["LOOPBACK", "Forwarder", "in_frames"]
 
 LOOPBACK = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
@@ -49,15 +46,8 @@ _GRACE_MS = 200
 """Time beyond the request's own timeout in which the serving node's answer may still arrive."""
 
 
-def needs_first_owner(request: Request) -> bool:
-    """Return whether a write depends on the current value. Any replica may take an addition at level ``one``."""
-    if request.operation in (SET, DELETE):
-        return bool(request.condition or request.flags & (FLAG_APPEND | FLAG_PREVIOUS))
-    return request.level != Level.ONE or not only_adds(request)
-
-
 @attrs.define(eq=False)
-class _Forwarded:
+class _Forwarded(Pending):
     """One forwarded request in flight."""
 
     forwarder: "Forwarder"
@@ -82,7 +72,7 @@ class _Forwarded:
         if self.uncertain and reply[0] == ERROR and error_from_code(reply[2], "").definite:
             reply[2] = ConnectionLost.code
             reply[3] = f"the write may have been applied before a connection ended; a later try was refused: {reply[3]}"
-        self.forwarder.shared.effects.send(self.client, reply)
+        self.forwarder.turn.effects.send(self.client, reply)
         return True
 
     def _may_ask_another(self, code: int) -> bool:
@@ -95,17 +85,14 @@ class _Forwarded:
         self.forwarder.again(self)
         return True
 
-    def slow(self) -> None:
-        """The serving node has its own hedges."""
-
     def overdue(self) -> None:
         """No answer within the deadline."""
-        links = self.forwarder.shared.links
+        links = self.forwarder.cluster.links
         if link := links.by_connection.get(self.connection):
-            links.failed(link, self.forwarder.shared.now_s)
+            links.failed(link, self.forwarder.turn.now_s)
         error = TimedOut("the node that serves this key did not answer in time")
-        self.forwarder.shared.counters.timeouts += 1
-        self.forwarder.shared.fail(self.client, self.rid, error)
+        self.forwarder.turn.counters.timeouts += 1
+        self.forwarder.turn.fail(self.client, self.rid, error)
 
     def refused(self, connection: ConnectionId) -> bool:
         """The other node's table differs, and it looked at nothing: ask again."""
@@ -119,25 +106,28 @@ class _Forwarded:
 class Forwarder:
     """Sends requests on, in batches."""
 
-    shared: Shared
-    local: list[Message] = attrs.field(factory=list)
+    turn: Turn
+    cluster: ClusterView
+    in_flight: InFlight
+    settings: CoordinationConfig
+    key_order: KeyOrder
+    loopback: list[Message] = attrs.field(factory=list)
     """Requests sent on ``LOOPBACK``, for the gate to serve."""
     _batches: dict[tuple[ConnectionId, int], list[Message]] = attrs.field(factory=dict)
 
     def forward(self, client: ConnectionId, message: Message, timeout_ms: int, hops: int) -> None:
         """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``."""
-        if hops >= self.shared.settings.forward_hops and self._choices(message, hops) != [LOOPBACK]:
+        if hops >= self.settings.forward_hops and self._choices(message, hops) != [LOOPBACK]:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the nodes' tables are still settling")
         self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms))
 
     def earlier_owners(self, partition: int, hops: int) -> list[ConnectionId]:
         """Return the connections to the responsive owners that precede this node for a partition."""
-        shared = self.shared
         found = []
-        for owner in shared.routes.placement.owners(partition):
-            if owner == shared.node_id or hops >= shared.settings.forward_hops:
+        for owner in self.cluster.routes.placement.owners(partition):
+            if owner == self.cluster.node_id or hops >= self.settings.forward_hops:
                 break
-            link = shared.links.link(owner)
+            link = self.cluster.links.link(owner)
             if link.usable() and not link.avoid_s:
                 found.append(link.connection)
         return found
@@ -145,20 +135,19 @@ class Forwarder:
     def take_replies(self, connection: ConnectionId, replies: list[Message]) -> None:
         """Pass the replies to forwarded requests on to their clients."""
         for reply in replies:
-            request = self.shared.pending.pop(reply[1], None)
+            request = self.in_flight.pending.pop(reply[1], None)
             if request is not None:
                 request.replied(connection, reply)
 
     def again(self, forwarded: _Forwarded) -> None:
         """Send a request to the next choice after its link ended, if that cannot apply it twice."""
-        shared = self.shared
         message = forwarded.message
         field = _OPERATION_ID_FIELD.get(message[0], 0)
         is_read = message[0] == SCAN or only_reads(message)
         repeatable = is_read or (field and len(message) > field and message[field] is not None)
-        if not repeatable or not shared.key_order.runs_alone(forwarded.client, forwarded.rid):
+        if not repeatable or not self.key_order.runs_alone(forwarded.client, forwarded.rid):
             error = ConnectionLost("the connection to the node that serves this key ended; the write may be applied")
-            shared.fail(forwarded.client, forwarded.rid, error)
+            self.turn.fail(forwarded.client, forwarded.rid, error)
             return
         forwarded.uncertain = not is_read
         try:
@@ -167,7 +156,7 @@ class Forwarder:
             unsure = ConnectionLost(
                 "the connection to the node that serves this key ended, and no other can be reached"
             )
-            shared.fail(forwarded.client, forwarded.rid, unsure if forwarded.uncertain else error)
+            self.turn.fail(forwarded.client, forwarded.rid, unsure if forwarded.uncertain else error)
 
     def elsewhere(self, forwarded: _Forwarded) -> bool:
         """Send a request that was refused, with nothing changed, to the next choice; False when there is none."""
@@ -192,41 +181,36 @@ class Forwarder:
         """Send what this turn collected."""
         if not self._batches:
             return
-        shared = self.shared
         batches, self._batches = self._batches, {}
         for (connection, hops), messages in batches.items():
             for part in in_frames(messages):
                 # In the same list as this turn's WRITE messages, so that it cannot overtake them.
-                message = (FORWARD, shared.clock.last, shared.digest, hops + 1, part)
-                shared.effects.shared.append(((connection,), message))
+                message = (FORWARD, self.turn.clock.last, self.cluster.digest, hops + 1, part)
+                self.turn.effects.shared.append(((connection,), message))
 
     def _choices(self, message: Message, hops: int) -> list[ConnectionId]:
-        shared = self.shared
         if message[0] == SCAN:
-            return list(shared.routes.route(unpack_cursor(message[2])[0]).forward_to)
+            return list(self.cluster.routes.route(unpack_cursor(message[2])[0]).forward_to)
         key = message[2][0][1] if message[0] == BATCH else message[2]
-        partition = partition_of_key(key, shared.partition_shift)
-        route = shared.routes.route(partition)
+        partition = partition_of_key(key, self.cluster.partition_shift)
+        route = self.cluster.routes.route(partition)
         return [*self.earlier_owners(partition, hops), LOOPBACK] if route.coordinates else list(route.forward_to)
 
     def _send(self, forwarded: _Forwarded) -> None:
-        shared = self.shared
         choices = [each for each in self._choices(forwarded.message, forwarded.hops) if each not in forwarded.tried]
         if not choices:
             raise NotEnoughReplicas("no node that holds this key can be reached")
-        shared.counters.forwarded += 1
+        self.turn.counters.forwarded += 1
         forwarded.connection = choices[0]
         forwarded.tried.append(choices[0])
-        forwarded.request_id = shared.new_request(
-            forwarded, timeout_class_ms(forwarded.timeout_ms + _GRACE_MS), shared.settings.longest_timeout_ms * 2
-        )
+        forwarded.request_id = self.in_flight.add(forwarded, forwarded.timeout_ms + _GRACE_MS)
         self._queue(forwarded)
 
     def _queue(self, forwarded: _Forwarded) -> None:
         message = list(forwarded.message)
         message[1] = forwarded.request_id
         if forwarded.connection == LOOPBACK:
-            self.local.append(message)
+            self.loopback.append(message)
         else:
             self._batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
 

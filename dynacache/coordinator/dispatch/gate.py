@@ -12,14 +12,20 @@ have sent it again elsewhere by then, and anything after ``max_message_age_ms``.
 Why one loop: the batch is the unit of the hot path, and two branches per message are all that the common case pays.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import factor_in, fingerprint, key_hash, partition_of_key
-from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, needs_first_owner
-from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, Queued, only_reads
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.batches import Batcher
+from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued, only_reads
 from dynacache.coordinator.dispatch.requests import (
+    KEYED,
     NOTHING_SLIDES,
     OPERATION_ID_LIMIT_BYTES,
     TTL_LIMIT_MS,
@@ -27,15 +33,16 @@ from dynacache.coordinator.dispatch.requests import (
     parse,
     timeout_of_write_ms,
 )
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
-from dynacache.coordinator.read.ranges import Part
+from dynacache.coordinator.read.collection_calls import Caller
+from dynacache.coordinator.read.ranges import reply_with_part
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.read.scan import Scanner
+from dynacache.coordinator.read.reply import reply_to_read
 from dynacache.coordinator.read.sessions import FLAG_MARK, follow, level_for
-from dynacache.coordinator.shared import Shared
-from dynacache.coordinator.update.collection_calls import Caller
-from dynacache.coordinator.update.conditional import Conditional
-from dynacache.coordinator.write.batch import Batcher
+from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.update.read_policy import needs_first_owner
+from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded
@@ -50,12 +57,10 @@ from dynacache.wire.messages import (
     BATCH,
     CALL,
     COMMAND,
-    DELETE,
     GET,
     INCREMENT,
     PING,
     PONG,
-    SCAN,
     SET,
     STAMP,
     TIME,
@@ -64,7 +69,10 @@ from dynacache.wire.messages import (
     VALUE_LIMIT_BYTES,
 )
 
-__all__ = ["Gate"]
+__all__ = ["Gate", "Handler"]
+
+Handler = Callable[[ConnectionId, Message, int], None]
+"""Serves one kind of request, given the connection, the message and how often it was forwarded."""
 
 _HIGHEST_LEVEL = int(Level.ALL)
 """Above it is `strong`, which is refused."""
@@ -77,51 +85,36 @@ _AGE_SLACK_MS = 250
 """Nothing younger is late, however short its timeout: a client knows this node's time only so well."""
 
 
-def _no_commands(connection: ConnectionId, message: Message) -> None:
-    raise InvalidRequest("this node takes no commands")
-
-
 @attrs.define(eq=False)
 class Gate:
     """Checks and dispatches client requests."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    settings: CoordinationConfig
+    namespaces: Namespaces
+    key_order: KeyOrder
     reader: Reader
     writer: Writer
-    conditional: Conditional
+    updater: Updater
+    caller: Caller
     forwarder: Forwarder
-    stopping: bool = False
-    closed: bool = False
-    """Nothing is served: the node is stopping or drained, or distrusts its clock."""
-    served: dict[int, Callable[[ConnectionId, Message, int], None]] = attrs.field(factory=dict)
-    """What serves the kinds of requests that are about more than one key: (connection, message, hops)."""
-    caller: Caller = attrs.field(init=False)
+    handlers: Mapping[int, Handler]
+    """For the requests that name no key, by kind."""
+    command: Callable[[ConnectionId, Message], None]
+    """Runs an admin command."""
     batcher: Batcher = attrs.field(init=False)
-    command: Callable[[ConnectionId, Message], None] = _no_commands
-    """Carries an operator's order out; raises an error of the tree."""
 
     def __attrs_post_init__(self) -> None:
-        """Serve scans and batches, and operations on collections."""
-        self.caller = Caller(self.shared, self.reader)
-        self.served[SCAN] = Scanner(self.shared, self.forwarder).serve
-        self.batcher = Batcher(self.conditional, self.forwarder, self._read_one)
-
-    def stop(self) -> None:
-        """Serve nothing any more, until told otherwise."""
-        self.stopping = self.closed = True
-
-    def resume(self) -> None:
-        """Serve again after ``stop``, as far as the clock is trusted."""
-        self.stopping, self.closed = False, not self.shared.clock_safe
-
-    def distrust_clock(self, distrusted: bool) -> None:
-        """Serve nothing while this machine's clock is in doubt (``Shared.clock_safe``)."""
-        self.closed = self.stopping or distrusted
+        self.batcher = Batcher(
+            self.turn, self.cluster, self.settings, self.key_order, self.updater, self.forwarder, self._read_one
+        )
 
     def serve(self, connection: ConnectionId, messages: list[Message], hops: int = 0) -> None:
         """Serve a batch of requests from one connection."""
         reads = writes = 0
-        order = self.shared.key_order
+        order = self.key_order
         lanes = order.lanes
         left = iter(messages)
         for message in left:
@@ -130,7 +123,7 @@ class Gate:
                 if (
                     connection in lanes
                     and (kind != GET or message[2] in lanes[connection])
-                    and order.enqueue(connection, message, hops, self.shared.now_s)
+                    and order.enqueue(connection, message, hops, self.turn.now_s)
                 ):
                     reads += kind == GET
                     writes += kind == SET
@@ -147,31 +140,31 @@ class Gate:
                 else:
                     self._other(connection, message, hops)
             except DynacacheError as error:
-                self.shared.fail(connection, message[1], error)
+                self.turn.fail(connection, message[1], error)
             except (IndexError, TypeError, ValueError):
                 self._malformed(connection, message)
-        counters = self.shared.counters
+        counters = self.turn.counters
         counters.reads += reads
         counters.writes += writes
         self.reader.asker.earn(reads)
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
-        shared, forwarder = self.shared, self.forwarder
-        progressed = bool(shared.key_order.lanes) and shared.key_order.advance(shared.effects.sends, self._dequeued)
-        if forwarder.local:
-            messages, forwarder.local = forwarder.local, []
-            self.serve(LOOPBACK, messages, shared.settings.forward_hops)
+        forwarder = self.forwarder
+        progressed = bool(self.key_order.lanes) and self.key_order.advance(self.turn.effects.sends, self._dequeued)
+        if forwarder.loopback:
+            messages, forwarder.loopback = forwarder.loopback, []
+            self.serve(LOOPBACK, messages, self.settings.forward_hops)
             return True
-        if LOOPBACK in shared.effects.sends and not progressed:
-            forwarder.take_replies(LOOPBACK, shared.effects.sends.pop(LOOPBACK))
+        if LOOPBACK in self.turn.effects.sends and not progressed:
+            forwarder.take_replies(LOOPBACK, self.turn.effects.sends.pop(LOOPBACK))
             return True
         return progressed
 
     def _dequeued(self, connection: ConnectionId, queued: Queued, follows: bool) -> None:
         message, hops = queued.message, queued.hops
         try:
-            if (self.shared.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
+            if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
             if follows or message[0] not in (GET, SET):
                 self._other(connection, message, hops, follows)
@@ -180,16 +173,16 @@ class Gate:
             else:
                 self._set(connection, message, hops)
         except DynacacheError as error:
-            self.shared.fail(connection, message[1], error)
+            self.turn.fail(connection, message[1], error)
         except (IndexError, TypeError, ValueError):
             self._malformed(connection, message)
 
     def _get(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        shared = self.shared
+        cluster = self.cluster
         count = len(message)
         rid, key = message[1], message[2]
-        level = (message[3] if count > 3 else 0) or shared.settings.default_read_level
-        timeout_ms = (message[4] if count > 4 else 0) or shared.settings.read_timeout_ms
+        level = (message[3] if count > 3 else 0) or self.settings.default_read_level
+        timeout_ms = (message[4] if count > 4 else 0) or self.settings.read_timeout_ms
         if (
             type(key) is not bytes
             or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
@@ -197,36 +190,37 @@ class Gate:
             or type(level) is not int
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
-            or not 0 < timeout_ms <= shared.settings.longest_timeout_ms
+            or not 0 < timeout_ms <= self.settings.longest_timeout_ms
             or (count > 5 and message[5])
             or count > 6
-            or self.closed
+            or cluster.is_stopping
+            or not self.turn.clock_safe
         ):
             self._other(connection, message, hops)
             return
-        partition = key_hash(key) >> shared.partition_shift
-        if not key[0] or shared.namespaces.default is not None:
-            namespace = shared.namespaces.of(key)
+        partition = key_hash(key) >> cluster.partition_shift
+        if not key[0] or self.namespaces.default is not None:
+            namespace = self.namespaces.of(key)
             if namespace.read_level and not (count > 3 and message[3]):
                 level = namespace.read_level
             if not key[0]:
                 if namespace.replication_factor:
                     key = self._placed(message, namespace, hops)[2]
-                partition = partition_of_key(key, shared.partition_shift)
-        route = shared.routes.table[partition] or shared.routes.route(partition)
-        if shared.is_lagging and level == Level.ONE:
+                partition = partition_of_key(key, cluster.partition_shift)
+        route = cluster.routes.table[partition] or cluster.routes.route(partition)
+        if cluster.is_lagging and level == Level.ONE:
             level = Level.QUORUM
         if not route.coordinates:
             self._forward(connection, message, key, timeout_ms, hops)
         elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
-            shared.key_order.begin(connection, rid, (message[2],), READING)
+            self.key_order.begin(connection, rid, (message[2],), READING)
 
     def _set(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        shared = self.shared
+        cluster = self.cluster
         count = len(message)
         rid, key, payload_flags, payload = message[1], message[2], message[3], message[4]
-        level = (message[5] if count > 5 else 0) or shared.settings.default_write_level
-        timeout_ms = (message[6] if count > 6 else 0) or shared.settings.write_timeout_ms
+        level = (message[5] if count > 5 else 0) or self.settings.default_write_level
+        timeout_ms = (message[6] if count > 6 else 0) or self.settings.write_timeout_ms
         ttl_ms = message[7] if count > 7 else 0
         operation_id = message[11] if count > 11 else None
         if (
@@ -239,7 +233,7 @@ class Gate:
             or type(level) is not int
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
-            or not 0 < timeout_ms <= shared.settings.longest_timeout_ms
+            or not 0 < timeout_ms <= self.settings.longest_timeout_ms
             or type(ttl_ms) is not int
             or not NEVER_MS <= ttl_ms <= TTL_LIMIT_MS
             or (
@@ -248,13 +242,14 @@ class Gate:
             )
             or (count > 8 and (message[8] or (count > 9 and message[9]) or (count > 10 and message[10] is not None)))
             or count > 13
-            or self.closed
+            or cluster.is_stopping
+            or not self.turn.clock_safe
         ):
             self._other(connection, message, hops)
             return
-        partition = key_hash(key) >> shared.partition_shift
-        if ttl_ms < 0 or not key[0] or shared.namespaces.default is not None:
-            namespace = shared.namespaces.of(key)
+        partition = key_hash(key) >> cluster.partition_shift
+        if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
+            namespace = self.namespaces.of(key)
             ttl_ms = namespace.lifetime_ms(ttl_ms)
             if namespace.sliding:
                 payload_flags |= SLIDING
@@ -263,8 +258,8 @@ class Gate:
             if not key[0]:
                 if namespace.replication_factor:
                     key = self._placed(message, namespace, hops)[2]
-                partition = partition_of_key(key, shared.partition_shift)
-        route = shared.routes.table[partition] or shared.routes.route(partition)
+                partition = partition_of_key(key, cluster.partition_shift)
+        route = cluster.routes.table[partition] or cluster.routes.route(partition)
         if level > _QUORUM:  # reads first
             self._other(connection, message, hops)
         elif route.coordinates:
@@ -278,14 +273,14 @@ class Gate:
                 connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id
             )
             if len(key) + len(payload) > BULK_BYTES // 2:  # later requests could overtake it on the other connection
-                shared.key_order.begin(connection, rid, (message[2],), WRITING)
+                self.key_order.begin(connection, rid, (message[2],), WRITING)
         else:
             self._forward(connection, message, key, timeout_ms, hops)
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under the key that nodes use."""
         self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
-        self.shared.key_order.begin(connection, message[1], (message[2],), FORWARDED)
+        self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
 
     def _other(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the one before it on its key was forwarded, so it takes the same way."""
@@ -293,18 +288,18 @@ class Gate:
         if type(rid) is not int:
             raise TypeError("request id")
         if kind == PING:
-            self.shared.effects.send(connection, (PONG, rid))
+            self.turn.effects.send(connection, (PONG, rid))
             return
         if kind == COMMAND and connection > 0:  # a client's own: orders are never forwarded
             self.command(connection, message)
             return
-        serve = self.served.get(kind)
-        if serve is None and kind not in (GET, SET, DELETE, TOUCH, INCREMENT, CALL, BATCH):
+        serve = self.handlers.get(kind)
+        if serve is None and kind not in KEYED and kind != BATCH:
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
-        if self.stopping:
+        if self.cluster.is_stopping:
             raise NotReady("this node is stopping or drained; ask another one")
-        if self.closed:
-            self.shared.counters.clock_refusals += 1
+        if not self.turn.clock_safe:
+            self.turn.counters.clock_refusals += 1
             raise ClockUnsafe(
                 "this node's clock differs from its peers'; it serves nothing until that is known or over"
             )
@@ -318,28 +313,28 @@ class Gate:
         namespace = self._namespace_of(message)
         placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
         request = self._parsed(placed, reading, namespace)
-        partition = partition_of_key(request.key, self.shared.partition_shift)
-        route = self.shared.routes.route(partition)
+        partition = partition_of_key(request.key, self.cluster.partition_shift)
+        route = self.cluster.routes.route(partition)
         is_exclusive = not reading and needs_first_owner(request)
         if follows or not route.coordinates or (is_exclusive and self.forwarder.earlier_owners(partition, hops)):
             self._forward(connection, message, request.key, request.timeout_ms, hops)
             return
-        self.shared.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
-        if reading and self.shared.is_lagging and request.level == Level.ONE:
+        self.key_order.begin(connection, rid, (message[2],), READING if reading else WRITING)
+        if reading and self.cluster.is_lagging and request.level == Level.ONE:
             request = attrs.evolve(request, level=Level.QUORUM)
         if kind == CALL and reading:
             self.caller.read(connection, request, partition, route)
         elif reading:
             self._read(connection, request, partition, route)
         else:
-            self.shared.counters.writes += int(kind != SET)
+            self.turn.counters.writes += int(kind != SET)
             if request.seen is not None:
-                follow(self.shared, request.seen)
-            self.conditional.start(connection, request)
+                follow(self.turn, request.seen)
+            self.updater.start(connection, request)
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
         """Return a write that is part of a batch with its key as nodes know it, and checked."""
-        if only_reads(message) or message[0] not in self.conditional.minter.operations:
+        if only_reads(message) or message[0] not in KEYED:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
         if namespace.replication_factor:
@@ -348,7 +343,7 @@ class Gate:
 
     def _namespace_of(self, message: Message) -> NamespaceSettings:
         key = message[2] if len(message) > 2 else None
-        return self.shared.namespaces.of(key) if type(key) is bytes and key else DEFAULTS
+        return self.namespaces.of(key) if type(key) is bytes and key else DEFAULTS
 
     def _placed(self, message: Message, namespace: NamespaceSettings, hops: int) -> Message:
         """Return a request of a namespace with a replication factor of its own with that factor in its key, by which
@@ -360,13 +355,13 @@ class Gate:
             message = (*message[:2], key, *message[3:])
         elif not hops:
             raise InvalidRequest(f"key: got {key!r:.80}, expected the name of a namespace without a factor")
-        if not self.shared.routes.placement.has(partition_of_key(key, self.shared.partition_shift)):
+        if not self.cluster.routes.placement.has(partition_of_key(key, self.cluster.partition_shift)):
             raise NotReady(f"key: no partitions of replication factor {factor_in(key)} are known here yet")
         return message
 
     def _parsed(self, message: Message, reading: bool, namespace: NamespaceSettings) -> Request:
         """Return the request with what its namespace says where it says nothing itself."""
-        settings = self.shared.settings
+        settings = self.settings
         request = parse(
             message,
             namespace.read_level or settings.default_read_level
@@ -393,36 +388,27 @@ class Gate:
         minimum: Context | None = None
         if request.context is not None:
             minimum = parse_context(request.context, fingerprint(request.key))
-        waiter = Part(self.shared, connection, request) if request.wants_part else None
+        then = partial(reply_with_part, request) if request.wants_part else reply_to_read
         level, flags = request.level, request.flags
         if request.seen is not None:
-            digest = follow(self.shared, request.seen)
-            level, flags = level_for(self.shared, route, partition, request.key, digest, level), flags | FLAG_MARK
+            digest = follow(self.turn, request.seen)
+            level, flags = level_for(self.local, route, partition, request.key, digest, level), flags | FLAG_MARK
         self.reader.start(
-            connection,
-            request.rid,
-            request.key,
-            partition,
-            route,
-            level,
-            request.timeout_ms,
-            flags=flags,
-            waiter=waiter,
-            minimum_context=minimum,
+            connection, request.rid, request.key, partition, route, level, request.timeout_ms, then, flags, minimum
         )
 
     def _age_ms(self, connection: ConnectionId, stamp: Message) -> int:
         """Return how long ago the requests after a stamp were sent, 0 where it does not say."""
-        now_ms = int(self.shared.now_s * 1000)
+        now_ms = int(self.turn.now_s * 1000)
         if len(stamp) > 3 and stamp[3]:
-            self.shared.effects.send(connection, (TIME, 0, now_ms))
+            self.turn.effects.send(connection, (TIME, 0, now_ms))
         sent_ms = stamp[2] if len(stamp) > 2 else None
         return now_ms - sent_ms if type(sent_ms) is int else 0
 
     def _in_time(self, connection: ConnectionId, age_ms: int, left: Iterator[Message]) -> list[Message]:
         """Return what follows an old stamp, but for what its sender has given up: done now, it would undo what came
         after it. That is refused, and the time told, lest a sender who is wrong about it be refused again."""
-        shared = self.shared
+        turn = self.turn
         served: list[Message] = []
         refused = 0
         for message in left:
@@ -433,23 +419,23 @@ class Gate:
             else:
                 refused += 1
                 if len(message) > 1 and type(message[1]) is int:
-                    shared.fail(connection, message[1], NotReady("the request came too late to be served"))
+                    turn.fail(connection, message[1], NotReady("the request came too late to be served"))
         if refused:
-            shared.counters.late_requests += refused
-            shared.effects.send(connection, (TIME, 0, int(shared.now_s * 1000)))
+            turn.counters.late_requests += refused
+            turn.effects.send(connection, (TIME, 0, int(turn.now_s * 1000)))
         return served
 
     def _patience_ms(self, message: Message) -> int:
         """Return the age at which a request is too old to be served."""
-        longest_ms = self.shared.settings.max_message_age_ms
+        longest_ms = self.settings.max_message_age_ms
         timeout_ms = timeout_of_write_ms(message)
         return min(max(timeout_ms, _AGE_SLACK_MS), longest_ms) if timeout_ms > 0 else longest_ms
 
     def _malformed(self, connection: ConnectionId, message: Message) -> None:
         """Answer what cannot be read; without a request id there is nobody to answer."""
-        self.shared.counters.malformed_messages += 1
+        self.turn.counters.malformed_messages += 1
         if len(message) > 1 and type(message[1]) is int:
             error = InvalidRequest(f"message {message[0]!r}: got {len(message)} fields of the wrong number or type")
-            self.shared.fail(connection, message[1], error)
+            self.turn.fail(connection, message[1], error)
         else:
-            self.shared.effects.others.append(Close(connection, "a message without a request id"))
+            self.turn.effects.others.append(Close(connection, "a message without a request id"))

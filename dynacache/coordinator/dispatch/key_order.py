@@ -14,17 +14,17 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache.coordinator.dispatch.requests import KEYED
 from dynacache.datatypes.operations import is_read
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import BATCH, CALL, DELETE, GET, INCREMENT, SET, TOUCH
+from dynacache.wire.messages import BATCH, CALL, GET
 
 __all__ = ["FORWARDED", "READING", "WRITING", "KeyOrder", "Lane", "Queued", "keys_of", "only_reads", "size_of"]
 
 READING, WRITING, FORWARDED = range(3)
 """What the requests that hold a lane are doing."""
 
-_KEYED = (GET, SET, DELETE, TOUCH, INCREMENT, CALL)
 _SIZED = (bytes, list, tuple)
 _QUEUED_OVERHEAD_BYTES = 400
 
@@ -35,7 +35,7 @@ def keys_of(message: Message) -> tuple[bytes, ...]:
     if message[0] == BATCH and isinstance(named, list | tuple):
         items = (item for item in named if isinstance(item, list | tuple) and len(item) > 1)
         return tuple(dict.fromkeys(item[1] for item in items if type(item[1]) is bytes))
-    return (named,) if type(named) is bytes and message[0] in _KEYED else ()
+    return (named,) if type(named) is bytes and message[0] in KEYED else ()
 
 
 def only_reads(message: Message) -> bool:
@@ -177,12 +177,13 @@ class KeyOrder:
         for lane in self._lanes_of(connection, rid):
             lane.read_turn, lane.read_level = lane.turn, level
 
-    def has_read(self, connection: ConnectionId, rid: int, level: int) -> bool:
-        """Return whether the key of a starting request was read at ``level`` after that request arrived."""
+    def read_level(self, connection: ConnectionId, rid: int) -> int:
+        """Return the level at which the key of a dequeued request was read after that request arrived, or 0."""
         queued = self._starting
-        return queued is not None and any(
-            lane.read_turn >= queued.turn and lane.read_level >= level for lane in self._lanes_of(connection, rid)
-        )
+        if queued is None:
+            return 0
+        lanes = self._lanes_of(connection, rid)
+        return max((lane.read_level for lane in lanes if lane.read_turn >= queued.turn), default=0)
 
     def runs_alone(self, connection: ConnectionId, rid: int) -> bool:
         """Return whether a request can be repeated without overtaking another one or being overtaken."""

@@ -38,6 +38,7 @@ from dynacache.wire.messages import (
 
 __all__ = [
     "CONTEXT_LIMIT_BYTES",
+    "KEYED",
     "NOTHING_SLIDES",
     "NO_STRONG_LEVEL",
     "OPERATION_ID_LIMIT_BYTES",
@@ -80,6 +81,8 @@ _FIELDS: dict[int, tuple[str, ...]] = {
     INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create"),
     CALL: ("call", "arguments", "level", "timeout_ms", "ttl_ms", "tags", "seen"),
 }
+KEYED = tuple(_FIELDS)
+"""The kinds of request that name one key."""
 _WRITE_TIMEOUT_AT = {kind: 3 + names.index("timeout_ms") for kind, names in _FIELDS.items() if kind != GET}
 
 

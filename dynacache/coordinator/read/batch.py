@@ -16,10 +16,16 @@ from typing import Any
 
 import attrs
 
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.ports import CataloguePort
 from dynacache.coordinator.quorum.routes import Target
 from dynacache.coordinator.quorum.timeline import timeout_class_ms
 from dynacache.coordinator.read.operation import ReadOperation
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.read.reply import reply_to_read
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level
 from dynacache.versioning import packed
@@ -37,10 +43,13 @@ _RESEND_LIMIT = 3
 
 
 @attrs.define(eq=False)
-class ReadBatch:
+class ReadBatch(Pending):
     """One ``READ`` under way to one peer."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
     asker: "Asker"
     target: Target
     timeout_ms: int
@@ -55,12 +64,11 @@ class ReadBatch:
 
     def start(self) -> None:
         """Send the question."""
-        shared = self.shared
-        self._sent_at_s = shared.now_s
-        link = shared.links.link(self.target.node_id)
-        hedge_ms = timeout_class_ms(max(shared.settings.hedge_floor_ms, int(link.latency_ms * 4)))
-        self.request_id = shared.new_request(
-            self, timeout_class_ms(self.timeout_ms), min(hedge_ms, shared.settings.replica_timeout_ms)
+        self._sent_at_s = self.turn.now_s
+        link = self.cluster.links.link(self.target.node_id)
+        hedge_ms = timeout_class_ms(max(self.asker.settings.hedge_floor_ms, int(link.latency_ms * 4)))
+        self.request_id = self.in_flight.add(
+            self, self.timeout_ms, min(hedge_ms, self.asker.settings.replica_timeout_ms)
         )
         self._send()
 
@@ -69,13 +77,13 @@ class ReadBatch:
         answers = message[3]
         items, self.items = self.items, []
         if type(answers) is not list or len(answers) != len(items):
-            self.shared.counters.malformed_messages += 1
+            self.turn.counters.malformed_messages += 1
             self._unanswered(items)
             return True
-        link = self.shared.links.by_connection.get(connection)
+        link = self.cluster.links.by_connection.get(connection)
         if link is not None:
-            self.shared.links.succeeded(link, (self.shared.now_s - self._sent_at_s) * 1000)
-        if len(message) > 4 and self.shared.catalogue_port.is_behind(self.target.node_id, message[4]):
+            self.cluster.links.succeeded(link, (self.turn.now_s - self._sent_at_s) * 1000)
+        if len(message) > 4 and self.asker.catalogue_port.is_behind(self.target.node_id, message[4]):
             items, answers = self._hold(items, answers, message[4])
         self._take(items, answers)
         return not self.items
@@ -84,7 +92,7 @@ class ReadBatch:
         """Conclude the items whose answers had to wait for what the peer knew of invalidations."""
         held, self.items = self.items, []
         answers, self._held = self._held, []
-        self.shared.pending.pop(self.request_id, None)
+        self.in_flight.pending.pop(self.request_id, None)
         if not held:
             return
         # What this node's own copy has of the key may be invalid by now, or another one: it answers afresh, and "the
@@ -107,8 +115,8 @@ class ReadBatch:
         if any(waits):
             self.items = [item for item, held in zip(items, waits, strict=True) if held]
             self._held = [answer for answer, held in zip(answers, waits, strict=True) if held]
-            self.shared.counters.reads_held += len(self.items)
-            self.shared.catalogue_port.wait(self.target.node_id, sequence, self)
+            self.turn.counters.reads_held += len(self.items)
+            self.asker.catalogue_port.wait(self.target.node_id, sequence, self)
         return (
             [item for item, held in zip(items, waits, strict=True) if not held],
             [answer for answer, held in zip(answers, waits, strict=True) if not held],
@@ -124,14 +132,13 @@ class ReadBatch:
 
     def slow(self) -> None:
         """The peer is silent: ask another for as many items as the hedging budget allows, later for all."""
-        shared = self.shared
         self._slow_calls += 1
-        if self._slow_calls == 1 and shared.settings.replica_timeout_ms < self.timeout_ms:
-            shared.attention.add(shared.now_s, shared.settings.replica_timeout_ms, self.request_id)
+        if self._slow_calls == 1 and self.asker.settings.replica_timeout_ms < self.timeout_ms:
+            self.in_flight.attention.add(self.turn.now_s, self.asker.settings.replica_timeout_ms, self.request_id)
         elif self._slow_calls == 2:
-            link = shared.links.by_connection.get(self.target.connection)
+            link = self.cluster.links.by_connection.get(self.target.connection)
             if link is not None:
-                shared.links.failed(link, shared.now_s)
+                self.cluster.links.failed(link, self.turn.now_s)
         for position, item in enumerate(self.items):
             if self._slow_calls == 1 and not self.asker.may_hedge():
                 return
@@ -148,7 +155,7 @@ class ReadBatch:
     def refused(self, connection: ConnectionId) -> bool:
         """Ask once more after the tables were made equal; if ours has changed, every item begins again."""
         self._resends += 1
-        if self._digest != self.shared.digest:
+        if self._digest != self.cluster.digest:
             items, self.items = self.items, []
             for item in items:
                 operation = self._operation(item)
@@ -161,14 +168,13 @@ class ReadBatch:
         return True
 
     def _send(self) -> None:
-        shared = self.shared
-        self._digest = shared.digest
-        message = (READ, self.request_id, shared.clock.last, shared.digest, self.timeout_ms, self.payload)
-        shared.effects.send(self.target.connection, message)
+        self._digest = self.cluster.digest
+        message = (READ, self.request_id, self.turn.clock.last, self.cluster.digest, self.timeout_ms, self.payload)
+        self.turn.effects.send(self.target.connection, message)
 
     def _take(self, items: list[FastItem | ReadOperation], answers: list[Any]) -> None:
-        shared = self.shared
-        sends, counters = shared.effects.sends, shared.counters
+        turn = self.turn
+        sends, counters = turn.effects.sends, turn.counters
         for item, answer in zip(items, answers, strict=True):
             reply: Message
             if isinstance(item, ReadOperation):
@@ -180,8 +186,8 @@ class ReadBatch:
                 reply = (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:])
             elif record is None and (answer is None or (type(answer) is int and answer < 0)):
                 counters.misses += 1
-                reason = shared.store.why_gone(partition, key)
-                shared.misses.fresh.append((key, shared.now_ms, level, reason, shared.node_id, self.target.node_id))
+                reason = self.local.store.why_gone(partition, key)
+                turn.misses.fresh.append((key, turn.now_ms, level, reason, self.cluster.node_id, self.target.node_id))
                 reply = (MISS, rid, reason)
             else:
                 counters.digest_mismatches += 1
@@ -204,15 +210,19 @@ class ReadBatch:
             return item
         connection, rid, key, record, _, partition, level, timeout_ms = item
         operation = ReadOperation(
-            self.shared,
+            self.turn,
+            self.cluster,
+            self.local,
+            self.in_flight,
             self.asker,
             connection,
             rid,
             key,
             partition,
-            self.shared.routes.route(partition),
+            self.cluster.routes.route(partition),
             level,
             self._sent_at_s + timeout_ms / 1000,
+            reply_to_read,
         )
         # A batch goes to one machine for many partitions: of this key it is an owner, whatever it is for the others.
         owner = Target(self.target.node_id, self.target.connection, self.target.node_id)
@@ -224,7 +234,12 @@ class ReadBatch:
 class Asker:
     """The batches that this turn fills, and the hedging budget."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
+    settings: CoordinationConfig
+    catalogue_port: CataloguePort
     _batches: dict[tuple[ConnectionId, int], ReadBatch] = attrs.field(factory=dict)
     rounds: int = 0
     hedges_left: float = HEDGES_LIMIT
@@ -234,7 +249,8 @@ class Asker:
         batch_key = (target.connection, timeout_ms)
         batch = self._batches.get(batch_key)
         if batch is None:
-            batch = self._batches[batch_key] = ReadBatch(self.shared, self, target, timeout_ms)
+            batch = ReadBatch(self.turn, self.cluster, self.local, self.in_flight, self, target, timeout_ms)
+            self._batches[batch_key] = batch
         batch.items.append(item)
         batch.payload.append(key)
         batch.payload.append(prefix)
@@ -247,12 +263,12 @@ class Asker:
         if self.hedges_left < 1:
             return False
         self.hedges_left -= 1
-        self.shared.counters.hedged_reads += 1
+        self.turn.counters.hedged_reads += 1
         return True
 
     def earn(self, reads: int) -> None:
         """Let ``reads`` reads add their share to the hedging budget."""
-        self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.shared.settings.hedge_budget)
+        self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.settings.hedge_budget)
 
     def flush(self) -> None:
         """Send the batches that this turn filled."""

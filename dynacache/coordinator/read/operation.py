@@ -17,27 +17,27 @@ Why an object here and not on the hot path: almost every read finds equal versio
 microsecond. (Dynamo section 5; blocking repair as in Cassandra.)
 """
 
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Callable
+from typing import Any, Protocol
 
 import attrs
 
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
-from dynacache.coordinator.quorum.tally import required_answers
-from dynacache.coordinator.read.repair import RepairGroup, holders, repair_targets
-from dynacache.coordinator.read.reply import Concluded, absence_reason, reply_to_read
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.quorum.tally import Tally, required_answers
+from dynacache.coordinator.read.repair import RepairGroup
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import absence
-from dynacache.errors import ConnectionLost, DynacacheError, NotEnoughReplicas, Overloaded
+from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId
 from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.context import Context, reaches
 from dynacache.versioning.sketches import is_large, sketch, told_by_difference
 
-if TYPE_CHECKING:
-    from dynacache.coordinator.read.batch import Asker
-
-__all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "ReadOperation", "Waiter"]
+__all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "Concluded", "Questioner", "ReadOperation", "Then"]
 
 RESTARTS_LIMIT = 3
 """Times a read begins again because the owners have changed under it; then it ends with what it knows."""
@@ -46,20 +46,39 @@ STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL})
 """Levels that count owners only."""
 
 
-class Waiter(Protocol):
-    """Someone who reads first in order to write (conditionals, deletes of keys not held)."""
+@attrs.frozen
+class Concluded:
+    """The outcome of a read: the merged record, or why there is none."""
 
-    def prepared(self, operation: "ReadOperation", outcome: Concluded) -> None:
-        """Take the read's outcome instead of a client."""
-        ...
+    record: bytes | None
+    reason: MissReason
+    unrepaired: bool = False
+    """Read repair did not reach a write quorum."""
+    degraded: bool = False
+    """Fewer complete replicas answered than the consistency level asks for."""
+    error: DynacacheError | None = None
+
+
+Then = Callable[["ReadOperation", Concluded], None]
+"""Receives the outcome of a read, once."""
+
+
+class Questioner(Protocol):
+    """Sends questions to peers (``batch.Asker``)."""
+
+    def ask(self, target: Target, timeout_ms: int, key: bytes, prefix: bytes | None, item: "ReadOperation") -> None:
+        """Ask a peer for a key. ``prefix`` describes the version held here."""
 
 
 @attrs.define(eq=False)
 class ReadOperation:
     """The state of one read."""
 
-    shared: Shared
-    asker: "Asker"
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
+    asker: Questioner
     connection: ConnectionId
     rid: int
     key: bytes
@@ -67,8 +86,8 @@ class ReadOperation:
     route: Route
     level: int
     deadline_s: float
+    then: Then
     flags: int = 0
-    waiter: Waiter | None = None
     minimum_context: Context | None = None
     merged: bytes | None = None
     done: bool = False
@@ -89,17 +108,17 @@ class ReadOperation:
     asked: dict[NodeId, Target] = attrs.field(factory=dict)
     outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
     _restarts: int = 0
-    _began: int = attrs.field(init=False, default=attrs.Factory(lambda self: self.shared.clock.last, takes_self=True))
+    _began: int = attrs.field(init=False, default=attrs.Factory(lambda self: self.turn.clock.last, takes_self=True))
     _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
 
     def begin(self) -> None:
         """Answer from this node's own copy, then ask as many others as the level needs."""
-        self._take(self.shared.node_id, self.own_answer())
+        self._take(self.cluster.node_id, self.own_answer())
         self._step()
 
     def resume(self, own_answer: Any, target: Target) -> None:
         """Continue what began as a plain item: this node answered, ``target`` was asked."""
-        self._take(self.shared.node_id, own_answer)
+        self._take(self.cluster.node_id, own_answer)
         self.asked[target.node_id] = self.outstanding[target.node_id] = target
 
     def answered(self, target: Target, answer: Any) -> None:
@@ -131,17 +150,20 @@ class ReadOperation:
             return False
         self.done = True
         again = ReadOperation(
-            self.shared,
+            self.turn,
+            self.cluster,
+            self.local,
+            self.in_flight,
             self.asker,
             self.connection,
             self.rid,
             self.key,
             self.partition,
-            self.shared.routes.route(self.partition),
+            self.cluster.routes.route(self.partition),
             self.level,
             self.deadline_s,
+            self.then,
             self.flags,
-            self.waiter,
             self.minimum_context,
         )
         again._restarts = self._restarts + 1
@@ -167,20 +189,21 @@ class ReadOperation:
 
     def remaining_ms(self) -> int:
         """Return the time left before the deadline, at most 0 when it has passed."""
-        return int((self.deadline_s - self.shared.now_s) * 1000)
+        return int((self.deadline_s - self.turn.now_s) * 1000)
 
     def own_answer(self) -> Any:
         """Return what this node's own copy, or the hint it keeps, answers."""
-        shared, route = self.shared, self.route
+        local = self.local
+        route = self.route
         if not route.is_owner:
-            hinted = shared.hints.find(self.key, shared.now_ms)
+            hinted = local.hints.find(self.key, self.turn.now_ms)
             if hinted is not None and (self.level in STRICT_LEVELS or packed.is_partial(hinted)):
                 return [packed.strip_local(hinted)]  # a stand-in's, so it helps and does not count
             return hinted or False
-        record = shared.store.get(self.partition, self.key, shared.now_ms)
+        record = local.store.get(self.partition, self.key, self.turn.now_ms)
         if not route.complete:
-            return False if record is None else shared.incomplete_answer(self.partition, record)
-        return record if record is not None else absence(shared.store, self.partition, self.key)
+            return False if record is None else local.incomplete_answer(self.partition, record)
+        return record if record is not None else absence(local.store, self.partition, self.key)
 
     def _take(self, node_id: NodeId, answer: Any) -> None:
         if answer is None:
@@ -194,21 +217,21 @@ class ReadOperation:
             self.evicted[node_id] = answer
         elif type(answer) is list:
             self._take_incomplete(node_id, answer)
-        elif node_id == self.shared.node_id or packed.is_well_formed(answer):
+        elif node_id == self.cluster.node_id or packed.is_well_formed(answer):
             record = packed.strip_local(answer)
             if self._join(record):
                 self.records[node_id] = record
             else:
                 self.unknown.append(node_id)
         else:
-            self.shared.counters.malformed_messages += 1
+            self.turn.counters.malformed_messages += 1
 
     def _take_incomplete(self, node_id: NodeId, answer: list[Any]) -> None:
         """Take what a copy holds that is warming ([record]) or stale ([record, time before which it may lack
         deletions])."""
         stale = len(answer) == 2 and type(answer[1]) is int
         if not answer or not (len(answer) == 1 or stale) or not packed.is_well_formed(answer[0]):
-            self.shared.counters.malformed_messages += 1
+            self.turn.counters.malformed_messages += 1
             return
         record = packed.strip_local(answer[0])
         self.incomplete[node_id] = record
@@ -220,8 +243,8 @@ class ReadOperation:
 
     def _lacks_memory(self, node_id: NodeId) -> None:
         self.unknown.append(node_id)
-        if node_id != self.shared.node_id:
-            self.shared.links.link(node_id).incomplete_until_s = self.shared.now_s + 1.0
+        if node_id != self.cluster.node_id:
+            self.cluster.links.link(node_id).incomplete_until_s = self.turn.now_s + 1.0
 
     def _join(self, record: bytes) -> bool:
         """Merge a record into what was found; False when their clocks together are too large."""
@@ -230,7 +253,7 @@ class ReadOperation:
         except Overloaded:
             return False
         # What is left out here is gone for good once the others are repaired, who never see both and count nothing.
-        self.merged = self.shared.store.newest_alone(self.key, merged) if merged[1] == packed.MANY else merged
+        self.merged = self.local.store.newest_alone(self.key, merged) if merged[1] == packed.MANY else merged
         return True
 
     def _counting(self) -> int:
@@ -278,14 +301,14 @@ class ReadOperation:
         return context is not None and (self.merged is None or not reaches(self.merged, context))
 
     def _own_record(self) -> bytes | None:
-        own = self.shared.node_id
+        own = self.cluster.node_id
         return self.records.get(own) or self.incomplete.get(own)
 
     def _ask(self, count: int) -> None:
         """Ask up to ``count`` machines that were not asked yet, complete ones first, fallbacks last."""
         if count <= 0:
             return
-        now_s, links = self.shared.now_s, self.shared.links
+        now_s, links = self.turn.now_s, self.cluster.links
         fresh = [each for each in self.route.sources if each.node_id not in self.asked]
         fresh.sort(key=lambda each: links.link(each.node_id).incomplete_until_s > now_s)
         if self.level in (Level.ONE, Level.QUORUM):
@@ -308,32 +331,56 @@ class ReadOperation:
             self._finish(unrepaired=False)
             return
         self._repair_self()
-        older, unfilled = repair_targets(self)
+        older, unfilled = self._repair_targets()
         self._fill(unfilled)
-        tally = holders(self)
+        tally = self._holders()
         if self.level in STRICT_LEVELS and len(self.route.owner_sets) > 1 and not tally.won():
             known = {each.node_id for each in older} | set(tally.machines)
             older += [each for each in self.route.others if each.node_id not in known]
         if not older:
             self._finish(unrepaired=False)
             return
-        self.shared.counters.read_repairs += len(older)
-        group = RepairGroup(self.shared, self.partition, self.key, self.merged, older, max(1, self.remaining_ms()))
+        self.turn.counters.read_repairs += len(older)
+        group = self._repair(self.merged, older)
         group.held = self.records
         if self.level == Level.ONE or tally.won():
             group.start()
             self._finish(unrepaired=False)
             return
         self.repairing = True
-        group.operation, group.tally = self, tally
+        group.then, group.tally = self.repaired, tally
         group.start()
 
     def _fill(self, unfilled: list[Target]) -> None:
         """Give what was found to owners whose memory is incomplete, so that they can answer the next time."""
         if unfilled and self.merged is not None:
-            RepairGroup(
-                self.shared, self.partition, self.key, self.merged, unfilled, max(1, self.remaining_ms())
-            ).start()
+            self._repair(self.merged, unfilled).start()
+
+    def _repair(self, record: bytes, targets: list[Target]) -> RepairGroup:
+        timeout_ms = max(1, self.remaining_ms())
+        return RepairGroup(self.turn, self.cluster, self.in_flight, self.key, record, targets, timeout_ms)
+
+    def _repair_targets(self) -> tuple[list[Target], list[Target]]:
+        """Return the peers that lack the merged version: those whose answers count, and the incomplete owners."""
+        merged, asked, owners = self.merged, self.asked, self.route.owners
+        older = [node for node, record in self.records.items() if not packed.same(record, merged)] + self.absent
+        unfilled = [node for node in self.unknown if not packed.same(self.incomplete.get(node), merged)]
+        return (
+            [asked[node] for node in older if node in asked],
+            [asked[node] for node in unfilled if node in asked and node in owners],
+        )
+
+    def _holders(self) -> Tally:
+        """Count who holds or has evicted the merged version. At the strict levels every owner set needs a quorum."""
+        route, merged = self.route, self.merged
+        assert merged is not None
+        tally = Tally.at_level(Level.QUORUM, route.owner_sets if self.level in STRICT_LEVELS else (route.readers,))
+        time = packed.time_of(merged)
+        holding = [node for node, record in self.records.items() if packed.same(record, merged)]
+        for node in (*holding, *(node for node, evicted in self.evicted.items() if evicted >= time)):
+            target = self.asked.get(node)
+            tally.add(node, route.self_stands_for if target is None else target.stands_for)
+        return tally
 
     def _settle(self) -> None:
         """Add what stale copies found, then leave out what is known to have been superseded.
@@ -350,21 +397,21 @@ class ReadOperation:
         self.trusted = met_complete or not stale
         if self.merged is None:
             return
-        own, time = self.shared.node_id, packed.time_of(self.merged)
+        own, time = self.cluster.node_id, packed.time_of(self.merged)
         if time < max(self.evicted.values(), default=0) or self._is_unconfirmed() or self._is_overtaken():
             self._reject(time)
         elif own in self.absent:
-            self.merged = self.shared.not_superseded(self.partition, self.key, self.merged)
+            self.merged = self.local.not_superseded(self.partition, self.key, self.merged)
         for node_id in [node_id for node_id in self.absent if self.watermarks.get(node_id, 0) >= time]:
             self.absent.remove(node_id)  # it may have evicted the key, so it gets no read repair
             self.evicted[node_id] = 0
         if self.merged is not None:
-            found, self.merged = self.merged, self.shared.store.left(self.key, self.merged)
+            found, self.merged = self.merged, self.local.store.left(self.key, self.merged)
             self.ended = None if found is self.merged else found
 
     def _is_overtaken(self) -> bool:
         """Return whether this replica may have received and forgotten a newer version while the read was waiting."""
-        store, merged = self.shared.store, self.merged
+        store, merged = self.local.store, self.merged
         if merged is None or not store.doubts(self.partition, self.key, merged):
             return False
         return store.watermark_of(self.partition, self.key) > self._began
@@ -372,22 +419,22 @@ class ReadOperation:
     def _reject(self, time: int) -> None:
         """Turn the read into a miss. This node's own value goes too, so that no write builds on it."""
         self.merged, self.rejected = None, True
-        held = self.shared.store.peek(self.partition, self.key)
+        held = self.local.store.peek(self.partition, self.key)
         if held is not None and packed.time_of(held) <= time:
-            self.shared.store.evict(self.partition, self.key)
+            self.local.store.evict(self.partition, self.key)
 
     def _repair_self(self) -> None:
         """Bring this node's own copy up to date; what it evicted stays evicted."""
-        shared, merged = self.shared, self.merged
-        own = shared.node_id
+        merged = self.merged
+        own = self.cluster.node_id
         # It may have handed the partition over while it waited: nothing would ever replace or drop the record then.
-        is_owner = self.route.is_owner and shared.routes.route(self.partition).is_owner
+        is_owner = self.route.is_owner and self.cluster.routes.route(self.partition).is_owner
         if merged is None or not is_owner or own in self.evicted or packed.same(self.records.get(own), merged):
             return
-        if not self.route.complete and shared.store.doubts(self.partition, self.key, merged):
+        if not self.route.complete and self.local.store.doubts(self.partition, self.key, merged):
             return
         try:
-            shared.merge(self.partition, self.key, merged)
+            self.local.merge(self.partition, self.key, merged)
         except DynacacheError:
             return
         if self.route.complete:
@@ -411,26 +458,32 @@ class ReadOperation:
         if self.merged is None or not self.trusted:
             return
         self._repair_self()
-        older, unfilled = repair_targets(self)
+        older, unfilled = self._repair_targets()
         self._fill(older + unfilled)
 
-    def _error(self, error: NotEnoughReplicas | ConnectionLost) -> None:
+    def _error(self, error: NotEnoughReplicas) -> None:
         self.done = True
-        if self.waiter is not None:
-            self.waiter.prepared(self, Concluded(None, MissReason.UNKNOWN, error=error))
-        else:
-            self.shared.fail(self.connection, self.rid, error)
+        self.then(self, Concluded(None, MissReason.UNKNOWN, error=error))
 
     def _finish(self, *, unrepaired: bool, degraded: bool = False) -> None:
         if unrepaired:
-            self.shared.counters.unrepaired_reads += 1
+            self.turn.counters.unrepaired_reads += 1
             if self.level in STRICT_LEVELS:
                 self._error(NotEnoughReplicas("the newest version could not be brought to enough replicas in time"))
                 return
         self.done = True
-        reason = absence_reason(self, degraded)
-        outcome = Concluded(self.merged, reason, unrepaired=unrepaired, degraded=degraded)
-        if self.waiter is not None:
-            self.waiter.prepared(self, outcome)
-        else:
-            reply_to_read(self, outcome)
+        self.then(self, Concluded(self.merged, self._absence_reason(degraded), unrepaired, degraded))
+
+    def _absence_reason(self, degraded: bool) -> MissReason:
+        """Return the reason for a miss as far as the answers tell it. A record tells it better."""
+        if self.ended is not None:
+            return MissReason.INVALIDATED
+        if self.merged is not None:
+            return MissReason.NEVER_WRITTEN
+        evicted = max(self.evicted.values(), default=0)
+        if self.rejected and not evicted:
+            return MissReason.EVICTED
+        if degraded and not evicted:
+            is_filling = any(node_id in self.route.readers for node_id in self.unknown)
+            return MissReason.UNREPAIRED if is_filling else MissReason.UNKNOWN
+        return self.local.gone_reason(self.partition, self.key, evicted)

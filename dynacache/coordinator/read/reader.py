@@ -12,12 +12,16 @@ Why: four reads in five of a cache are plain; they must cost a dict lookup and a
 
 import attrs
 
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.coordinator.read.batch import Asker, FastItem
-from dynacache.coordinator.read.operation import ReadOperation, Waiter
-from dynacache.coordinator.read.reply import gone_reason
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.read.operation import ReadOperation, Then
+from dynacache.coordinator.read.reply import reply_to_read
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId
 from dynacache.types import Level
@@ -34,29 +38,33 @@ __all__ = ["Reader"]
 class Reader:
     """Starts reads."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
+    settings: CoordinationConfig
     asker: Asker
 
     def get(
         self, connection: ConnectionId, rid: int, key: bytes, partition: int, route: Route, level: int, timeout_ms: int
     ) -> bool:
         """Read a value without metadata; return whether the answer waits for other nodes. Raises ``Overloaded``."""
-        shared = self.shared
-        if shared.turn_reply_bytes > shared.settings.turn_reply_limit_bytes:
+        turn = self.turn
+        if turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
         if route.complete:
-            store = shared.store
-            record = store.get(partition, key, shared.now_ms)
+            store = self.local.store
+            record = store.get(partition, key, turn.now_ms)
             if record is not None and record[1] == KIND_VALUE:
                 offset = HEADER_BYTES + 16 * record[3]
                 if record[2] & ATTACHED:
                     offset = value_start(record[2], record, offset)
                     if record[2] & SLIDING:
-                        shared.sliding[key] = record
-                shared.turn_reply_bytes += len(record)
+                        turn.sliding[key] = record
+                turn.reply_bytes += len(record)
                 if level == Level.ONE or (len(route.readers) == 1 and len(route.owner_sets) == 1):
-                    shared.counters.hits += 1
-                    shared.effects.send(connection, (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:]))
+                    turn.counters.hits += 1
+                    turn.effects.send(connection, (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:]))
                     return False
                 if self._one_more_is_enough(route, level):
                     item: FastItem = (connection, rid, key, record, offset, partition, level, timeout_ms)
@@ -86,49 +94,34 @@ class Reader:
         route: Route,
         level: int,
         timeout_ms: int,
+        then: Then = reply_to_read,
         flags: int = 0,
-        waiter: Waiter | None = None,
         minimum_context: Context | None = None,
     ) -> None:
         """Start a read that may need several answers. Raises ``Overloaded``."""
-        shared = self.shared
-        if (
-            len(shared.pending) >= shared.settings.pending_limit
-            or shared.turn_reply_bytes > shared.settings.turn_reply_limit_bytes
-        ):
+        self.in_flight.require_room()
+        if self.turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
-        operation = ReadOperation(
-            shared,
-            self.asker,
-            connection,
-            rid,
-            key,
-            partition,
-            route,
-            level,
-            shared.now_s + timeout_ms / 1000,
-            flags=flags,
-            waiter=waiter,
-            minimum_context=minimum_context,
-        )
-        operation.begin()
+        parts = self.turn, self.cluster, self.local, self.in_flight, self.asker
+        deadline_s = self.turn.now_s + timeout_ms / 1000
+        ReadOperation(
+            *parts, connection, rid, key, partition, route, level, deadline_s, then, flags, minimum_context
+        ).begin()
 
     def _miss(self, connection: ConnectionId, rid: int, key: bytes, partition: int, level: int) -> None:
         """Answer that there is nothing, where nobody else could know more: what an operation would conclude."""
-        shared = self.shared
-        evicted = shared.store.missing(partition, key) or 0
-        reason = gone_reason(shared, partition, key, evicted)
-        answers = {shared.node_id: "evicted" if evicted else "absent"}
-        shared.counters.misses += 1
-        shared.misses.fresh.append((key, shared.now_ms, level, reason, shared.node_id, answers))
-        shared.effects.send(connection, (MISS, rid, reason))
+        turn = self.turn
+        evicted = self.local.store.missing(partition, key) or 0
+        reason = self.local.gone_reason(partition, key, evicted)
+        answers = {self.cluster.node_id: "evicted" if evicted else "absent"}
+        turn.counters.misses += 1
+        turn.misses.fresh.append((key, turn.now_ms, level, reason, self.cluster.node_id, answers))
+        turn.effects.send(connection, (MISS, rid, reason))
 
     def refuse(self) -> None:
         """Raise the reason why a read cannot begin now."""
-        shared = self.shared
-        if len(shared.pending) >= shared.settings.pending_limit:
-            raise Overloaded(f"{len(shared.pending)} requests are in flight, the limit of this node")
-        limit_bytes = shared.settings.turn_reply_limit_bytes
+        self.in_flight.require_room()
+        limit_bytes = self.settings.turn_reply_limit_bytes
         raise Overloaded(f"the reads sent together ask for more than {limit_bytes} bytes; send fewer at once")
 
     def _one_more_is_enough(self, route: Route, level: int) -> bool:
@@ -144,7 +137,7 @@ class Reader:
         others, rounds = route.sources, self.asker.rounds
         chosen = others[rounds % len(others)]
         if len(others) > 1:
-            links, now_s = self.shared.links, self.shared.now_s
+            links, now_s = self.cluster.links, self.turn.now_s
             if links.by_node[chosen.node_id].incomplete_until_s > now_s:
                 chosen = others[(rounds + 1) % len(others)]
         return chosen

@@ -9,10 +9,11 @@ from contextlib import suppress
 import attrs
 
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.read.reply import Concluded
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
@@ -24,7 +25,6 @@ LIMIT = 8
 VERIFY_LIMIT = 256
 """Values that a node verifies at a time."""
 
-_NOBODY = 0
 _TIMEOUT_MS = 5_000
 
 
@@ -32,7 +32,9 @@ _TIMEOUT_MS = 5_000
 class Reconciler:
     """Runs at most one read per key."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
     reader: Reader
     _under_way: set[bytes] = attrs.field(factory=set)
 
@@ -51,23 +53,26 @@ class Reconciler:
     def _read(self, key: bytes) -> None:
         if key in self._under_way:
             return
-        shared = self.shared
-        partition = partition_of_key(key, shared.partition_shift)
-        route = shared.routes.route(partition)
+        partition = partition_of_key(key, self.cluster.partition_shift)
+        route = self.cluster.routes.route(partition)
         if not route.is_owner:
             return
         self._under_way.add(key)
         try:
-            self.reader.start(_NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, waiter=self)
+            self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
         except DynacacheError:
             self._under_way.discard(key)
 
-    def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
+    def _read_done(self, operation: ReadOperation, outcome: Concluded) -> None:
         """Store a confirmed record on which this replica abstained, if there is room."""
         self._under_way.discard(operation.key)
-        shared, partition = self.shared, operation.partition
-        if outcome.record and shared.node_id in operation.watermarks and shared.routes.route(partition).is_owner:
-            record = shared.not_superseded(partition, operation.key, outcome.record)
+        partition = operation.partition
+        if (
+            outcome.record
+            and self.cluster.node_id in operation.watermarks
+            and self.cluster.routes.route(partition).is_owner
+        ):
+            record = self.local.not_superseded(partition, operation.key, outcome.record)
             if record is not None:
                 with suppress(DynacacheError):
-                    shared.store.merge_cold(partition, operation.key, record, shared.now_ms)
+                    self.local.store.merge_cold(partition, operation.key, record, self.turn.now_ms)

@@ -21,10 +21,13 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder
+from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.ports import StorePort
-from dynacache.coordinator.shared import Shared
-from dynacache.coordinator.update.sliced_calls import later
+from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 from dynacache.events import ConnectionId, Effects, Message
@@ -101,9 +104,14 @@ class _Page:
 class Scanner:
     """Serves SCAN."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    store: StorePort
+    in_flight: InFlight
+    settings: CoordinationConfig
+    namespaces: Namespaces
     forwarder: Forwarder
-    _turn: Effects | None = None
+    _counted_effects: Effects | None = None
     """The effects of the turn that is being counted."""
     _looked_in_turn: float = 0
 
@@ -112,46 +120,46 @@ class Scanner:
 
         ``until_s`` is the monotonic second up to which it waits for an order of keys, 0 at first.
         """
-        shared = self.shared
+        turn = self.turn
         rid, cursor, prefix, pattern, count, timeout_ms, flags = _fields(message)
         partition, after = unpack_cursor(cursor)
         numbers = self._numbers(prefix, partition, cursor, hops)
         if not cursor:
             partition, message = numbers.start, (*message[:2], pack_cursor(numbers.start), *message[3:])
-        if timeout_ms > shared.settings.longest_timeout_ms:
-            raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {shared.settings.longest_timeout_ms}")
-        if not shared.routes.route(partition).complete:
+        if timeout_ms > self.settings.longest_timeout_ms:
+            raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {self.settings.longest_timeout_ms}")
+        if not self.cluster.routes.route(partition).complete:
             if hops or flags & FLAG_ONE_PARTITION:
                 raise NotEnoughReplicas(f"scan: this copy of partition {partition} is not complete")
-            self.forwarder.forward(connection, message, timeout_ms or shared.settings.read_timeout_ms, hops)
+            self.forwarder.forward(connection, message, timeout_ms or self.settings.read_timeout_ms, hops)
             return
-        factor = partition // shared.routes.placement.partition_count
+        factor = partition // self.cluster.routes.placement.partition_count
         if factor:
             prefix, after = with_factor(prefix, factor), with_factor(after, factor) if after else after
-        page = _Page(prefix, None, count or PAGE_COUNT, shared.now_ms, shared.store)
+        page = _Page(prefix, None, count or PAGE_COUNT, turn.now_ms, self.store)
         following = message[2]
-        if self._turn is not shared.effects:
-            self._turn, self._looked_in_turn = shared.effects, 0
+        if self._counted_effects is not turn.effects:
+            self._counted_effects, self._looked_in_turn = turn.effects, 0
         if self._looked_in_turn < LOOKED_LIMIT_COUNT:
             if pattern is not None:
                 page.match, page.cost_per_byte = compile_pattern(pattern), match_cost(pattern)
                 self._looked_in_turn += _COMPILE_COST * len(pattern)
             following = self._fill(page, partition, after, flags & FLAG_ONE_PARTITION, numbers.stop)
             self._looked_in_turn += page.looked
-        until_s = until_s or shared.now_s + (timeout_ms or shared.settings.read_timeout_ms) / 1000 / 2
-        may_wait = shared.now_s < until_s and len(shared.pending) < shared.settings.pending_limit
+        until_s = until_s or turn.now_s + (timeout_ms or self.settings.read_timeout_ms) / 1000 / 2
+        may_wait = turn.now_s < until_s and len(self.in_flight.pending) < self.settings.pending_limit
         if following == message[2] and may_wait:
-            later(shared, connection, rid, partial(self.serve, connection, message, hops, until_s))
+            self.in_flight.defer(connection, rid, partial(self.serve, connection, message, hops, until_s))
             return
-        shared.counters.scans += 1
+        turn.counters.scans += 1
         keys = [without_factor(key) for key in page.keys] if factor else page.keys
-        shared.effects.send(connection, (SCANNED, rid, following, keys))
+        turn.effects.send(connection, (SCANNED, rid, following, keys))
 
     def _numbers(self, prefix: bytes, partition: int, cursor: bytes, hops: int) -> range:
         """Return the partitions in which keys with a prefix are: those of the replication factor of their namespace. A
         peer that passes a question on has begun it by what it knows. Raises ``NotReady`` where nobody knows: an empty
         answer would say that the namespace is."""
-        namespaces, placement = self.shared.namespaces, self.shared.routes.placement
+        namespaces, placement = self.namespaces, self.cluster.routes.placement
         factor = 0
         if hops and cursor:
             factor = partition // placement.partition_count
@@ -168,7 +176,7 @@ class Scanner:
 
     def _fill(self, page: _Page, partition: int, after: bytes, one: int, stop: int) -> bytes:
         """Fill a page from a place on, before the partition ``stop``; return the cursor behind it."""
-        routes = self.shared.routes
+        routes = self.cluster.routes
         while True:
             reached = page.take(partition, after)
             if reached is not None:

@@ -14,8 +14,9 @@ behind. (Invariant I7.)
 
 from typing import Final
 
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import SessionAhead
 from dynacache.types import Level
 from dynacache.versioning import packed
@@ -27,28 +28,28 @@ FLAG_MARK: Final = 256
 """Answer a read with a mark: beside the flags of ``wire.messages``, where no client can set it."""
 
 
-def follow(shared: Shared, mark: bytes) -> int:
+def follow(turn: Turn, mark: bytes) -> int:
     """Let this node's clock be no earlier than what a session has seen, and return the digest of the version it saw.
 
     Raises ``SessionAhead`` where that is further ahead than clocks may differ.
     """
     time, digest = parse_mark(mark)
-    if not shared.clock.observe(time, shared.wall_ms):
-        ahead_ms = (time >> 16) - shared.wall_ms
+    if not turn.clock.observe(time, turn.wall_ms):
+        ahead_ms = (time >> 16) - turn.wall_ms
         raise SessionAhead(f"the session has seen a time {ahead_ms} ms ahead of this node's clock; ask another one")
-    shared.now_ms = max(shared.now_ms, shared.clock.last >> 16)
+    turn.now_ms = max(turn.now_ms, turn.clock.last >> 16)
     return digest
 
 
-def level_for(shared: Shared, route: Route, partition: int, key: bytes, digest: int, level: int) -> int:
+def level_for(local: LocalStore, route: Route, partition: int, key: bytes, digest: int, level: int) -> int:
     """Return level one if this node's copy is the very version that the session saw, else the level asked for."""
-    shared.counters.session_reads += 1
+    local.turn.counters.session_reads += 1
     if not digest or not route.complete:
         return level
-    record = shared.store.get(partition, key, shared.now_ms)
+    record = local.store.get(partition, key, local.turn.now_ms)
     if record is None or packed.version_digest(record) != digest:
         return level
-    shared.counters.session_reads_alone += 1
+    local.turn.counters.session_reads_alone += 1
     return Level.ONE
 
 
@@ -59,9 +60,9 @@ def has_seen(held: bytes, mark: bytes) -> bool:
     return packed.version_digest(held) == parse_mark(mark)[1]
 
 
-def mark_of(shared: Shared, record: bytes | None) -> bytes:
+def mark_of(turn: Turn, record: bytes | None) -> bytes:
     """Return the mark of an answer that showed, or wrote, this record (None: nothing)."""
     if record is None:
-        return make_mark(shared.clock.last)
+        return make_mark(turn.clock.last)
     time: int = packed.HEADER.unpack_from(record)[5]
-    return make_mark(max(shared.clock.last, time), packed.version_digest(record))
+    return make_mark(max(turn.clock.last, time), packed.version_digest(record))

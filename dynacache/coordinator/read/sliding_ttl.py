@@ -19,11 +19,13 @@ from collections.abc import Iterable
 
 import attrs
 
+from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
-from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.read.reply import Concluded
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError
@@ -34,10 +36,8 @@ from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, decode
 from dynacache.wire.messages import DONE
 
-__all__ = ["NOBODY", "PATIENCE_S", "SLIDES_LIMIT", "Slider", "life_of"]
+__all__ = ["PATIENCE_S", "SLIDES_LIMIT", "Slider", "life_of"]
 
-NOBODY = 0
-"""The connection whose messages nobody is waiting for."""
 
 PATIENCE_S = 1.0
 """How long a renewal is given, and how long its key is left alone when it failed."""
@@ -69,7 +69,10 @@ def life_of(record: bytes) -> tuple[int, int]:
 class Slider:
     """Renews what was read."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    namespaces: Namespaces
     reader: Reader
     writer: Writer
     _under_way: dict[bytes, float] = attrs.field(factory=dict)
@@ -77,76 +80,72 @@ class Slider:
 
     def flush(self) -> None:
         """Look at what this turn has read."""
-        shared = self.shared
-        if not shared.sliding:
+        if not self.turn.sliding:
             return
-        records, shared.sliding = shared.sliding, {}
+        records, self.turn.sliding = self.turn.sliding, {}
         self._forget_old()
         self._renew(records.items())
 
-    def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
+    def _read_done(self, operation: ReadOperation, outcome: Concluded) -> None:
         """Raise the expiry of the version that a strict quorum shows, unless this node has seen it superseded since."""
-        shared, key, record = self.shared, operation.key, outcome.record
+        key, record = operation.key, outcome.record
         if outcome.error is not None or outcome.unrepaired or outcome.degraded or record is None:
             return
         partition = operation.partition
-        route = shared.routes.route(partition)
+        route = self.cluster.routes.route(partition)
         expire_ms = self._later_end(key, record)
         if not expire_ms or not route.is_owner:
             return
         touched = packed.touch(record, expire_ms)
-        held = self.writer.held(route, partition, key)
+        held = self.local.load(route, partition, key)
         try:
             self.writer.check(route, Level.QUORUM)
             if held is None:
-                local = shared.not_superseded(partition, key, touched)
+                stored = self.local.not_superseded(partition, key, touched)
             else:
-                local = packed.merge(held, packed.strip_local(touched))
-            if local is None or local[1:] != touched[1:]:
+                stored = packed.merge(held, packed.strip_local(touched))
+            if stored is None or stored[1:] != touched[1:]:
                 return  # who missed what came since would show the old value again once that has ended
-            self.writer.keep(route, partition, key, local)
+            self.local.put(route, partition, key, stored)
         except DynacacheError:
             return
         self._under_way.pop(key, None)
-        shared.counters.slid += 1
+        self.turn.counters.slid += 1
         reply = (NOBODY, (DONE, 0, True))
         self.writer.replicate(route, partition, key, packed.without_members(touched), Level.QUORUM, _TIMEOUT_MS, reply)
 
     def _renew(self, records: Iterable[tuple[bytes, bytes]]) -> None:
-        shared, under_way = self.shared, self._under_way
+        under_way = self._under_way
         for key, record in records:
             if key in under_way or not self._later_end(key, record):
                 continue
             if len(under_way) >= SLIDES_LIMIT:
-                shared.counters.slides_skipped += 1
+                self.turn.counters.slides_skipped += 1
                 continue
-            partition = partition_of_key(key, shared.partition_shift)
-            route = shared.routes.route(partition)
+            partition = partition_of_key(key, self.cluster.partition_shift)
+            route = self.cluster.routes.route(partition)
             if not route.is_owner:
                 continue
-            under_way[key] = shared.now_s + PATIENCE_S
+            under_way[key] = self.turn.now_s + PATIENCE_S
             try:
-                self.reader.start(
-                    NOBODY, 0, key, partition, route, Level.STRICT_QUORUM, _TIMEOUT_MS, flags=0, waiter=self
-                )
+                self.reader.start(NOBODY, 0, key, partition, route, Level.STRICT_QUORUM, _TIMEOUT_MS, self._read_done)
             except DynacacheError:
                 continue
 
     def _later_end(self, key: bytes, record: bytes) -> int:
         """Return the expiry that a read gives to a record now; 0 if it leaves it as it is."""
-        shared = self.shared
         ttl_ms, expire_ms = life_of(record)
-        if not expire_ms or expire_ms <= shared.now_ms:
+        if not expire_ms or expire_ms <= self.turn.now_ms:
             return 0
-        if not key[0] or shared.namespaces.default is not None:
-            maximum_ms = shared.namespaces.of(key).maximum_ttl_ms
+        if not key[0] or self.namespaces.default is not None:
+            maximum_ms = self.namespaces.of(key).maximum_ttl_ms
             ttl_ms = min(ttl_ms, maximum_ms) if maximum_ms else ttl_ms
-        if expire_ms - shared.now_ms >= ttl_ms - ttl_ms // _SHARE:
+        if expire_ms - self.turn.now_ms >= ttl_ms - ttl_ms // _SHARE:
             return 0
-        return shared.now_ms + ttl_ms
+        return self.turn.now_ms + ttl_ms
 
     def _forget_old(self) -> None:
-        under_way, now_s = self._under_way, self.shared.now_s
+        under_way, now_s = self._under_way, self.turn.now_s
         while under_way:
             key = next(iter(under_way))
             if under_way[key] > now_s:

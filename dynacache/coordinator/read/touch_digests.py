@@ -28,7 +28,8 @@ from typing import Protocol
 import attrs
 
 from dynacache.cluster.placement.placement import Placement
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 from dynacache.wire.messages import TOUCHED
@@ -83,9 +84,9 @@ class TouchStore(Protocol):
 class TouchDigests:
     """The digests of one node; one of the cores that ``node.upkeep`` drives."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
     engine: TouchStore
-    placement: Callable[[], Placement]
     handlers: Mapping[int, Callable[[ConnectionId, NodeId, Message], None]] = attrs.field(init=False)
     sent: int = attrs.field(init=False, default=0)
     sent_keys: int = attrs.field(init=False, default=0)
@@ -105,24 +106,23 @@ class TouchDigests:
 
     def __attrs_post_init__(self) -> None:
         self.handlers = {TOUCHED: self._touched}
-        self._taken_s = self._looked_s = self.shared.now_s
+        self._taken_s = self._looked_s = self.turn.now_s
 
     def tick(self) -> None:
         """Send a slice of what was read, if it is time."""
-        shared = self.shared
         if not self._waiting:
             self._take_if_due()
         for node_id, fields in self._by_owner(self._take_slice()).items():
-            link = shared.links.link(node_id)
+            link = self.cluster.links.link(node_id)
             if link.usable():
-                shared.effects.send(link.connection, (TOUCHED, 0, shared.clock.last, shared.digest, fields))
+                self.turn.effects.send(link.connection, (TOUCHED, 0, self.turn.clock.last, self.cluster.digest, fields))
                 self.sent += 1
                 self.sent_keys += _count_of(fields)
 
     def next_due_s(self) -> float:
         """At once for the rest of what was taken. Else while newcomers have little time; otherwise it may be late."""
         if self._waiting:
-            return self.shared.now_s
+            return self.turn.now_s
         interval_s = self._interval_s()
         return self._taken_s + interval_s if interval_s < INTERVAL_S else inf
 
@@ -140,7 +140,7 @@ class TouchDigests:
 
     def _take_if_due(self) -> None:
         """Take what was read from the store, if its time has come."""
-        now_s = self.shared.now_s
+        now_s = self.turn.now_s
         self._pace = self._pace * exp((self._looked_s - now_s) / _PACE_S) + self.engine.take_turnovers() / _PACE_S
         self._looked_s = now_s
         if now_s >= self._taken_s + self._interval_s():
@@ -166,14 +166,14 @@ class TouchDigests:
 
     def _by_owner(self, taken: list[tuple[bytes, list[int]]]) -> dict[NodeId, list[bytes]]:
         """Return what each co-owner is told: prefixes of groups, each with the hashes of its keys behind it."""
-        write_owners = self.placement().write_owners
+        write_owners = self.cluster.routes.placement.write_owners
         told: defaultdict[NodeId, list[bytes]] = defaultdict(list)
         for prefix, places in taken:
             hashes: defaultdict[NodeId, list[int]] = defaultdict(list)
             for place in dict.fromkeys(places):
                 for owner in write_owners(place >> 32):
                     hashes[owner].append(place & _HASH_MASK)
-            hashes.pop(self.shared.node_id, None)
+            hashes.pop(self.cluster.node_id, None)
             for owner, some in hashes.items():
                 told[owner] += prefix, struct.pack(f">{len(some)}I", *some)
         return told

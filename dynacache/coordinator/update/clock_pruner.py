@@ -7,11 +7,11 @@ If an owner does not answer, a later write of the key tries again.
 
 import attrs
 
-from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
-from dynacache.coordinator.read.reply import Concluded
-from dynacache.coordinator.read.sliding_ttl import NOBODY
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.coordinator.write.writer import Writer
 from dynacache.datatypes.pruning import prune
 from dynacache.errors import DynacacheError
@@ -33,50 +33,52 @@ _TIMEOUT_MS = 1_000
 class ClockPruner:
     """Prunes the keys in ``Shared.long_clocks``."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
     reader: Reader
     writer: Writer
     _reading: set[bytes] = attrs.field(factory=set)
 
     def flush(self) -> None:
         """Start reading the keys noted in this turn."""
-        shared = self.shared
-        while shared.long_clocks:
-            key, partition = shared.long_clocks.popitem()
+        while self.local.long_clocks:
+            key, partition = self.local.long_clocks.popitem()
             if key in self._reading or len(self._reading) >= _KEYS_LIMIT or not self._may_prune(partition):
                 continue
             self._reading.add(key)
             try:
-                route = shared.routes.route(partition)
-                self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, waiter=self)
+                route = self.cluster.routes.route(partition)
+                self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done)
             except DynacacheError:
                 self._reading.discard(key)
 
-    def prepared(self, operation: ReadOperation, outcome: Concluded) -> None:
+    def _read_done(self, operation: ReadOperation, outcome: Concluded) -> None:
         """Prune what the owners returned and replicate it."""
-        shared, partition, key, record = self.shared, operation.partition, operation.key, outcome.record
+        partition, key, record = operation.partition, operation.key, outcome.record
         self._reading.discard(key)
         if record is None or packed.is_partial(record) or not self._may_prune(partition):
             return
         floor = min(map(_oldest_active, (record, *operation.records.values())))
-        if not any(0 < birth < floor for birth, _ in decode(record).context) or floor > shared.clock.last:
+        if not any(0 < birth < floor for birth, _ in decode(record).context) or floor > self.turn.clock.last:
             return
         try:
             pruned = prune(record, floor)
-            if packed.same(pruned, record) or (held := shared.merge(partition, key, pruned)) is None:
+            if packed.same(pruned, record) or (held := self.local.merge(partition, key, pruned)) is None:
                 return
         except (DynacacheError, LookupError, TypeError, ValueError):  # no room, or a member that cannot be decoded
             return
-        shared.counters.clocks_pruned += 1
-        shared.counters.siblings_resolved += max(0, shared.sibling_count(record) - shared.sibling_count(pruned))
-        route, reply = shared.routes.route(partition), (NOBODY, (DONE, 0, True))
+        self.turn.counters.clocks_pruned += 1
+        self.turn.counters.siblings_resolved += max(
+            0, self.local.sibling_count(record) - self.local.sibling_count(pruned)
+        )
+        route, reply = self.cluster.routes.route(partition), (NOBODY, (DONE, 0, True))
         self.writer.replicate(route, partition, key, packed.wire(held), Level.ONE, _TIMEOUT_MS, reply)
 
     def _may_prune(self, partition: int) -> bool:
-        shared = self.shared
-        route = shared.routes.route(partition)
+        route = self.cluster.routes.route(partition)
         is_stable = route.is_owner and route.complete and not route.absent and len(route.owner_sets) == 1
-        return is_stable and shared.clock_safe and shared.cluster_version >= 2
+        return is_stable and self.turn.clock_safe and self.cluster.version >= 2
 
 
 def _oldest_active(record: bytes) -> int:

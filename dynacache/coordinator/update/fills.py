@@ -15,30 +15,43 @@ Why a fill may be written though too few replicas answered: it can hide nothing,
 show.
 """
 
+import attrs
+
 from dynacache.cluster.placement.partitions import fingerprint
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import InvalidContext
 from dynacache.versioning.context import covers
 from dynacache.versioning.fill_tokens import FillToken, make_fill_token, parse_fill_token
 
-__all__ = ["fill_token", "may_fill", "parse_fill"]
+__all__ = ["FillLimits", "fill_token", "may_fill", "parse_fill"]
 
 
-def fill_token(shared: Shared, key: bytes, record: bytes | None) -> bytes:
+@attrs.define
+class FillLimits:
+    """How old the miss behind a fill may be."""
+
+    lifetime_ms: int
+    founded_ms: int
+    """When this node founded its cluster, 0 if it joined later. Nothing is known about earlier deletes."""
+
+
+def fill_token(turn: Turn, key: bytes, record: bytes | None) -> bytes:
     """Return the token of a miss that found ``record`` now."""
-    return make_fill_token(record, fingerprint(key), shared.clock.last)
+    return make_fill_token(record, fingerprint(key), turn.clock.last)
 
 
-def parse_fill(shared: Shared, key: bytes, token: bytes) -> FillToken:
+def parse_fill(turn: Turn, key: bytes, token: bytes) -> FillToken:
     """Read a client's token. Raises InvalidContext for one that no node made for this key."""
     fill = parse_fill_token(token, fingerprint(key))
-    if fill.time > shared.clock.last + (shared.clock.max_skew_ms << 16):
+    if fill.time > turn.clock.last + (turn.clock.max_skew_ms << 16):
         raise InvalidContext("fill: the token is dated ahead of this node's clock")
     return fill
 
 
 def may_fill(
-    shared: Shared,
+    local: LocalStore,
+    limits: FillLimits,
     partition: int,
     key: bytes,
     fill: FillToken,
@@ -48,12 +61,12 @@ def may_fill(
 ) -> bool:
     """Decide on what is known: ``record`` is what is held anywhere that answered, ``evicted`` the hybrid time of the
     newest version that some replica has evicted, 0 for none."""
-    miss_ms = fill.time >> 16
-    if miss_ms < shared.founded_ms or shared.now_ms - miss_ms > shared.fill_lifetime_ms:
+    turn, miss_ms = local.turn, fill.time >> 16
+    if miss_ms < limits.founded_ms or turn.now_ms - miss_ms > limits.lifetime_ms:
         return False
-    if shared.store.ended_until(key, tags) >= fill.time:
+    if local.store.ended_until(key, tags) >= fill.time:
         return False
     if record is not None:
         return covers(fill.context, record)
-    before = max(evicted, shared.store.may_have_held_until(partition, key))
-    return before < fill.time - (shared.clock.max_skew_ms << 16)
+    before = max(evicted, local.store.may_have_held_until(partition, key))
+    return before < fill.time - (turn.clock.max_skew_ms << 16)

@@ -19,66 +19,17 @@ from typing import Final
 import attrs
 
 from dynacache.coordinator.dispatch.requests import Request
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.in_flight import InFlight
+from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.members import Operate
-from dynacache.errors import DynacacheError, Overloaded, TimedOut, UncertainError, error_from_code
+from dynacache.errors import UncertainError, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import ERROR, RESULT
 
-__all__ = ["ITSELF", "InParts", "later", "waits_until"]
+__all__ = ["ITSELF", "InParts"]
 
 ITSELF: Final = -(1 << 62)
 """The connection on which a node answers itself."""
-
-_PAUSE_MS: Final = 1
-"""Between two parts others have their turn."""
-
-
-@attrs.define(eq=False)
-class _Pause:
-    """What is to be done in a later turn, for a client who hears of errors; a ``Pending``."""
-
-    shared: Shared
-    connection: ConnectionId
-    rid: int
-    go_on: Callable[[], None]
-
-    def overdue(self) -> None:
-        """The pause is over."""
-        try:
-            self.go_on()
-        except DynacacheError as error:
-            self.shared.fail(self.connection, self.rid, error)
-
-    def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Nobody is asked."""
-        return False
-
-    def lost(self, connection: ConnectionId) -> bool:
-        """Nobody is asked."""
-        return False
-
-    def refused(self, connection: ConnectionId) -> bool:
-        """Nobody is asked."""
-        return False
-
-    def slow(self) -> None:
-        """Nobody is asked."""
-
-
-def later(shared: Shared, connection: ConnectionId, rid: int, go_on: Callable[[], None]) -> None:
-    """Do something for a client in one of the next turns, when others have been served."""
-    shared.new_request(_Pause(shared, connection, rid, go_on), _PAUSE_MS, _PAUSE_MS)
-
-
-def waits_until(shared: Shared, until_s: float, timeout_ms: int) -> float:
-    """Return until when a client waits whose request has to be tried again; ``until_s`` is 0 at first. Raises TimedOut
-    when that is over: nothing else would end a request for what changes faster than a view of it is made."""
-    if len(shared.pending) >= shared.settings.pending_limit:
-        raise Overloaded(f"{len(shared.pending)} requests are in flight, the limit of this node")
-    if until_s and shared.now_s >= until_s:
-        raise TimedOut("a view of the whole collection could not be made in time; it is large, or others wait as well")
-    return until_s or shared.now_s + timeout_ms / 1000
 
 
 @attrs.define(eq=False)
@@ -97,7 +48,8 @@ class InParts:
     """The operations of one node that are carried out in parts. ``resume`` carries out the next part: (connection,
     request, the rest of the operation); it may raise errors of the tree."""
 
-    shared: Shared
+    turn: Turn
+    in_flight: InFlight
     resume: Callable[[ConnectionId, Request, Operate], None]
     _begun: dict[int, _Begun] = attrs.field(factory=dict)
     _last: int = 0
@@ -117,7 +69,7 @@ class InParts:
 
     def end_turn(self) -> None:
         """Take what this node has answered itself."""
-        for message in self.shared.effects.sends.pop(ITSELF, ()):
+        for message in self.turn.effects.sends.pop(ITSELF, ()):
             begun = self._begun[message[1]]
             if message[0] == ERROR:
                 self._end(begun, _uncertain(message, begun.done))
@@ -126,7 +78,7 @@ class InParts:
             if begun.rest is None:
                 self._end(begun, (RESULT, begun.number, begun.done, *message[3:]))
             else:
-                later(self.shared, ITSELF, begun.number, partial(self._go_on, begun))
+                self.in_flight.defer(ITSELF, begun.number, partial(self._go_on, begun))
 
     def _go_on(self, begun: _Begun) -> None:
         """Carry out the next part."""
@@ -135,7 +87,7 @@ class InParts:
 
     def _end(self, begun: _Begun, reply: Message) -> None:
         del self._begun[begun.number]
-        self.shared.effects.send(begun.connection, (reply[0], begun.request.rid, *reply[2:]))
+        self.turn.effects.send(begun.connection, (reply[0], begun.request.rid, *reply[2:]))
 
 
 def _uncertain(refusal: Message, done: int) -> Message:

@@ -19,17 +19,27 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.links import Link
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import Tally
-from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
-from dynacache.errors import NeedsWhole, OutOfMemory, ReplicasFull, UncertainError, Unconfirmed, error_from_code
+from dynacache.errors import (
+    NeedsWhole,
+    OutOfMemory,
+    ReplicasFull,
+    TimedOut,
+    UncertainError,
+    Unconfirmed,
+    error_from_code,
+)
 from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
 from dynacache.versioning import packed
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, LAG_REPLY, TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
 __all__ = ["BULK_BYTES", "WriteGroup"]
 
@@ -41,14 +51,17 @@ _UNCOUNTED = {TAKEN_UNCOUNTED: "its copy is stale", BELOW_WATERMARK: "it may hav
 
 
 @attrs.define(eq=False)
-class WriteGroup:
+class WriteGroup(Pending):
     """Writes under way to one route.
 
     ``replies``: (client connection, message to send when the level is reached), one per key.
     ``payload``: key, record, key, record, ... as they travel. ``partitions``: one per key.
     """
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
     route: Route
     level: int
     timeout_ms: int
@@ -77,37 +90,34 @@ class WriteGroup:
 
     def start(self) -> None:
         """Send the group to every reachable owner, and to a fallback for each that is away."""
-        shared, route = self.shared, self.route
+        route = self.route
         self.tally = Tally.at_level(self.level, route.owner_sets)
-        self._sent_at_s = shared.now_s
-        self._digest = shared.digest
-        self.request_id = shared.new_request(
-            self, timeout_class_ms(self.timeout_ms), shared.settings.replica_timeout_ms
-        )
+        self._sent_at_s = self.turn.now_s
+        self._digest = self.cluster.digest
+        self.request_id = self.in_flight.add(self, self.timeout_ms, self.in_flight.settings.replica_timeout_ms)
         sloppy = self.level in (Level.ONE, Level.QUORUM)
         counts = route.counts_self or self.level == Level.ONE
         if route.self_stands_for and counts and (route.is_owner or sloppy):
-            self.tally.add(shared.node_id, route.self_stands_for)
+            self.tally.add(self.cluster.node_id, route.self_stands_for)
         self._send_to_owners()
         if route.absent:
             for owner in route.absent:
-                shared.missed_by(owner)
+                self._missed_by(owner)
             self._send_to_fallbacks()
         if self.tally.won():
             self._answer()
         if not self.waiting:
             self.overdue()
-            del shared.pending[self.request_id]
+            del self.in_flight.pending[self.request_id]
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         """Count an acknowledgement; positions it excepts go on alone."""
         target = self.waiting.pop(connection, None)
         if target is None:
             return not self.waiting
-        shared = self.shared
-        link = shared.links.by_connection.get(connection)
+        link = self.cluster.links.by_connection.get(connection)
         if link is not None:
-            shared.links.succeeded(link, (shared.now_s - self._sent_at_s) * 1000)
+            self.cluster.links.succeeded(link, (self.turn.now_s - self._sent_at_s) * 1000)
         if len(message) > 4:
             self._overtake(message[4])
         exceptions = message[3] if len(message) > 3 else None
@@ -123,7 +133,7 @@ class WriteGroup:
             return True
         target = self.waiting.pop(connection, None)
         if target is not None:
-            self.shared.missed_by(target.stands_for)
+            self._missed_by(target.stands_for)
             if not self._stand_in(target):
                 self._hint(target)
         return self._finished()
@@ -131,9 +141,9 @@ class WriteGroup:
     def slow(self) -> None:
         """A replica is silent: hold it against the link and, if the level still needs it, ask a fallback as well."""
         for connection, target in list(self.waiting.items()):
-            link = self.shared.links.by_connection.get(connection)
+            link = self.cluster.links.by_connection.get(connection)
             if link is not None and link.connection == connection:
-                self.shared.links.failed(link, self.shared.now_s)
+                self.cluster.links.failed(link, self.turn.now_s)
             if not self.answered:
                 self._stand_in(target)
 
@@ -143,7 +153,6 @@ class WriteGroup:
             self._end(all_answered=not self.waiting)
 
     def _end(self, all_answered: bool) -> None:
-        shared = self.shared
         for solo in self._solos.values():
             solo._end(all_answered)
         for target in self.waiting.values():
@@ -159,13 +168,15 @@ class WriteGroup:
                 if position in self._solos:
                     continue
                 if all_answered and self._refusals:
-                    shared.fail(connection, message[1], _unconfirmed(self._refusals, counted, needed))
+                    self.turn.fail(connection, message[1], _unconfirmed(self._refusals, counted, needed))
                 else:
-                    shared.timed_out(connection, message[1], "write", counted, needed)
+                    self.turn.counters.timeouts += 1
+                    error = TimedOut(f"write timed out: {counted} of {needed} replicas answered")
+                    self.turn.fail(connection, message[1], error)
 
     def left_ms(self) -> int:
         """Return what is left of the time the client gave, at least 1."""
-        return max(1, self.timeout_ms - int((self.shared.now_s - self._sent_at_s) * 1000))
+        return max(1, self.timeout_ms - int((self.turn.now_s - self._sent_at_s) * 1000))
 
     def unanswered(self) -> list[tuple[int, bytes, bytes, tuple[ConnectionId, Message]]]:
         """Return (partition, key, record, reply) of the writes whose clients wait, and leave their answers to whoever
@@ -187,7 +198,7 @@ class WriteGroup:
     def refused(self, connection: ConnectionId) -> bool:
         """Send once more to a node whose table was newer or older than ours; if ours has changed by that, begin again
         with the present owners."""
-        if self._digest != self.shared.digest and not self.answered:
+        if self._digest != self.cluster.digest and not self.answered:
             if self.again is None or self.restarts >= _RESEND_LIMIT:
                 return False
             self.again(self)
@@ -203,12 +214,20 @@ class WriteGroup:
     def _send(
         self, connections: tuple[ConnectionId, ...], hint_for: NodeId | None, payload: list[bytes] | None = None
     ) -> None:
-        shared, payload = self.shared, payload or self.payload
-        message = (WRITE, self.request_id, shared.clock.last, shared.digest, self.timeout_ms, hint_for, payload)
-        shared.effects.shared.append((connections, message if self.rewrite is None else (*message, False, True)))
+        payload = payload or self.payload
+        message = (
+            WRITE,
+            self.request_id,
+            self.turn.clock.last,
+            self.cluster.digest,
+            self.timeout_ms,
+            hint_for,
+            payload,
+        )
+        self.turn.effects.shared.append((connections, message if self.rewrite is None else (*message, False, True)))
 
     def _send_to_owners(self) -> None:
-        waiting, links = self.waiting, self.shared.links
+        waiting, links = self.waiting, self.cluster.links
         if self.bulk:
             for target in self.route.others:
                 waiting[_connection(links.link(target.node_id), True)] = target
@@ -221,12 +240,12 @@ class WriteGroup:
     def _send_to_fallbacks(self) -> None:
         if self.level in (Level.STRICT_QUORUM, Level.ALL):
             return
-        self.shared.counters.sloppy_writes += len(self.replies)
+        self.turn.counters.sloppy_writes += len(self.replies)
         for target in self.route.fallbacks:
             self._ask(target)
 
     def _ask(self, target: Target) -> None:
-        connection = _connection(self.shared.links.link(target.node_id), self.bulk)
+        connection = _connection(self.cluster.links.link(target.node_id), self.bulk)
         self._used.add(target.node_id)
         self.waiting[connection] = target
         self._send((connection,), target.stands_for)
@@ -235,11 +254,10 @@ class WriteGroup:
         """Ask the next fallback to acknowledge for ``lost``'s owner; False if there is none or the level forbids it."""
         if self.answered or self.level in (Level.STRICT_QUORUM, Level.ALL) or not self.partitions:
             return False
-        shared = self.shared
         owners = self.route.owners
-        for node in shared.routes.placement.preference(self.partitions[0])[len(owners) :]:
-            taken = node in self._used or node == shared.node_id or node in self.route.owners
-            if not taken and shared.links.usable(node):
+        for node in self.cluster.routes.placement.preference(self.partitions[0])[len(owners) :]:
+            taken = node in self._used or node == self.cluster.node_id or node in self.route.owners
+            if not taken and self.cluster.links.usable(node):
                 self._ask(Target(node, 0, lost.stands_for))
                 return True
         return False
@@ -252,7 +270,7 @@ class WriteGroup:
 
     def _answer(self) -> None:
         self.answered = True
-        sends = self.shared.effects.sends
+        sends = self.turn.effects.sends
         replies = self.replies
         if self._solos:
             replies = [reply for position, reply in enumerate(replies) if position not in self._solos]
@@ -313,21 +331,22 @@ class WriteGroup:
         for position in positions:
             if not 0 <= position < len(self.partitions):
                 return False
-            record = self.shared.store.peek(self.partitions[position], payload[2 * position])
+            record = self.local.store.peek(self.partitions[position], payload[2 * position])
             if record is None or packed.is_partial(record):
                 return False
             payload[2 * position + 1] = packed.wire(record)
         if sum(map(len, payload)) > ANSWERS_LIMIT_BYTES:
             return False
         self._resends += 1
-        connection = _connection(self.shared.links.link(target.node_id), self.bulk)
+        connection = _connection(self.cluster.links.link(target.node_id), self.bulk)
         self.waiting[connection] = target
         self._send((connection,), None if target.stands_for == target.node_id else target.stands_for, payload)
         return True
 
     def _split(self, position: int) -> "WriteGroup":
         """Let one key go on alone, with the acknowledgements it has; its place in the group answers nobody."""
-        solo = WriteGroup(self.shared, self.route, self.level, self.timeout_ms, answered=self.answered)
+        solo = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, self.route, self.level, self.timeout_ms)
+        solo.answered = self.answered
         solo.payload = self.payload[2 * position : 2 * position + 2]
         solo.partitions = [self.partitions[position]]
         solo._refusals = dict(self._refusals)
@@ -340,25 +359,32 @@ class WriteGroup:
 
     def _hint(self, target: Target) -> None:
         """Keep the group's records for an owner that did not acknowledge, unless a fallback did for it."""
-        self.shared.missed_by(target.stands_for)
+        self._missed_by(target.stands_for)
         if target.stands_for not in self.tally.covered:
             for position in range(len(self.partitions)):
                 self._keep(position, target.stands_for)
+
+    def _missed_by(self, owner: NodeId) -> None:
+        """Record that a write did not reach an owner, and notify it of the first one."""
+        link = self.cluster.links.link(owner)
+        if link.asked_on and not link.missed_ms:
+            self.turn.effects.send(link.asked_on, (LAG_REPLY, 0, True))
+        link.missed_ms = self.turn.now_ms
 
     def _keep(self, position: int, owner: NodeId) -> None:
         """Keep one record for an owner; where there is no room for it, repair visits the partition first.
 
         It is as old as the write: after a standstill what has deleted or invalidated it may be forgotten by now.
         """
-        shared = self.shared
-        age_ms = int((shared.now_s - self._sent_at_s) * 1000)
+        turn = self.turn
+        age_ms = int((turn.now_s - self._sent_at_s) * 1000)
         key, record = self.payload[2 * position : 2 * position + 2]
         partition = self.partitions[position]
-        if shared.hints.add(owner, partition, key, record, shared.now_ms, counted=False, age_ms=age_ms):
-            shared.counters.hints_stored += 1
+        if self.local.hints.add(owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms):
+            turn.counters.hints_stored += 1
         else:
-            shared.counters.hints_refused += 1
-            shared.store.dirty.add(partition)
+            turn.counters.hints_refused += 1
+            self.local.store.dirty.add(partition)
 
     def _finished(self) -> bool:
         if self.waiting:

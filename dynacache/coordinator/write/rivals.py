@@ -6,7 +6,7 @@ A replica reports a rival with its acknowledgement, and the coordinator writes a
 """
 
 from dynacache.cluster.placement.partitions import fingerprint
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.versioning import kernel, packed
 from dynacache.versioning.context import Context, make_context, parse_context
 from dynacache.versioning.layout import decode
@@ -14,12 +14,12 @@ from dynacache.versioning.layout import decode
 __all__ = ["find_rival", "write_above"]
 
 
-def find_rival(shared: Shared, partition: int, key: bytes, record: bytes) -> bytes | None:
+def find_rival(local: LocalStore, partition: int, key: bytes, record: bytes) -> bytes | None:
     """Return the context that an arriving write must cover to win at this replica, or None if it wins already."""
     if record[1] == packed.MANY:
         return None
-    store, time = shared.store, packed.time_of(record)
-    latest = time + (shared.clock.max_skew_ms << 16)  # anything later was written afterwards, and wins rightly
+    store, time = local.store, packed.time_of(record)
+    latest = time + (local.turn.clock.max_skew_ms << 16)  # anything later was written afterwards, and wins rightly
     held = store.peek(partition, key)
     if held is None:
         loses = time < (store.superseded_before(partition, key) or 0) <= latest
@@ -32,13 +32,13 @@ def find_rival(shared: Shared, partition: int, key: bytes, record: bytes) -> byt
         if kernel.covers(ours, dot) or any(version.time > latest for version in missed):
             return None
         loses = any(_beats(version, write) for version in missed)
-    if loses or (store.left(key, record) is not record and shared.clock.last <= latest):
+    if loses or (store.left(key, record) is not record and local.turn.clock.last <= latest):
         return make_context(held, fingerprint(key))
     return None
 
 
 def write_above(
-    shared: Shared, key: bytes, held: bytes, written: bytes, rival: bytes, time: int
+    local: LocalStore, key: bytes, held: bytes, written: bytes, rival: bytes, time: int
 ) -> tuple[bytes, bytes] | None:
     """Repeat a write so that it supersedes ``rival``; return the records to keep and to replicate.
 
@@ -49,9 +49,9 @@ def write_above(
         return None
     seen = Context(kernel.join_context(decode(written).context, parse_context(rival, fingerprint(key)).clock), b"")
     if version.kind == kernel.TOMBSTONE:
-        return packed.delete(held, shared.issuer, time, shared.now_ms, seen, blind=True)
+        return packed.delete(held, local.issuer, time, local.turn.now_ms, seen, blind=True)
     fields = (version.expire_ms, version.flags, version.payload)
-    return packed.write(held, shared.issuer, time, *fields, shared.now_ms, seen, history_unknown=True)
+    return packed.write(held, local.issuer, time, *fields, local.turn.now_ms, seen, history_unknown=True)
 
 
 def _has_seen(record: bytes, held: bytes) -> bool:

@@ -95,16 +95,16 @@ class ExchangeGround:
     forest: Forest
     sync: SyncTimes
     pace: Pace
+    reconcile: Callable[[bytes], None] | None = None
+    """Brings a large collection together at all of its owners; None: it is sent whole."""
+    verify: Callable[[bytes], bool] | None = None
+    """Starts a read of all owners that fetches or evicts a key; returns False when busy."""
+    has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
+    """Tells whether we know of every invalidation that a peer knew of at some time since then."""
     owned: BitMap = attrs.field(factory=BitMap)
     peers: dict[NodeId, PeerView] = attrs.field(factory=dict)
     departing: BitMap = attrs.field(factory=BitMap)
     counters: ExchangeCounters = attrs.field(factory=ExchangeCounters)
-    reconcile: Callable[[bytes], None] | None = None
-    """Brings a large collection together at all of its owners; None: it is sent whole. The node's to set."""
-    verify: Callable[[bytes], bool] | None = None
-    """Starts a read of all owners that fetches or evicts a key; returns False when busy. Set by the node."""
-    has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
-    """Tells whether we know of every invalidation that a peer knew of at some time since then. The node's to set."""
 
     def follow(self, placement: Placement) -> None:
         """Take the owners of another placement: peers are all who share a partition with us."""

@@ -12,7 +12,7 @@ Why peers take turns: both learn of equality from either's question, so asking t
 but each must ask now and then, since only the asker repairs and settles.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 import attrs
 from pyroaring import BitMap
@@ -60,6 +60,10 @@ class Exchange:
     engine: ExchangeStore
     fresh: Fresh
     grace_ms: int
+    reconcile: Callable[[bytes], None] | None = None
+    verify: Callable[[bytes], bool] | None = None
+    has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
+    """See ``ExchangeGround`` for these three."""
     ground: ExchangeGround = attrs.field(init=False)
     runner: Runner = attrs.field(init=False)
     answers: ExchangeAnswers = attrs.field(init=False)
@@ -76,7 +80,9 @@ class Exchange:
         pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s)
         sync = SyncTimes.since(port.now_ms, placement.numbers_end, self.grace_ms)
         forest = Forest.of(placement)
-        self.ground = ExchangeGround(port, settings, self.engine, self.fresh, forest, sync, pace)
+        self.ground = ExchangeGround(
+            port, settings, self.engine, self.fresh, forest, sync, pace, self.reconcile, self.verify, self.has_heard
+        )
         self.runner = Runner(self.ground)
         self.answers = ExchangeAnswers(self.ground)
         self.ground.follow(placement)

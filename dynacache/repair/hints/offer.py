@@ -14,14 +14,17 @@ from typing import Protocol
 
 import attrs
 
-from dynacache.coordinator.ports import KeptHint
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import Tally
 from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
+from dynacache.repair.hints.store import Hint
 from dynacache.types import Level, NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import WHOLE_GROUP, WRITE
@@ -35,7 +38,7 @@ class OfferedHint:
 
     target: NodeId
     key: bytes
-    hint: KeptHint
+    hint: Hint
     record: bytes
 
 
@@ -48,10 +51,13 @@ class Offered(Protocol):
 
 
 @attrs.define(eq=False)
-class Offer:
+class Offer(Pending):
     """Hints on their way to the owners that one route names."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
     route: Route
     hints: list[OfferedHint]
     asker: Offered
@@ -63,21 +69,20 @@ class Offer:
 
     def start(self) -> None:
         """Send the records."""
-        shared = self.shared
         if self.route.is_owner:
             self._take_own()
-        timeout_ms = timeout_class_ms(shared.settings.write_timeout_ms)
-        request_id = shared.new_request(self, timeout_ms, timeout_ms)
+        timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
+        request_id = self.in_flight.add(self, timeout_ms)
         payload = [part for each in self.hints for part in (each.key, packed.wire(each.record))]
-        message = (WRITE, request_id, shared.clock.last, shared.digest, timeout_ms, None, payload)
+        message = (WRITE, request_id, self.turn.clock.last, self.cluster.digest, timeout_ms, None, payload)
         for target in self.route.others:
-            link = shared.links.link(target.node_id)
+            link = self.cluster.links.link(target.node_id)
             connection = link.bulk_connection or link.connection
             if connection:
                 self._waiting[connection] = target
-                shared.effects.send(connection, message)
+                self.turn.effects.send(connection, message)
         if not self._waiting:
-            del shared.pending[request_id]
+            del self.in_flight.pending[request_id]
             self.overdue()
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
@@ -97,9 +102,6 @@ class Offer:
         self._waiting.pop(connection, None)
         return self._finished()
 
-    def slow(self) -> None:
-        """Hints are patient."""
-
     def overdue(self) -> None:
         """No more answers will come: tell what was reached."""
         self._waiting.clear()
@@ -115,25 +117,20 @@ class Offer:
                     settled.add(target.node_id)
             self.asker.offered(each, tally.won(), position in self._lacking and settled >= owners)
 
-    def refused(self, connection: ConnectionId) -> bool:
-        """The member tables differed: the hints are offered again, to the owners of that time."""
-        return False
-
     def _take_own(self) -> None:
         """Merge the records into this node's own copy; one that has no room for them is left to repair."""
-        shared = self.shared
         left_out: set[int] = set() if self.route.counts_self else {WHOLE_GROUP}
         for position, each in enumerate(self.hints):
-            if shared.store.doubts(each.hint.partition, each.key, each.record):
+            if self.local.store.doubts(each.hint.partition, each.key, each.record):
                 continue
             try:
-                shared.merge(each.hint.partition, each.key, packed.strip_local(each.record))
+                self.local.merge(each.hint.partition, each.key, packed.strip_local(each.record))
             except DynacacheError as error:
                 if isinstance(error, NeedsWhole):
-                    self._lacking.setdefault(position, set()).add(shared.node_id)
-                shared.store.dirty.add(each.hint.partition)
+                    self._lacking.setdefault(position, set()).add(self.cluster.node_id)
+                self.local.store.dirty.add(each.hint.partition)
                 left_out.add(position)
-        self._taken.append((Target(shared.node_id, 0, shared.node_id), left_out))
+        self._taken.append((Target(self.cluster.node_id, 0, self.cluster.node_id), left_out))
 
     def _finished(self) -> bool:
         if self._waiting:

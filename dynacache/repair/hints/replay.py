@@ -23,14 +23,17 @@ from typing import Any
 import attrs
 
 from dynacache.config.hints import HintConfig
-from dynacache.coordinator.ports import HintsToReplay, KeptHint
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight, Pending
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import DynacacheError, NeedsWhole
 from dynacache.events import ConnectionId, Message
 from dynacache.repair.hints.offer import Offer, OfferedHint
+from dynacache.repair.hints.store import Hint, HintStore
 from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
@@ -52,7 +55,7 @@ _OFFERS_PER_LIFE = 10
 
 
 @attrs.define(eq=False)
-class _Delivery:
+class _Delivery(Pending):
     """One batch on its way to its target."""
 
     replay: "HintReplay"
@@ -74,9 +77,6 @@ class _Delivery:
         self.replay.ended(self)
         return True
 
-    def slow(self) -> None:
-        """Replay is patient."""
-
     def overdue(self) -> None:
         """No acknowledgement in time; the hints stay."""
         self.replay.ended(self)
@@ -91,9 +91,12 @@ class _Delivery:
 class HintReplay:
     """Drives the replay of a hint store."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    in_flight: InFlight
     settings: HintConfig
-    hints: HintsToReplay
+    hints: HintStore
     next_tick_s: float = 0.0
     _busy: dict[NodeId, _Delivery] = attrs.field(factory=dict)
     _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
@@ -107,19 +110,19 @@ class HintReplay:
 
     def tick(self) -> None:
         """Send what may be sent now."""
-        shared = self.shared
-        if shared.now_s < self.next_tick_s:
+        turn = self.turn
+        if turn.now_s < self.next_tick_s:
             return
-        self.next_tick_s = shared.now_s + _TICK_S
-        if shared.now_s >= self._check_again_s:
+        self.next_tick_s = turn.now_s + _TICK_S
+        if turn.now_s >= self._check_again_s:
             self._check_all()
             self._check_again_s = float("inf")
         self._check()
         for target in self.hints.targets():
-            if shared.links.usable(target) and self._due_s(target) <= shared.now_s:
+            if self.cluster.links.usable(target) and self._due_s(target) <= turn.now_s:
                 self._deliver(target)
         before_end_ms = int(self.settings.lifetime_ms * _OFFERED_SHARE)
-        for target, key, hint in self.hints.ending(shared.now_ms, before_end_ms, _OFFERS_PER_TICK):
+        for target, key, hint in self.hints.ending(turn.now_ms, before_end_ms, _OFFERS_PER_TICK):
             self._enqueue(target, key, hint)
         self._offer_due()
 
@@ -127,7 +130,7 @@ class HintReplay:
         """Look at every hint once more: owners have changed. And again when every write that began before has ended: it
         may leave a hint for one who was an owner then."""
         self._check_all()
-        self._check_again_s = self.shared.now_s + self.shared.settings.longest_timeout_ms / 1000
+        self._check_again_s = self.turn.now_s + self.in_flight.settings.longest_timeout_ms / 1000
 
     def _check_all(self) -> None:
         self._to_check = [(target, self.hints.keys(target)[::-1]) for target in self.hints.targets()]
@@ -140,9 +143,8 @@ class HintReplay:
     def offer_all(self) -> bool:
         """Drained: deliver without pause, and offer to all owners what waits for those that are away; it stays until
         enough of them hold it. True when nothing is left to do."""
-        shared = self.shared
         for target in self.hints.targets():
-            if shared.links.usable(target):
+            if self.cluster.links.usable(target):
                 self._deliver(target)
             else:
                 for key, hint in self.hints.batch(target, 1_000, 4 << 20):
@@ -156,21 +158,21 @@ class HintReplay:
             hint.counted for target in self.hints.targets() for _, hint in self.hints.batch(target, 1 << 30, 1 << 62)
         ]
         if left:
-            self.shared.counters.hints_lost += sum(left)
-            self.shared.note("hints.left", "warning", hints=len(left), counted=sum(left))
+            self.turn.counters.hints_lost += sum(left)
+            self.turn.note("hints.left", "warning", hints=len(left), counted=sum(left))
 
     def listing(self) -> list[dict[str, Any]]:
         """Return the hints of each target: count, bytes, age of the oldest (ms), and in how many seconds replay goes
         on (None while the target is away)."""
-        now_s = self.shared.now_s
+        now_s = self.turn.now_s
         return [
             {
                 **row,
                 "next_replay_s": max(0.0, self._due_s(row["target"]) - now_s)
-                if self.shared.links.usable(row["target"])
+                if self.cluster.links.usable(row["target"])
                 else None,
             }
-            for row in self.hints.summary(self.shared.now_ms)
+            for row in self.hints.summary(self.turn.now_ms)
         ]
 
     def delivered(self, delivery: _Delivery, refused: Mapping[int, int]) -> None:
@@ -183,14 +185,14 @@ class HintReplay:
         for position, (key, record) in enumerate(delivery.hints):
             size_bytes += len(record)
             if position not in refused and WHOLE_GROUP not in refused:
-                self.shared.counters.hints_delivered += 1
+                self.turn.counters.hints_delivered += 1
                 self.hints.delivered(delivery.target, key, record)
             elif refused.get(position) == NeedsWhole.code:
                 hint = self.hints.get(delivery.target, key)
                 if hint is not None:
                     self._enqueue(delivery.target, key, hint, _SETTLINGS_BEFORE_OFFER * self.settings.settle_s)
         pause_s = size_bytes / self.settings.replay_bytes_per_s
-        self._not_before_s[delivery.target] = self.shared.now_s + (1.0 if refused else pause_s)
+        self._not_before_s[delivery.target] = self.turn.now_s + (1.0 if refused else pause_s)
         self.ended(delivery)
 
     def ended(self, delivery: _Delivery) -> None:
@@ -206,7 +208,7 @@ class HintReplay:
             return
         current.queued = False
         if reached and self.hints.delivered(hint.target, hint.key, hint.record):
-            self.shared.counters.hints_offered += 1
+            self.turn.counters.hints_offered += 1
         elif (self._is_stopping and not reached) or (baseless and current.record == hint.record):
             self._end_unheld(hint.target, hint.key, current)
         else:
@@ -214,13 +216,12 @@ class HintReplay:
             self._enqueue(hint.target, hint.key, current, 0.0 if reached else pause_s)
 
     def _due_s(self, target: NodeId) -> float:
-        settled_s = self.shared.links.link(target).connected_at_s + self.settings.settle_s
+        settled_s = self.cluster.links.link(target).connected_at_s + self.settings.settle_s
         return max(settled_s, self._not_before_s.get(target, 0.0))
 
     def _deliver(self, target: NodeId) -> None:
         if target in self._busy:
             return
-        shared = self.shared
         batch = [
             (key, hint)
             for key, hint in self.hints.batch(target, self.settings.replay_batch_count, 256 * 1024)
@@ -228,50 +229,47 @@ class HintReplay:
         ]
         if not batch:
             return
-        link = shared.links.link(target)
+        link = self.cluster.links.link(target)
         connection = link.bulk_connection or link.connection
         delivery = _Delivery(self, target, connection, [(key, hint.record) for key, hint in batch])
         self._busy[target] = delivery
-        timeout_ms = timeout_class_ms(shared.settings.write_timeout_ms)
-        request_id = shared.new_request(delivery, timeout_ms, timeout_ms)
+        timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
+        request_id = self.in_flight.add(delivery, timeout_ms)
         payload = [part for key, hint in batch for part in (key, packed.wire(hint.record))]
-        message = (WRITE, request_id, shared.clock.last, shared.digest, timeout_ms, None, payload)
-        shared.effects.send(connection, message)
+        message = (WRITE, request_id, self.turn.clock.last, self.cluster.digest, timeout_ms, None, payload)
+        self.turn.effects.send(connection, message)
 
-    def _is_wanted(self, target: NodeId, key: bytes, hint: KeptHint) -> bool:
+    def _is_wanted(self, target: NodeId, key: bytes, hint: Hint) -> bool:
         """Tell whether a hint is to be sent to its target; otherwise it ends here, or is offered to all owners."""
-        shared = self.shared
-        if shared.now_ms >= hint.stored_ms + self.settings.lifetime_ms:
+        if self.turn.now_ms >= hint.stored_ms + self.settings.lifetime_ms:
             self._end_unheld(target, key, hint)
-        elif target not in shared.routes.placement.write_owners(hint.partition):
+        elif target not in self.cluster.routes.placement.write_owners(hint.partition):
             self._enqueue(target, key, hint)
         else:
-            return not self._is_spent(target, key, hint, shared.routes.route(hint.partition))
+            return not self._is_spent(target, key, hint, self.cluster.routes.route(hint.partition))
         return False
 
-    def _is_spent(self, target: NodeId, key: bytes, hint: KeptHint, route: Route) -> bool:
+    def _is_spent(self, target: NodeId, key: bytes, hint: Hint, route: Route) -> bool:
         """End a hint that nobody needs any more: its value has expired, or this owner knows its successor."""
-        shared = self.shared
-        if packed.clean(hint.record, shared.now_ms) is None:
-            shared.counters.hints_expired += 1
-        elif route.complete and shared.not_superseded(hint.partition, key, hint.record) is None:
-            shared.counters.hints_superseded += 1
+        if packed.clean(hint.record, self.turn.now_ms) is None:
+            self.turn.counters.hints_expired += 1
+        elif route.complete and self.local.not_superseded(hint.partition, key, hint.record) is None:
+            self.turn.counters.hints_superseded += 1
         else:
             return False
         self.hints.remove(target, key)
         return True
 
-    def _end_unheld(self, target: NodeId, key: bytes, hint: KeptHint) -> None:
+    def _end_unheld(self, target: NodeId, key: bytes, hint: Hint) -> None:
         """End a hint whose time is over, and which too few owners are known to hold."""
-        shared = self.shared
         self.hints.remove(target, key)
-        if shared.routes.route(hint.partition).is_owner:
-            shared.store.dirty.add(hint.partition)
+        if self.cluster.routes.route(hint.partition).is_owner:
+            self.local.store.dirty.add(hint.partition)
         if hint.counted:
-            shared.counters.hints_lost += 1
-            shared.note("hint.lost", "warning", target=target, partition=hint.partition)
+            self.turn.counters.hints_lost += 1
+            self.turn.note("hint.lost", "warning", target=target, partition=hint.partition)
         else:
-            shared.counters.hints_expired += 1
+            self.turn.counters.hints_expired += 1
 
     def _check(self) -> None:
         """After a change of owners: queue hints whose target owns their key no longer, and take those of keys that
@@ -288,37 +286,35 @@ class HintReplay:
             if not keys:
                 self._to_check.pop()
 
-    def _check_one(self, target: NodeId, key: bytes, hint: KeptHint) -> None:
-        shared = self.shared
-        owners = shared.routes.placement.write_owners(hint.partition)
+    def _check_one(self, target: NodeId, key: bytes, hint: Hint) -> None:
+        owners = self.cluster.routes.placement.write_owners(hint.partition)
         if target not in owners:
             self._enqueue(target, key, hint)
-        elif shared.node_id in owners and not shared.store.doubts(hint.partition, key, hint.record):
+        elif self.cluster.node_id in owners and not self.local.store.doubts(hint.partition, key, hint.record):
             try:
-                shared.merge(hint.partition, key, packed.strip_local(hint.record))
+                self.local.merge(hint.partition, key, packed.strip_local(hint.record))
             except DynacacheError:
-                shared.store.dirty.add(hint.partition)
+                self.local.store.dirty.add(hint.partition)
 
-    def _enqueue(self, target: NodeId, key: bytes, hint: KeptHint, pause_s: float = 0.0) -> None:
+    def _enqueue(self, target: NodeId, key: bytes, hint: Hint, pause_s: float = 0.0) -> None:
         """Have a hint offered to all owners."""
         if not hint.queued:
             hint.queued = True
-            self._queue.append((self.shared.now_s + pause_s, target, key))
+            self._queue.append((self.turn.now_s + pause_s, target, key))
 
     def _offer_due(self) -> None:
         """Offer hints that are due, those of one route together."""
-        shared = self.shared
         by_route: dict[Route, list[OfferedHint]] = {}
         for _ in range(min(_OFFERS_PER_TICK, len(self._queue))):
             due_s, target, key = self._queue.popleft()
             hint = self.hints.get(target, key)
             if hint is None or not hint.queued:
                 continue
-            if due_s > shared.now_s and not self._is_stopping:
+            if due_s > self.turn.now_s and not self._is_stopping:
                 self._queue.append((due_s, target, key))
                 continue
-            route = shared.routes.route(hint.partition)
-            if shared.now_ms >= hint.stored_ms + self.settings.lifetime_ms:
+            route = self.cluster.routes.route(hint.partition)
+            if self.turn.now_ms >= hint.stored_ms + self.settings.lifetime_ms:
                 self._end_unheld(target, key, hint)
             elif not self._is_spent(target, key, hint, route):
                 by_route.setdefault(route, []).append(OfferedHint(target, key, hint, hint.record))
@@ -327,4 +323,4 @@ class HintReplay:
     def _start(self, by_route: dict[Route, list[OfferedHint]]) -> None:
         self._offers += sum(map(len, by_route.values()))
         for route, hints in by_route.items():
-            Offer(self.shared, route, hints, self).start()
+            Offer(self.turn, self.cluster, self.local, self.in_flight, route, hints, self).start()

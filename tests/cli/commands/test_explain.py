@@ -87,7 +87,7 @@ def test_what_went_without_a_trace_is_told(command, cores):
     write(cores, ttl_ms=1_000)
     cores.pause(4.0)
     for node in cores.cluster.nodes.values():
-        node.engine.collect(node.shared.now_ms)
+        node.engine.collect(node.turn.now_ms)
     answer = command("explain key").result
     assert {each[2] for each in answer.tables[0].rows} == {"none (expired)"}
     assert answer.record["verdict"].startswith("now: expired, according to n")

@@ -34,7 +34,7 @@ class Cores(Typed[AtOnce]):
         reply = self.cluster.ask(next(self._names), message, 0.1)
         call.reply = reply
         assert not call.failed, reply
-        return call.result(self.cluster.nodes["n1"].shared.now_ms)
+        return call.result(self.cluster.nodes["n1"].turn.now_ms)
 
     def close(self) -> None:
         """Do nothing."""

@@ -209,7 +209,7 @@ def test_of_two_that_join_at_once_one_makes_way_and_both_come_in() -> None:
     for name in ("n4", "n5"):
         ring = cluster.nodes[name].ring
         ring._put(attrs.evolve(ring._own, state=S.JOINING, version=2))  # before they could hear of each other
-        cluster.perform(name, cluster.nodes[name].shared.effects)
+        cluster.perform(name, cluster.nodes[name].turn.effects)
     cluster.run(0.5)
     assert [cluster.nodes[name].ring.steps_back for name in ("n4", "n5")] == [0, 1]
     load.run(30.0, by=("n1", "n2", "n3"))

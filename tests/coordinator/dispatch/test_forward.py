@@ -80,7 +80,7 @@ def test_without_any_owner_a_fallback_coordinates() -> None:
 def test_requests_are_not_passed_in_circles() -> None:
     cluster = FakeCluster(5)
     outsider = cluster.nodes[_outsider(cluster)]
-    hops = outsider.shared.settings.forward_hops
+    hops = outsider.config.coordination.forward_hops
     with pytest.raises(NotReady, match="forwarded 2 times"):
         outsider.forwarder.forward(1, [GET, 1, KEY, Level.QUORUM], 100, hops)
 
@@ -109,13 +109,13 @@ def test_a_request_refused_for_a_stale_table_is_sent_again_and_answered_once(ope
     cluster = FakeCluster(5)
     outsider = _outsider(cluster)
     node = cluster.nodes[outsider]
-    right = node.shared.digest
-    node.shared.digest = 1
+    right = node.cluster.digest
+    node.cluster.digest = 1
     cluster.ask(outsider, list(operation), 0.0005)
-    node.shared.digest = right
+    node.cluster.digest = right
     cluster.run(3.0)
     assert [reply[0] in (NUMBER, DONE, MISS) for reply in cluster.replies[max(cluster.replies)]] == [True]
-    assert node.shared.pending == {}
+    assert node.in_flight.pending == {}
 
 
 @pytest.mark.parametrize("operation", [[INCREMENT, KEY, 1, Level.QUORUM], [GET, KEY, Level.QUORUM]])
@@ -123,10 +123,10 @@ def test_a_table_that_never_agrees_ends_in_one_answer(operation: list[object]) -
     cluster = FakeCluster(5)
     outsider = _outsider(cluster)
     node = cluster.nodes[outsider]
-    node.shared.digest = 1
+    node.cluster.digest = 1
     cluster.ask(outsider, list(operation), 3.0)
     assert [reply[0] for reply in cluster.replies[max(cluster.replies)]] == [ERROR]
-    assert node.shared.pending == {}
+    assert node.in_flight.pending == {}
 
 
 def test_a_write_that_may_have_been_applied_is_never_called_refused() -> None:
@@ -140,7 +140,7 @@ def test_a_write_that_may_have_been_applied_is_never_called_refused() -> None:
         cluster.ask(outsider, message, 0.01)
         for owner in owners[1:]:
             if refuse:
-                cluster.nodes[owner].gate.stopping = True
+                cluster.nodes[owner].cluster.is_stopping = True
             else:
                 cluster.cut_link(outsider, owner)
         cluster.cut_link(outsider, owners[0])
@@ -153,12 +153,12 @@ def test_an_owner_that_serves_nobody_is_passed_over() -> None:
     cluster = FakeCluster(5)
     outsider = _outsider(cluster)
     first = cluster.owners(KEY)[0]
-    cluster.nodes[first].gate.stop()
+    cluster.nodes[first].cluster.is_stopping = True
     assert cluster.ask(outsider, [INCREMENT, KEY, 2, Level.QUORUM])[0] == NUMBER
     for owner in cluster.owners(KEY)[1:]:
-        cluster.nodes[owner].gate.stop()
+        cluster.nodes[owner].cluster.is_stopping = True
     for fallback in cluster.nodes:
-        cluster.nodes[fallback].gate.stop()
-    cluster.nodes[outsider].gate.resume()
+        cluster.nodes[fallback].cluster.is_stopping = True
+    cluster.nodes[outsider].cluster.is_stopping = False
     reply = cluster.ask(outsider, [INCREMENT, KEY, 2, Level.QUORUM])
     assert (reply[0], reply[2]) == (ERROR, NotReady.code), "with nobody else to ask, the refusal is passed on"

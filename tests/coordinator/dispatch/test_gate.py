@@ -5,7 +5,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dynacache.errors import InvalidRequest, LevelNotAvailable, NotReady
+from dynacache.errors import ClockUnsafe, InvalidRequest, LevelNotAvailable, NotReady
 from dynacache.events import Close
 from dynacache.types import Level
 from dynacache.wire.messages import (
@@ -68,23 +68,23 @@ def test_a_retried_set_reuses_its_version() -> None:
 
 def test_a_stopping_node_refuses_definitely() -> None:
     cluster = FakeCluster(3)
-    cluster.nodes["n1"].gate.stop()
+    cluster.nodes["n1"].cluster.is_stopping = True
     for message in ([GET, b"key", Level.ONE], [SET, b"key", RAW, b"value"]):
         reply = cluster.ask("n1", message)
         assert (reply[0], reply[2]) == (ERROR, NotReady.code)
     assert cluster.holders(b"key") == []
 
 
-def test_what_was_stopped_may_go_on_unless_its_clock_is_in_doubt() -> None:
+def test_an_undrained_node_serves_again_unless_its_clock_is_in_doubt() -> None:
     cluster = FakeCluster(3)
-    gate = cluster.nodes["n1"].gate
-    gate.stop()
-    gate.resume()
+    node = cluster.nodes["n1"]
+    node.closing.drain(True)
+    node.closing.drain(False)
     assert cluster.ask("n1", [SET, b"key", RAW, b"value"])[0] == DONE
-    gate.stop()
-    cluster.nodes["n1"].shared.clock_safe = False
-    gate.resume()
-    assert (gate.stopping, gate.closed) == (False, True)
+    node.closing.drain(True)
+    node.turn.clock_safe = False
+    node.closing.drain(False)
+    assert cluster.ask("n1", [SET, b"key", RAW, b"value"], 0.0)[::2] == [ERROR, ClockUnsafe.code]
 
 
 def test_an_order_is_taken_from_clients_and_never_from_a_forward() -> None:
@@ -92,7 +92,7 @@ def test_an_order_is_taken_from_clients_and_never_from_a_forward() -> None:
     assert cluster.ask("n1", [COMMAND, "repair"])[0] == REPORTED
     node = cluster.nodes["n1"]
     node.gate.serve(-1, [[COMMAND, 1, "repair"]], 1)
-    ((_, _, code, _),) = node.shared.effects.sends[-1]
+    ((_, _, code, _),) = node.turn.effects.sends[-1]
     assert code == InvalidRequest.code
 
 

@@ -56,7 +56,7 @@ def test_pipelines_match_a_sequential_model_at_any_node(size, drained):
         got = [[reply[0], *reply[2:]][: len(start)] for reply, start in zip(replies, expected, strict=True)]
         assert got == list(expected)
     for node in cluster.nodes.values():
-        assert (node.shared.key_order.lanes, node.shared.key_order.queued_bytes) == ({}, 0)
+        assert (node.key_order.lanes, node.key_order.queued_bytes) == ({}, 0)
 
 
 @pytest.mark.parametrize("first_owner", ["up", "drained", "killed", "restarted"])
@@ -96,7 +96,7 @@ def test_a_request_that_timed_out_in_the_queue_is_not_run():
 def test_queues_are_bounded_and_dropped_with_their_connection():
     cluster = FakeCluster()
     name = cluster.owners(b"k")[0]
-    order = cluster.nodes[name].shared.key_order
+    order = cluster.nodes[name].key_order
     order.limit_bytes = 500
     replies = cluster.ask_many(name, [append(b"k") for _ in range(3)], 0)
     assert [reply and reply[2] for reply in replies] == [None, None, Overloaded.code]

@@ -21,7 +21,7 @@ def _asked(count: int) -> tuple[FakeCluster, list[int]]:
 
 
 def _waiting(cluster: FakeCluster) -> ReadBatch:
-    (batch,) = cluster.nodes["n1"].shared.pending.values()
+    (batch,) = cluster.nodes["n1"].in_flight.pending.values()
     assert isinstance(batch, ReadBatch)
     return batch
 
@@ -29,7 +29,7 @@ def _waiting(cluster: FakeCluster) -> ReadBatch:
 def test_answers_of_the_wrong_number_count_as_none() -> None:
     cluster, rids = _asked(3)
     node = cluster.nodes["n1"]
-    (request_id,) = node.shared.pending
+    (request_id,) = node.in_flight.pending
     connection = _waiting(cluster).target.connection
     node.handle(cluster.instant("n1"), [(connection, [[READ_REPLY, request_id, 0, [True]]])])
     assert node.counters.malformed_messages == 1
@@ -51,7 +51,7 @@ def test_items_end_at_the_deadline() -> None:
     cluster, rids = _asked(2)
     cluster.run(1.5)
     assert all(len(cluster.replies[rid]) == 1 for rid in rids)
-    assert cluster.nodes["n1"].shared.pending == {}
+    assert cluster.nodes["n1"].in_flight.pending == {}
 
 
 def test_a_late_answer_changes_nothing() -> None:

@@ -202,7 +202,7 @@ def _stale(cluster: FakeCluster, *names: str) -> None:
     for name in names:
         cluster.nodes[name].engine.stale.update(range(1024))
     for node in cluster.nodes.values():
-        node.shared.stale_after_ms = 2_000
+        node.local.stale_after_ms = 2_000
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL])
@@ -252,14 +252,14 @@ def test_misses_are_remembered_with_who_answered_what() -> None:
     cluster = FakeCluster(3)
     node = cluster.nodes["n1"]
     cluster.ask("n1", [GET, b"nothing", Level.QUORUM])
-    told = node.shared.misses.last(b"nothing")
+    told = node.turn.misses.last(b"nothing")
     assert told is not None
     assert told["reason"] == "never_written"
     assert sorted(told["answers"].values()) == ["absent", "absent"]
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.ask("n1", [DELETE, b"key", Level.ALL])
     cluster.ask("n1", [GET, b"key", Level.ALL])
-    told = node.shared.misses.last(b"key")
+    told = node.turn.misses.last(b"key")
     assert told is not None
     assert (told["reason"], told["level"]) == ("deleted", "all")
     assert set(told["answers"].values()) == {"deleted or expired"}
@@ -367,7 +367,7 @@ def test_an_answer_that_comes_during_a_blocking_repair_does_not_change_the_reply
     node = cluster.nodes["n1"]
     cluster.paused = {"n2", "n3"}
     cluster.ask("n1", [GET, b"key", Level.STRICT_QUORUM, 1_000, FLAG_METADATA], 0.0)
-    (batch,) = [each for each in node.shared.pending.values() if isinstance(each, ReadBatch)]
+    (batch,) = [each for each in node.in_flight.pending.values() if isinstance(each, ReadBatch)]
     (operation,) = batch.items
     assert isinstance(operation, ReadOperation)
     operation.repairing = True
@@ -376,4 +376,4 @@ def test_an_answer_that_comes_during_a_blocking_repair_does_not_change_the_reply
     assert operation.merged == before
     assert not operation.done
     operation.repaired(True)
-    assert cluster.nodes["n1"].shared.effects.sends, "the repair's end answers"
+    assert cluster.nodes["n1"].turn.effects.sends, "the repair's end answers"

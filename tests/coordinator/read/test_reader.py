@@ -131,11 +131,11 @@ def test_a_node_whom_nobody_can_help_tells_of_a_miss_what_an_operation_would(lev
     cluster.run(5.0)
     cluster.ask("n1", [SET, b"evicted", RAW, b"", Level.ONE])
     node.engine.set_limit(node.engine.usage().total_bytes - 1)
-    node.engine.collect(node.shared.now_ms)
+    node.engine.collect(node.turn.now_ms)
     reasons = []
     for key in (b"nothing", b"deleted", b"expired", b"evicted"):
-        plain, told = cluster.ask("n1", [GET, key, level]), node.shared.misses.last(key)
-        flagged, told_by_operation = cluster.ask("n1", [GET, key, level, 0, 2]), node.shared.misses.last(key)
+        plain, told = cluster.ask("n1", [GET, key, level]), node.turn.misses.last(key)
+        flagged, told_by_operation = cluster.ask("n1", [GET, key, level, 0, 2]), node.turn.misses.last(key)
         assert plain[0] == flagged[0] == MISS
         assert plain[2] == flagged[2]
         assert told is not None
@@ -143,4 +143,4 @@ def test_a_node_whom_nobody_can_help_tells_of_a_miss_what_an_operation_would(lev
         assert told | {"at_ms": 0} == told_by_operation | {"at_ms": 0}
         reasons.append(plain[2])
     assert reasons == [MissReason.NEVER_WRITTEN, MissReason.DELETED, MissReason.EXPIRED, MissReason.EVICTED]
-    assert node.shared.counters.misses == 8
+    assert node.turn.counters.misses == 8

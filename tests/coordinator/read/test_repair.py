@@ -88,9 +88,11 @@ def test_of_a_large_collection_an_owner_gets_what_it_lacks_and_a_stand_in_all(st
     after = cluster.record("n1", b"key")
     assert before is not None
     assert after is not None
-    shared = cluster.nodes["n1"].shared
-    RepairGroup(shared, 0, b"key", after, [Target("n2", 0, stands_for)], 500, held={"n2": before}).start()
-    (sent,) = [each for messages in shared.effects.sends.values() for each in messages if each[0] == WRITE]
+    node = cluster.nodes["n1"]
+    RepairGroup(
+        node.turn, node.cluster, node.in_flight, b"key", after, [Target("n2", 0, stands_for)], 500, held={"n2": before}
+    ).start()
+    (sent,) = [each for messages in node.turn.effects.sends.values() for each in messages if each[0] == WRITE]
     assert packed.is_partial(sent[6][1]) is (stands_for == "n2")
 
 

@@ -321,7 +321,7 @@ def test_a_costly_pattern_is_matched_against_few_keys_in_a_turn(monkeypatch):
     pattern, turns = b"*" + b"[^x]" * 250 + b"7*", []
 
     def matches(key):
-        turns.append(cluster.nodes["n1"].shared.effects)
+        turns.append(cluster.nodes["n1"].turn.effects)
         return compile_pattern(pattern)(key)
 
     monkeypatch.setattr("dynacache.coordinator.read.scan.compile_pattern", lambda _: matches)

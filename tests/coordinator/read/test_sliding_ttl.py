@@ -40,8 +40,8 @@ def set_sliding(cluster: FakeCluster, value: bytes = b"v", ttl_ms: int = TTL_MS,
 
 def settings_of_default(cluster: FakeCluster, **options: object) -> None:
     for node in cluster.nodes.values():
-        namespaces = node.shared.namespaces
-        namespaces.catalogue.merge(*namespaces.change("", options, None, node.shared.clock.last))
+        namespaces = node.namespaces
+        namespaces.catalogue.merge(*namespaces.change("", options, None, node.turn.clock.last))
 
 
 def get(cluster: FakeCluster, level: int = Level.ONE, flags: int = 0) -> list[object]:
@@ -160,7 +160,7 @@ def test_what_was_deleted_meanwhile_does_not_come_back() -> None:
     assert stale is not None
     cluster.ask("n1", [DELETE, KEY, Level.ALL])
     # A read that met the value before the delete came.
-    cluster.nodes[name].shared.sliding[KEY] = stale
+    cluster.nodes[name].turn.sliding[KEY] = stale
     cluster.ask(name, [GET, b"other"])
     assert slid(cluster) == 0
     assert get(cluster, Level.ALL)[0] == MISS
@@ -198,7 +198,7 @@ def test_a_newer_value_is_not_given_the_life_of_an_older_one() -> None:
     assert stale is not None
     cluster.ask("n1", [SET, KEY, PAYLOAD_RAW, b"new", Level.ALL, 0, 2_000])
     before = ends_ms(cluster)
-    cluster.nodes[name].shared.sliding[KEY] = stale
+    cluster.nodes[name].turn.sliding[KEY] = stale
     cluster.ask(name, [GET, b"other"])
     assert ends_ms(cluster) == before
 
@@ -264,4 +264,4 @@ def test_a_namespace_makes_what_is_written_in_it_slide_up_to_its_maximum() -> No
     cluster.run(2 * TTL_MS / 1000 - 2)
     assert get(cluster)[0] == VALUE
     (end_ms,) = ends_ms(cluster)
-    assert end_ms - cluster.nodes["n1"].shared.now_ms <= 3_000
+    assert end_ms - cluster.nodes["n1"].turn.now_ms <= 3_000

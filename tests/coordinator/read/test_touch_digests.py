@@ -56,7 +56,7 @@ def test_what_one_replica_reads_is_used_at_the_others() -> None:
     before = {name: sum(uses(cluster, name, key) for key in keys) for name in cluster.nodes}
     for _ in range(8):
         for key in keys:
-            partition = key_hash(key) >> cluster.nodes["n1"].shared.partition_shift
+            partition = key_hash(key) >> cluster.nodes["n1"].cluster.partition_shift
             assert cluster.nodes["n1"].engine.get(partition, key, 0) is not None
     cluster.run(INTERVAL_S + 1.0)
     for name in ("n2", "n3"):
@@ -97,8 +97,8 @@ def test_replicas_that_are_not_read_keep_hot_keys_however_fast_others_come(polic
 
 def digests_of(cluster: FakeCluster) -> tuple[TouchDigests, FakeStore]:
     node, store = cluster.nodes["n1"], FakeStore()
-    digests = TouchDigests(node.shared, store, lambda: node.members.placement)
-    node.shared.effects.sends.clear()
+    digests = TouchDigests(node.turn, node.cluster, store)
+    node.turn.effects.sends.clear()
     return digests, store
 
 
@@ -108,7 +108,7 @@ def hashes_in(packed: bytes) -> list[int]:
 
 def sent_by(cluster: FakeCluster) -> list[Any]:
     """Take the digests that the node has sent since the last call."""
-    sends = cluster.nodes["n1"].shared.effects.sends
+    sends = cluster.nodes["n1"].turn.effects.sends
     messages = [message for sent in sends.values() for message in sent if message[0] == TOUCHED]
     sends.clear()
     return messages
@@ -118,36 +118,36 @@ def test_a_digest_names_groups_and_goes_to_owners_alone() -> None:
     cluster = FakeCluster(3)
     cluster.run(3.0)
     digests, store = digests_of(cluster)
-    shared = cluster.nodes["n1"].shared
-    store.reads = [(b"", deque([5, 3, 5])), (b"\x00\x01a", deque([7 << shared.partition_shift]))]
+    turn = cluster.nodes["n1"].turn
+    store.reads = [(b"", deque([5, 3, 5])), (b"\x00\x01a", deque([7 << digests.cluster.partition_shift]))]
     digests.tick()
     assert store.reads, "not before its time"
-    shared.now_s += INTERVAL_S
+    turn.now_s += INTERVAL_S
     digests.tick()
     messages = sent_by(cluster)
     assert len(messages) == 2
     for message in messages:
-        assert message[1:4] == (0, shared.clock.last, shared.digest)
+        assert message[1:4] == (0, turn.clock.last, digests.cluster.digest)
         first, hashes, second, others = message[4]
         assert (first, second) == (b"", b"\x00\x01a")
         assert hashes_in(hashes) == [5, 3]
-        assert hashes_in(others) == [7 << shared.partition_shift]
+        assert hashes_in(others) == [7 << digests.cluster.partition_shift]
     digests._touched(1, "n2", messages[0])
-    assert store.touched == [(b"", [5, 3]), (b"\x00\x01a", [7 << shared.partition_shift])]
+    assert store.touched == [(b"", [5, 3]), (b"\x00\x01a", [7 << digests.cluster.partition_shift])]
 
 
 def test_digests_follow_the_pace_of_evictions() -> None:
     cluster = FakeCluster(3)
     cluster.run(3.0)
     digests, store = digests_of(cluster)
-    shared = cluster.nodes["n1"].shared
+    turn = cluster.nodes["n1"].turn
 
     def sent_in(seconds: int, turnovers_a_second: float) -> int:
         """Let reads and evictions go on, and housekeeping run as often as it must; return how many digests left."""
-        sent, end_s = 0, shared.now_s + seconds
-        while shared.now_s < end_s:
-            pause_s = min(0.5, max(0.05, digests.next_due_s() - shared.now_s))
-            shared.now_s += pause_s
+        sent, end_s = 0, turn.now_s + seconds
+        while turn.now_s < end_s:
+            pause_s = min(0.5, max(0.05, digests.next_due_s() - turn.now_s))
+            turn.now_s += pause_s
             store.turnovers += turnovers_a_second * pause_s
             store.reads = [(b"", deque([5]))]
             digests.tick()
@@ -169,14 +169,14 @@ def test_what_was_read_much_is_told_in_slices() -> None:
     cluster = FakeCluster(3)
     cluster.run(3.0)
     digests, store = digests_of(cluster)
-    shared = cluster.nodes["n1"].shared
+    turn = cluster.nodes["n1"].turn
     counts = (DIGEST_LIMIT_COUNT + 10, 20, DIGEST_LIMIT_COUNT)
     store.reads = [(b"%d" % group, deque(range(count))) for group, count in enumerate(counts)]
-    shared.now_s += INTERVAL_S
+    turn.now_s += INTERVAL_S
     told: dict[bytes, list[int]] = {}
     for left in (True, True, False):
         digests.tick()
-        assert (digests.next_due_s() == shared.now_s) is left, "the rest is told as soon as may be"
+        assert (digests.next_due_s() == turn.now_s) is left, "the rest is told as soon as may be"
         fields = sent_by(cluster)[0][4]
         hashes = {prefix: hashes_in(packed) for prefix, packed in zip(fields[::2], fields[1::2], strict=True)}
         assert sum(map(len, hashes.values())) <= DIGEST_LIMIT_COUNT

@@ -66,7 +66,7 @@ def test_nothing_is_pruned_while_a_member_speaks_protocol_1():
     cluster = FakeCluster(3, pinned=True)
     for _ in range(30):
         for node in cluster.nodes.values():
-            node.shared.cluster_version = 1
+            node.cluster.version = 1
         evict(cluster)
         ask(cluster, INCREMENT, b"k", 1)
     assert longest_clock(cluster, b"k") == 30

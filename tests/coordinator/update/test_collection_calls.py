@@ -90,7 +90,7 @@ def test_what_a_stale_copy_keeps_is_read_where_nobody_has_the_rest() -> None:
     cluster = FakeCluster(3, repair=False)
     call(cluster, "n1", "set.add", [b"old"], level=Level.ALL)
     cluster.run(2.0)
-    young_ms = cluster.nodes["n1"].shared.now_ms
+    young_ms = cluster.nodes["n1"].turn.now_ms
     call(cluster, "n1", "set.add", [b"young"], level=Level.ALL)
     partition = cluster.partition(KEY)
     cluster.nodes["n1"].engine.discard_older(partition, young_ms)

@@ -131,14 +131,16 @@ def test_a_token_grows_old_and_is_bound_to_its_key() -> None:
 
 def test_a_token_of_the_future_is_refused() -> None:
     cluster = FakeCluster(1, copies=1)
-    shared = cluster.nodes["n1"].shared
-    token = fill_token(shared, b"k", None)
-    read = parse_fill(shared, b"k", token)
-    assert may_fill(shared, 0, b"k", read, (), None, 0)
-    assert not may_fill(shared, 0, b"k", read, (), None, read.time), "something newer was evicted elsewhere"
-    shared.clock.last -= 10_000 << 16
+    node = cluster.nodes["n1"]
+    token = fill_token(node.turn, b"k", None)
+    read = parse_fill(node.turn, b"k", token)
+    assert may_fill(node.local, node.fill_limits, 0, b"k", read, (), None, 0)
+    assert not may_fill(node.local, node.fill_limits, 0, b"k", read, (), None, read.time), (
+        "something newer was evicted elsewhere"
+    )
+    node.turn.clock.last -= 10_000 << 16
     with pytest.raises(InvalidContext, match="ahead"):
-        parse_fill(shared, b"k", token)
+        parse_fill(node.turn, b"k", token)
 
 
 def test_an_invalidated_value_is_a_miss_for_that_reason() -> None:

@@ -44,7 +44,7 @@ def test_the_client_is_told_the_sum_and_all_copies_agree(size: int) -> None:
     assert [len(replies) for replies in cluster.replies.values()] == [1] * len(cluster.replies)
     for name in cluster.nodes:
         assert call(cluster, name, "sorted_set.size", level=Level.ALL) == 0
-        assert not cluster.nodes[name].gate.conditional.parts._begun
+        assert not cluster.nodes[name].updater.parts._begun
 
 
 def test_no_turn_of_any_node_takes_many_pages_apart(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -92,8 +92,8 @@ def test_a_member_that_cannot_be_read_is_an_error_in_whatever_turn_it_is_met() -
     record = packed.wire(sealed(attrs.evolve(collection, pages=collection.pages.updated(broken)), 0))
     assert packed.is_well_formed(record), "what members hold is not looked into when a peer sends them"
     node.engine.remove(partition, KEY)
-    node.engine.merge(partition, KEY, record, node.shared.now_ms)
-    node.shared.orders = Orders()
+    node.engine.merge(partition, KEY, record, node.turn.now_ms)
+    node.local.orders = Orders()
     for request in (REMOVAL, [CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False]]):
         reply = cluster.ask("n1", list(request), 0.5)
         assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
@@ -106,10 +106,10 @@ def test_who_does_not_wait_any_longer_is_told_so_and_forgotten() -> None:
         [*REMOVAL[:3], [0, 100], Level.ONE, 1],
         [CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False], 1, 1],
     ):
-        cluster.nodes["n1"].shared.orders = Orders()
+        cluster.nodes["n1"].local.orders = Orders()
         reply = cluster.ask("n1", request, 0.1)
         assert (reply[0], reply[2]) == (ERROR, TimedOut.code)
-    assert not cluster.nodes["n1"].shared.pending
+    assert not cluster.nodes["n1"].in_flight.pending
     assert call(cluster, "n1", "sorted_set.size") == COUNT
 
 

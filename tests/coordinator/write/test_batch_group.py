@@ -20,7 +20,7 @@ def test_an_exception_to_one_record_is_one_to_all() -> None:
     cluster.paused.update((second, third))
     assert cluster.ask(first, [*REQUEST], 0.05) is None
     node = cluster.nodes[first]
-    request_id, group = next((each, one) for each, one in node.shared.pending.items() if isinstance(one, BatchGroup))
+    request_id, group = next((each, one) for each, one in node.in_flight.pending.items() if isinstance(one, BatchGroup))
     connections = {owner: node.links.by_node[owner].connection for owner in (second, third)}
     group.replied(connections[second], (WRITE_ACK, request_id, 0, [[1, OutOfMemory.code]]))
     assert not group.answered, "the first record does not count alone"

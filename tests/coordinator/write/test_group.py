@@ -123,7 +123,7 @@ def test_full_replicas_are_no_timeout_and_what_was_kept_is_not_called_failed(cou
         )
     assert ReplicasFull.definite is False
     assert cluster.holders(b"key 0") == ["n1"]
-    assert cluster.nodes["n1"].shared.counters.timeouts == 0
+    assert cluster.nodes["n1"].turn.counters.timeouts == 0
 
 
 def test_full_replicas_take_deletes() -> None:
@@ -160,11 +160,11 @@ def test_a_hint_is_as_old_as_its_write() -> None:
     """Made after a standstill, it would outlive what has deleted or invalidated its record (seed 50091)."""
     cluster = FakeCluster(3)
     cluster.paused = {"n3"}
-    began_ms = cluster.nodes["n1"].shared.now_ms
+    began_ms = cluster.nodes["n1"].turn.now_ms
     assert cluster.ask("n1", _set(b"key", b"value", Level.QUORUM, 200), 0.3)[0] == DONE
     hint = cluster.nodes["n1"].hints.get("n3", b"key")
     assert hint is not None
-    assert cluster.nodes["n1"].shared.now_ms >= began_ms + 200
+    assert cluster.nodes["n1"].turn.now_ms >= began_ms + 200
     assert hint.stored_ms < began_ms + 100
 
 
@@ -234,7 +234,7 @@ def test_a_node_that_refuses_for_its_clock_is_stood_in_for() -> None:
     cluster = FakeCluster(5)
     owners, _ = _split(cluster, b"key")
     for name in owners[1:]:
-        cluster.nodes[name].shared.clock_safe = False
+        cluster.nodes[name].turn.clock_safe = False
     assert cluster.ask(owners[0], _set(b"key", b"value", timeout_ms=300), 0.05)[0] == DONE
 
 

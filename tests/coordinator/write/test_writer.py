@@ -56,7 +56,7 @@ def test_a_fallback_without_room_for_hints_refuses() -> None:
     node.hints.total_bytes = node.config.hints.limit_bytes
     reply = cluster.ask(fallback, [SET, b"key", RAW, b"value", Level.ONE, 100], 0.2)
     assert reply[0] == ERROR
-    assert node.hints.find(b"key", node.shared.now_ms) is None
+    assert node.hints.find(b"key", node.turn.now_ms) is None
 
 
 def test_sequential_writes_at_one_node_keep_one_clock_entry() -> None:
@@ -114,16 +114,16 @@ def test_what_is_given_up_ends_uncertain_also_what_this_turn_has_gathered() -> N
     cluster.run(1.0)
     cluster.paused.update(("n2", "n3"))
     assert cluster.ask("n1", [SET, b"begun", RAW, b"value", Level.QUORUM, 30_000, 0, 0, 0, None, b"id"], 0.0) is None
-    writer, shared = cluster.nodes["n1"].writer, cluster.nodes["n1"].shared
-    shared.effects = effects = Effects()
-    partition = key_hash(b"gathered") >> shared.partition_shift
-    route = shared.routes.route(partition)
+    writer = cluster.nodes["n1"].writer
+    writer.turn.effects = effects = Effects()
+    partition = key_hash(b"gathered") >> writer.cluster.partition_shift
+    route = writer.cluster.routes.route(partition)
     writer.set(1, 99, b"gathered", partition, route, RAW, b"value", Level.ALL, 30_000, 0, b"other")
     writer.give_up()
     ended = [message for sent in effects.sends.values() for message in sent if message[0] == ERROR]
     assert [message[2] for message in ended] == [TimedOut.code] * 2
     assert not TimedOut.definite
-    assert not any(isinstance(each, WriteGroup) for each in shared.pending.values())
+    assert not any(isinstance(each, WriteGroup) for each in writer.in_flight.pending.values())
     assert len(writer.operations) == 0
     sends = len(effects.sends)
     writer.flush()

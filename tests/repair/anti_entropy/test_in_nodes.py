@@ -152,7 +152,7 @@ def test_a_delete_is_reaped_early_everywhere_and_a_late_value_does_not_come_back
     roots = _roots(cluster)
     assert roots[0] == roots[1] == roots[2]
     node = cluster.nodes["n3"]
-    assert node.shared.not_superseded(cluster.partition(keys[0]), keys[0], late) is None
+    assert node.local.not_superseded(cluster.partition(keys[0]), keys[0], late) is None
 
 
 def _short() -> Any:

@@ -31,11 +31,19 @@ def _offer(cluster: FakeCluster, name: str, count: int = 3, level: int = Level.A
         record = packed.strip_local(cluster.record("n1", key) or b"")
         for each in cluster.nodes.values():
             each.engine.remove(cluster.partition(key), key)
-        hint = Hint(cluster.partition(key), record, node.shared.now_ms, True)
+        hint = Hint(cluster.partition(key), record, node.turn.now_ms, True)
         hints.append(OfferedHint("n9", key, hint, record))
     cluster._turn(name, [], [])
-    Offer(node.shared, node.shared.routes.route(hints[0].hint.partition), hints, told).start()
-    cluster.perform(name, node.shared.effects)
+    Offer(
+        node.turn,
+        node.cluster,
+        node.local,
+        node.in_flight,
+        node.cluster.routes.route(hints[0].hint.partition),
+        hints,
+        told,
+    ).start()
+    cluster.perform(name, node.turn.effects)
     return told
 
 
@@ -88,6 +96,6 @@ def test_a_hinted_change_ends_when_each_owner_has_taken_it_or_lacks_the_collecti
     node, partition = cluster.nodes["n1"], cluster.partition(b"key")
     for name in ("n1", "n2"):
         cluster.nodes[name].engine.remove(partition, b"key")
-    assert node.hints.add("n2", partition, b"key", change, node.shared.now_ms, counted=False)
+    assert node.hints.add("n2", partition, b"key", change, node.turn.now_ms, counted=False)
     cluster.run(20.0)
     assert not node.hints.targets()

@@ -83,7 +83,7 @@ def test_hints_whose_target_owns_nothing_any_more_go_to_the_present_owners() -> 
     cluster.kill(away)
     for name in owners[:-1]:
         cluster.nodes[name].engine.remove(cluster.partition(key), key)
-    node.hints.add(away, cluster.partition(key), key, record, node.shared.now_ms, counted=True)
+    node.hints.add(away, cluster.partition(key), key, record, node.turn.now_ms, counted=True)
     cluster.set_state(away, MemberState.REMOVED)
     cluster.run(1.0)
     assert node.hints.counts() == {}
@@ -97,7 +97,7 @@ def test_a_hint_that_a_write_under_way_leaves_after_the_owners_changed_is_looked
     ((_, key, hint),) = list(store.items())
     replay.table_changed()
     cluster.run(1.0)
-    assert store.add("gone", hint.partition, key, hint.record, cluster.nodes["n1"].shared.now_ms, counted=False)
+    assert store.add("gone", hint.partition, key, hint.record, cluster.nodes["n1"].turn.now_ms, counted=False)
     cluster.run(3.0)
     assert "gone" in store.counts()
     cluster.run(3.0)
@@ -117,7 +117,7 @@ def test_an_owner_to_be_takes_the_hints_it_held_for_others() -> None:
     for each in keys:
         partition = cluster.partition(each)
         target = cluster.owners(each)[0]
-        node.hints.add(target, partition, each, packed.strip_local(record), node.shared.now_ms, counted=True)
+        node.hints.add(target, partition, each, packed.strip_local(record), node.turn.now_ms, counted=True)
     cluster.set_state("n5", MemberState.JOINING)
     cluster.run(0.3)
     mine = [each for each in keys if "n5" in node.members.placement.write_owners(cluster.partition(each))]
@@ -145,7 +145,7 @@ def test_a_hint_that_this_owner_knows_to_be_overwritten_ends_as_superseded() -> 
     time = packed.HEADER.unpack_from(hint.record)[5] + 1
     node.engine.remove(partition, key)
     fingerprint = node.engine.fingerprint(partition, key)
-    node.engine.witness_many(partition, [(fingerprint, 2, time, (node.shared.now_ms // 1000) + 10_000, True)])
+    node.engine.witness_many(partition, [(fingerprint, 2, time, (node.turn.now_ms // 1000) + 10_000, True)])
     cluster.heal()
     cluster.run(6.0)
     assert _ends(cluster, "n1") == {"superseded": 1}

@@ -123,7 +123,7 @@ def test_what_leaves_a_core_is_a_violation_and_ends_the_run(monkeypatch: pytest.
     original = Node.handle
 
     def broken(self: Node, *arguments: object) -> object:
-        if self.shared.now_s > 103.0:
+        if self.turn.now_s > 103.0:
             raise ZeroDivisionError("made up")
         return original(self, *arguments)  # type: ignore[arg-type]
 

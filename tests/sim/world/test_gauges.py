@@ -43,7 +43,7 @@ def test_what_is_remembered_is_told_of_keys_that_were_evicted() -> None:
     assert world.snapshots()["n1"].remembered == {}
     record = world.snapshots()["n1"].records[b"k"]
     node.engine.set_limit(1)
-    node.engine.collect(node.shared.now_ms, 1_000)
+    node.engine.collect(node.turn.now_ms, 1_000)
     told = world.snapshots()
     assert set(told["n1"].remembered) == {b"k", b"l"}
     assert told["n1"].remembered[b"k"] == packed.HEADER.unpack_from(record)[5]
@@ -56,7 +56,7 @@ def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> No
     world.advance_until(world.founders_serve, 20.0)
     machine = world.machines["n1"]
     assert machine.node is not None
-    engine, now_ms, issuer = machine.node.engine, machine.node.shared.now_ms, ActorIssuer(5)
+    engine, now_ms, issuer = machine.node.engine, machine.node.turn.now_ms, ActorIssuer(5)
     for number in range(300):
         held, _ = packed.write(None, issuer, now_ms << 16, 0, packed.RAW, b"", now_ms)
         held, _ = packed.write(held, issuer, now_ms << 16, now_ms + 1, packed.RAW, b"", now_ms)
@@ -87,7 +87,7 @@ def test_what_was_evicted_is_remembered_beyond_its_expiry() -> None:
     node = world.machines["n1"].node
     assert node is not None
     node.engine.set_limit(1)
-    node.engine.collect(node.shared.now_ms, 1_000)
+    node.engine.collect(node.turn.now_ms, 1_000)
     remembered = world.snapshots()["n1"].remembered
     assert set(remembered) == {b"k"}
     world.advance(8.0)

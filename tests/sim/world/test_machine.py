@@ -39,7 +39,7 @@ def test_a_crash_loses_the_memory_and_a_start_is_another_life(world: World) -> N
     machine.start()
     world.advance(3.0)
     _, after = _machine(world, "n1")
-    assert after.shared.issuer.incarnation > before.shared.issuer.incarnation
+    assert after.local.issuer.incarnation > before.local.issuer.incarnation
     assert len(after.engine.warming) == world.options.partition_count
     assert world.is_linked()
 

@@ -9,8 +9,9 @@ import pytest
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.config import HintConfig, StorageSettings
 from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.replica import Replica
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.counter import increment
 from dynacache.errors import OutOfMemory
 from dynacache.node.clock_watch import ClockWatch
@@ -19,6 +20,7 @@ from dynacache.storage.engine import REFUSED, Engine
 from dynacache.types import Instant
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.epoch_names import FLUSH
 from sim.recording.history import HINT, StoreCause, StoreEvent
 from sim.recording.ledger import Ledger
@@ -35,14 +37,16 @@ LIMIT_BYTES = 1 << 28
 def watched() -> tuple[Any, list[StoreEvent], Any]:
     """A store and hints of a node that has nothing else."""
     engine = Engine(StorageSettings(limit_bytes=LIMIT_BYTES), 16, Random(1))
-    shared = Shared.__new__(Shared)
-    shared.issuer, shared.now_ms, shared.catalogue = ActorIssuer(7), NOW_MS, Catalogue()
-    shared.store, shared.stale_after_ms = engine, 1_000
-    observed = SimpleNamespace(key_events=KeyEvents(shared, lambda _: True, lambda _: None))
-    quarantine = SimpleNamespace(watch=ClockWatch.starting(500, Instant(0.0, NOW_MS)))
-    replica, hints = Replica(shared), HintStore(HintConfig())
+    turn, hints = Turn(HybridClock(), 0.0, NOW_MS, NOW_MS), HintStore(HintConfig())
     node = SimpleNamespace(
-        engine=engine, hints=hints, shared=shared, observed=observed, quarantine=quarantine, replica=replica
+        engine=engine,
+        hints=hints,
+        turn=turn,
+        local=LocalStore(turn, engine, hints, ActorIssuer(7), stale_after_ms=1_000),
+        catalogue=Catalogue(),
+        observed=SimpleNamespace(key_events=KeyEvents.__new__(KeyEvents)),
+        quarantine=SimpleNamespace(watch=ClockWatch.starting(500, Instant(0.0, NOW_MS))),
+        replica=Replica.__new__(Replica),
     )
     recorder = Recorder(Heap())
     observer = observe("a", cast(Any, node), recorder)
@@ -62,7 +66,7 @@ def causes(events: list[StoreEvent]) -> list[tuple[str, StoreCause, bool]]:
 
 def test_puts_merges_and_the_end_of_a_process_are_told() -> None:
     node, events, observer = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
     node.engine.merge(1, KEY, record(ActorIssuer(8))[1], NOW_MS)
     node.engine.merge(1, KEY, record(ActorIssuer(8))[1], NOW_MS)
@@ -74,14 +78,14 @@ def test_puts_merges_and_the_end_of_a_process_are_told() -> None:
 
 def test_expiry_eviction_and_removal_have_their_cause() -> None:
     node, events, _ = watched()
-    node.engine.put(1, KEY, record(node.shared.issuer, ttl_ms=10)[0])
+    node.engine.put(1, KEY, record(node.local.issuer, ttl_ms=10)[0])
     assert node.engine.get(1, KEY, NOW_MS + 20) is None
     node.engine.collect(NOW_MS + 1_010)
-    node.engine.put(1, KEY, record(node.shared.issuer)[0])
+    node.engine.put(1, KEY, record(node.local.issuer)[0])
     node.engine.set_limit(1)
     node.engine.collect(NOW_MS)
     node.engine.set_limit(LIMIT_BYTES)
-    node.engine.put(1, KEY, record(node.shared.issuer)[0])
+    node.engine.put(1, KEY, record(node.local.issuer)[0])
     node.engine.remove(1, KEY)
     gone = [cause for _, cause, held in causes(events) if not held]
     assert gone == [StoreCause.EXPIRE, StoreCause.EVICT, StoreCause.CLEANSE]
@@ -91,8 +95,8 @@ def test_every_entry_of_a_mass_that_expires_is_told() -> None:
     node, events, observer = watched()
     keys = [b"k%d" % number for number in range(40)]
     for key in keys:
-        node.engine.put(1, key, record(node.shared.issuer, ttl_ms=10)[0])
-    node.engine.put(1, KEY, record(ActorIssuer(8), record(node.shared.issuer)[0], ttl_ms=10)[0])
+        node.engine.put(1, key, record(node.local.issuer, ttl_ms=10)[0])
+    node.engine.put(1, KEY, record(ActorIssuer(8), record(node.local.issuer)[0], ttl_ms=10)[0])
     node.engine.collect(NOW_MS + 1_010)
     gone = {event.key for event in events if event.after is None and event.cause is StoreCause.EXPIRE}
     assert gone == set(keys), "the other one has left a tombstone"
@@ -101,7 +105,7 @@ def test_every_entry_of_a_mass_that_expires_is_told() -> None:
 
 def test_hints_have_their_place() -> None:
     node, events, _ = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     assert node.hints.add("b", 1, KEY, local, NOW_MS, counted=True)
     assert node.hints.add("c", 1, KEY, packed.strip_local(local), NOW_MS, counted=False)
     assert node.hints.delivered("b", KEY, local)
@@ -129,9 +133,9 @@ def replayed(events: list[StoreEvent]) -> dict[tuple[str, bytes], bytes]:
 
 def test_a_mint_is_known_by_its_dot_and_by_what_it_superseded() -> None:
     node, events, _ = watched()
-    first, _ = record(node.shared.issuer)
+    first, _ = record(node.local.issuer)
     node.engine.put(1, KEY, first)
-    second, _ = record(node.shared.issuer, first)
+    second, _ = record(node.local.issuer, first)
     node.engine.replace(1, KEY, first, second)
     ledger = Ledger.of(events)
     old, new = ledger.dots(KEY)
@@ -154,11 +158,11 @@ def test_what_comes_from_elsewhere_is_no_mint() -> None:
 
 def test_a_tombstone_takes_the_place_of_a_value_in_one_event_and_is_reaped_in_another() -> None:
     node, events, _ = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
-    node.engine.put(1, KEY, deleted(node.shared.issuer, local))
-    node.engine.put(1, KEY, record(node.shared.issuer, node.engine.peek(1, KEY))[0])
-    node.engine.put(1, KEY, deleted(node.shared.issuer, node.engine.peek(1, KEY)))
+    node.engine.put(1, KEY, deleted(node.local.issuer, local))
+    node.engine.put(1, KEY, record(node.local.issuer, node.engine.peek(1, KEY))[0])
+    node.engine.put(1, KEY, deleted(node.local.issuer, node.engine.peek(1, KEY)))
     node.engine.collect(NOW_MS + node.engine.settings.gc_grace_max_ms + 1)
     assert node.engine.statistics().reaped == 1
     assert causes(events) == [*[("", StoreCause.PUT, True)] * 4, ("", StoreCause.REAP, False)]
@@ -168,9 +172,9 @@ def test_a_tombstone_takes_the_place_of_a_value_in_one_event_and_is_reaped_in_an
 def test_what_is_evicted_for_another_key_is_told_before_that_one_comes() -> None:
     node, events, _ = watched()
     large = bytes(10_000)
-    node.engine.put(1, KEY, record(node.shared.issuer, payload=large)[0])
+    node.engine.put(1, KEY, record(node.local.issuer, payload=large)[0])
     node.engine.set_limit(node.engine.usage().total_bytes)
-    node.engine.put(1, b"another", record(node.shared.issuer, payload=large[:5_000])[0])
+    node.engine.put(1, b"another", record(node.local.issuer, payload=large[:5_000])[0])
     assert [(event.key, event.cause) for event in events[1:]] == [
         (KEY, StoreCause.EVICT),
         (b"another", StoreCause.PUT),
@@ -181,7 +185,7 @@ def test_what_is_evicted_for_another_key_is_told_before_that_one_comes() -> None
 
 def test_an_expired_victim_has_expired_and_was_not_evicted() -> None:
     node, events, _ = watched()
-    node.engine.put(1, KEY, record(node.shared.issuer, ttl_ms=10)[0])
+    node.engine.put(1, KEY, record(node.local.issuer, ttl_ms=10)[0])
     node.engine.set_limit(1)
     node.engine.collect(NOW_MS + 20)
     assert causes(events)[1:] == [("", StoreCause.EXPIRE, False)]
@@ -232,7 +236,7 @@ def test_a_hint_that_is_refused_is_not_told() -> None:
 
 def test_the_end_of_a_process_loses_store_and_hints_once() -> None:
     node, events, observer = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
     node.hints.add("b", 1, KEY, packed.strip_local(local), NOW_MS, counted=True)
     observer.lost()
@@ -261,7 +265,7 @@ def test_a_seeds_events_lead_to_what_its_nodes_hold() -> None:
 
 def test_what_a_full_store_refuses_to_merge_is_noted_until_the_key_changes() -> None:
     node, events, observer = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
     node.engine.set_limit(node.engine.usage().total_bytes)
     _, large = record(ActorIssuer(8), local, payload=bytes(10_000))
@@ -276,12 +280,12 @@ def test_what_a_full_store_refuses_to_merge_is_noted_until_the_key_changes() -> 
 
 def test_what_an_epoch_ends_is_told_as_such() -> None:
     node, events, observer = watched()
-    local, _ = record(node.shared.issuer)
+    local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
     node.engine.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
     node.engine.epochs_risen()
     assert node.engine.get(1, KEY, NOW_MS) is not local
-    node.engine.put(1, KEY, record(node.shared.issuer)[0])
+    node.engine.put(1, KEY, record(node.local.issuer)[0])
     node.engine.merge(1, KEY, record(ActorIssuer(8))[1], NOW_MS)
     assert {event.cause for event in events[1:]} == {StoreCause.INVALIDATE, StoreCause.PUT}
     assert events[-1].after == node.engine.peek(1, KEY) == observer.held.get(("", KEY))
@@ -291,12 +295,12 @@ def test_what_an_epoch_ends_is_told_as_such() -> None:
 @pytest.mark.parametrize("has_ended", [True, False])
 def test_what_an_epoch_ends_as_it_comes_supersedes_only_what_had_not_expired(has_ended: bool) -> None:
     node, events, _ = watched()
-    first, _ = record(node.shared.issuer, ttl_ms=300)
+    first, _ = record(node.local.issuer, ttl_ms=300)
     node.engine.put(1, KEY, first)
     node.engine.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
     node.engine.epochs_risen()
-    node.shared.now_ms += 400 if has_ended else 200
-    node.engine.put(1, KEY, record(node.shared.issuer, None if has_ended else first)[0])
+    node.turn.now_ms += 400 if has_ended else 200
+    node.engine.put(1, KEY, record(node.local.issuer, None if has_ended else first)[0])
     (old_dot, new_dot) = Ledger.of(events).dots(KEY)
     assert Ledger.of(events).ancestors(KEY, new_dot) == (set() if has_ended else {old_dot})
 
@@ -329,7 +333,7 @@ def test_a_partition_that_is_dropped_takes_what_was_to_be_reaped_lawfully(short_
     node, events, _ = watched()
     tombstone, _ = packed.delete(None, ActorIssuer(7), NOW_MS << 16, NOW_MS)
     node.engine.put(3, KEY, tombstone)
-    node.shared.now_ms = NOW_MS + node.engine.settings.gc_grace_max_ms - short_ms
+    node.turn.now_ms = NOW_MS + node.engine.settings.gc_grace_max_ms - short_ms
     node.engine.clear(3)
     assert [event.cause for event in events] == [StoreCause.PUT, cause]
 
@@ -369,15 +373,15 @@ def test_what_a_stale_copy_is_believed_without_its_context_is_told() -> None:
     old, new = record(ActorIssuer(8))[1], record(ActorIssuer(9))[1]
     both = packed.merge(old, new)
     node.engine.stale.add(3)
-    node.shared.incomplete_answer(3, both)
+    node.local.incomplete_answer(3, both)
     assert told == {}, "all of it is young"
-    node.shared.now_ms += 1_500
-    node.shared.incomplete_answer(3, both)
+    node.turn.now_ms += 1_500
+    node.local.incomplete_answer(3, both)
     assert told == {}, "nothing of it is"
-    _, young = packed.write(None, ActorIssuer(10), node.shared.now_ms << 16, 0, packed.RAW, b"v", node.shared.now_ms)
-    node.shared.incomplete_answer(4, packed.merge(both, young))
+    _, young = packed.write(None, ActorIssuer(10), node.turn.now_ms << 16, 0, packed.RAW, b"v", node.turn.now_ms)
+    node.local.incomplete_answer(4, packed.merge(both, young))
     assert told == {}, "that copy is only being filled"
-    node.shared.incomplete_answer(3, packed.merge(both, young))
+    node.local.incomplete_answer(3, packed.merge(both, young))
     assert told == {packed.live_dot(young): 1}
 
 

@@ -12,7 +12,7 @@ from sim.world.recorder import Recorder
 
 
 def observer() -> Observer:
-    node = SimpleNamespace(shared=SimpleNamespace(issuer=ActorIssuer(7), now_ms=1_000))
+    node = SimpleNamespace(local=SimpleNamespace(issuer=ActorIssuer(7)), turn=SimpleNamespace(now_ms=1_000))
     return Observer("a", cast(Any, node), Recorder(Heap()))
 
 

@@ -36,9 +36,9 @@ def test_what_is_left_is_named(world: World) -> None:
     node.engine.stale.add(3)
     assert world.unfinished() == "n2: 1 stale partitions"
     node.engine.stale.clear()
-    node.shared.clock_safe = False
+    node.turn.clock_safe = False
     assert world.unfinished() == "n2: its clock is in doubt"
-    node.shared.clock_safe = True
+    node.turn.clock_safe = True
     world.machines["n3"].crash()
     assert world.unfinished() == "not every node serves"
 
@@ -49,7 +49,7 @@ def test_a_hint_for_a_store_without_room_is_no_work_left_until_there_is_room(wor
     assert process is not None
     assert process.observer is not None
     refused = process.observer.refused
-    now_ms = target.shared.now_ms
+    now_ms = target.turn.now_ms
     value, _ = packed.write(None, ActorIssuer(9), now_ms << 16, 0, 0, b"\xc0", now_ms)
     tombstone, _ = packed.delete(None, ActorIssuer(9), now_ms << 16, now_ms)
     limit_bytes = world.options.storage_limit_bytes
@@ -67,8 +67,8 @@ def test_a_hint_for_a_store_without_room_is_no_work_left_until_there_is_room(wor
 
 def test_owners_that_differ_are_named_until_they_have_compared(world: World) -> None:
     node = nodes_of(world)[0]
-    local, _ = packed.write(None, ActorIssuer(9), node.shared.now_ms << 16, 0, 0, b"\xc0", node.shared.now_ms)
-    node.engine.merge(5, b"made up", packed.strip_local(local), node.shared.now_ms)
+    local, _ = packed.write(None, ActorIssuer(9), node.turn.now_ms << 16, 0, 0, b"\xc0", node.turn.now_ms)
+    node.engine.merge(5, b"made up", packed.strip_local(local), node.turn.now_ms)
     assert "differ in partition 5" in world.unfinished()
     assert not world.unfinished(trees=False)
     assert settled_partitions(node) == set()
@@ -76,14 +76,14 @@ def test_owners_that_differ_are_named_until_they_have_compared(world: World) -> 
 
 def test_catalogues_must_be_equal_but_for_what_is_over_and_stores_swept(world: World) -> None:
     node = nodes_of(world)[1]
-    now = node.shared.clock.last
-    node.shared.catalogue.merge(b"Nx", now, b"v")
+    now = node.turn.clock.last
+    node.catalogue.merge(b"Nx", now, b"v")
     assert world.unfinished() == "the nodes' catalogues differ"
-    node.shared.catalogue.drop(b"Nx")
+    node.catalogue.drop(b"Nx")
     node.engine.epochs.raise_to(FLUSH, b"", b"", now)
     node.engine.epochs_risen()
     assert world.unfinished() == "n2: it has not been swept since the last invalidation"
-    node.engine.collect(node.shared.now_ms)
+    node.engine.collect(node.turn.now_ms)
     over = (now >> 16) - node.invalidator.retention_ms - 1
-    node.shared.catalogue.entries[epoch_name(FLUSH, b"")] = (over << 16, b"")
+    node.catalogue.entries[epoch_name(FLUSH, b"")] = (over << 16, b"")
     assert world.unfinished() == ""

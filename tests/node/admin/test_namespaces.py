@@ -146,7 +146,7 @@ def test_a_read_that_repairs_owners_where_the_last_write_wins_counts_what_that_e
     for name, value in (("n1", b"first"), ("n2", b"second")):
         assert cluster.ask(name, [SET, b"plain", RAW, value, Level.ONE])[0] == DONE
     cluster.heal()
-    while not all(node.links.usable("n1") for node in cluster.nodes.values() if node.shared.node_id != "n1"):
+    while not all(node.links.usable("n1") for node in cluster.nodes.values() if node.cluster.node_id != "n1"):
         cluster.run(0.01)
     assert cluster.ask("n3", [GET, b"plain", Level.ALL])[3] == b"second"
     assert cluster.record("n1", b"plain").endswith(b"second")  # type: ignore[union-attr]
@@ -176,7 +176,7 @@ def test_a_partition_ends_with_one_of_two_settings_everywhere() -> None:
     cluster.run(5.0)
     newest = max((reply[2]["version"], reply[2]["settings"]["default_ttl_ms"]) for reply in (first, second))
     for node in cluster.nodes.values():
-        namespaces = node.shared.namespaces
+        namespaces = node.namespaces
         assert (namespaces.version("web"), namespaces.named("web").default_ttl_ms) == newest
 
 
@@ -189,7 +189,7 @@ def test_an_order_that_misses_its_level_is_uncertain_and_kept() -> None:
     assert (reply[0], reply[2]) == (ERROR, TimedOut.code)
     cluster.restart("n3")
     cluster.run(2.0)
-    assert all(node.shared.namespaces.named("web").sliding for node in cluster.nodes.values())
+    assert all(node.namespaces.named("web").sliding for node in cluster.nodes.values())
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_what_cannot_be_set_is_told_and_changes_nothing(arguments: dict[str, Any
     reply = order(cluster, "n1", "namespace_set", **arguments)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert said in reply[3]
-    assert cluster.nodes["n1"].shared.catalogue.entries == {}
+    assert cluster.nodes["n1"].catalogue.entries == {}
 
 
 def test_a_dropped_namespace_has_the_defaults_again() -> None:
@@ -220,7 +220,7 @@ def test_a_dropped_namespace_has_the_defaults_again() -> None:
     assert not dropped["is_set"]
     assert dropped["settings"]["default_ttl_ms"] == 0
     cluster.run(0.1)
-    assert all("web" not in node.shared.namespaces.by_name for node in cluster.nodes.values())
+    assert all("web" not in node.namespaces.by_name for node in cluster.nodes.values())
 
 
 def test_the_list_shows_what_has_settings_and_what_has_entries() -> None:
@@ -290,14 +290,14 @@ def test_a_dropped_namespace_is_empty_everywhere_and_others_are_not() -> None:
 def test_that_a_namespace_was_dropped_is_forgotten_in_time() -> None:
     cluster = cluster_of()
     for node in cluster.nodes.values():
-        node.namespaces.retention_ms = node.invalidator.retention_ms = 5_000
+        node.namespace_admin.retention_ms = node.invalidator.retention_ms = 5_000
     set_up(cluster, sliding=True)
     assert order(cluster, "n2", "namespace_drop", name="web")[0] == REPORTED
     cluster.run(1.0)
-    assert all(b"Nweb" in node.shared.catalogue.entries for node in cluster.nodes.values())
+    assert all(b"Nweb" in node.catalogue.entries for node in cluster.nodes.values())
     cluster.run(60.0)
-    assert all(node.shared.catalogue.entries == {} for node in cluster.nodes.values())
-    assert all(node.shared.namespaces.dropped == set() for node in cluster.nodes.values())
+    assert all(node.catalogue.entries == {} for node in cluster.nodes.values())
+    assert all(node.namespaces.dropped == set() for node in cluster.nodes.values())
 
 
 def test_a_policy_and_a_share_of_a_namespace_reach_every_store() -> None:

@@ -1,6 +1,6 @@
 """What an operator orders and asks about namespaces: settings set and dropped, what each holds.
 
-What: ``NamespaceOrders`` makes entries of the catalogue of orders, applies changed settings to the store and the
+What: ``NamespaceAdmin`` makes entries of the catalogue of orders, applies changed settings to the store and the
 clients' topology, and reports every namespace that this node knows of, with settings or with entries.
 
 Invariant: an order is answered when the catalogue's change has reached the level asked for, and refused with nothing
@@ -10,28 +10,27 @@ Why any node: the catalogue is everywhere, so a change needs no node in particul
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import attrs
 
-from dynacache.cluster.metadata.catalogue import Entry
-from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
+from dynacache.cluster.metadata.catalogue import Catalogue, Entry
+from dynacache.cluster.metadata.namespaces import SETTINGS_KIND, Namespaces
 from dynacache.cluster.placement.partitions import factor_in
 from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_LIMIT
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.namespaces.names import DEFAULT, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
+from dynacache.node.members import Members
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.memory.census import Tenant
 from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, epoch_name
 
-if TYPE_CHECKING:
-    from dynacache.node.members import Members
-
-__all__ = ["Later", "NamespaceOrders"]
+__all__ = ["Later", "NamespaceAdmin"]
 
 _ESCAPED = b"\x00\x00"
 """The prefix of keys of the default namespace that begin with byte 0."""
@@ -48,12 +47,15 @@ class Later:
 
 
 @attrs.define(eq=False)
-class NamespaceOrders:
+class NamespaceAdmin:
     """The namespaces of one node, for its operator."""
 
-    shared: Shared
+    turn: Turn
+    cluster: ClusterView
+    namespaces: Namespaces
+    catalogue: Catalogue
     engine: Engine
-    members: "Members"
+    members: Members
     retention_ms: int
     """How long it is remembered that a namespace was dropped: as long as epochs are."""
     _told: tuple[dict[str, str], dict[str, int]] = attrs.field(factory=lambda: ({}, {}))
@@ -62,8 +64,8 @@ class NamespaceOrders:
 
     def __attrs_post_init__(self) -> None:
         """Apply settings whenever they change."""
-        self.shared.namespaces.changed.append(self._apply)
-        self.shared.catalogue.accepts.append(
+        self.namespaces.changed.append(self._apply)
+        self.catalogue.accepts.append(
             lambda name, stamp, value: name[:1] != SETTINGS_KIND or not self._is_over(stamp, value)
         )
 
@@ -71,11 +73,11 @@ class NamespaceOrders:
         self, name: str, options: dict[str, Any], version: int | None = None, write_level: int = Level.QUORUM
     ) -> Later:
         """Change some settings; ``version`` is the one that the operator has seen. Raises as ``Namespaces.change``."""
-        self.shared.namespaces.require_known()
+        self.namespaces.require_known()
         for option in options:
             if not isinstance(option, str):
                 raise InvalidRequest(f"option: got {option!r:.80}, expected its name")
-        entry = self.shared.namespaces.change(name, options, version, self._stamp())
+        entry = self.namespaces.change(name, options, version, self.turn.timestamp())
         if self._require_room(NamespaceSettings.from_value(entry[2]).replication_factor, name):
             write_level = Level.ALL  # until each node knows it, entries are written to two places
         return Later((entry,), write_level, lambda: self.one(name))
@@ -84,7 +86,7 @@ class NamespaceOrders:
         """Tell whether a namespace gets a replication factor of its own now. Raises ``InvalidRequest`` or
         ``Overloaded`` where the cluster can have no further one."""
         table = self.members.table
-        if factor in (0, table.replication_factor) or self.shared.namespaces.named(name).replication_factor:
+        if factor in (0, table.replication_factor) or self.namespaces.named(name).replication_factor:
             return False
         factors = [each for each, _ in table.factors]
         if table.partition_count > FACTORS_PARTITION_LIMIT:
@@ -101,25 +103,25 @@ class NamespaceOrders:
 
     def drop(self, name: str, version: int | None = None, write_level: int = Level.QUORUM) -> Later:
         """Set a namespace back to the defaults, and flush it."""
-        self.shared.namespaces.require_known()
-        entry = self.shared.namespaces.drop(name, version, self._stamp())
-        clock = self.shared.clock
+        self.namespaces.require_known()
+        entry = self.namespaces.drop(name, version, self.turn.timestamp())
+        clock = self.turn.clock
         flush = (epoch_name(FLUSH, name.encode()), clock.last + (clock.max_skew_ms << 16), b"")
         return Later((entry, flush), write_level, lambda: self.one(name))
 
     def tick(self) -> None:
         """Forget what was dropped so long ago that nobody can bring older settings any more."""
-        if self.shared.now_s < self._next_retire_s:
+        if self.turn.now_s < self._next_retire_s:
             return
-        self._next_retire_s = self.shared.now_s + _RETIRE_INTERVAL_S
-        for name in sorted(self.shared.namespaces.dropped):
-            known = self.shared.catalogue.get(name)
+        self._next_retire_s = self.turn.now_s + _RETIRE_INTERVAL_S
+        for name in sorted(self.namespaces.dropped):
+            known = self.catalogue.get(name)
             if known is None or self._is_over(*known):
-                self.shared.catalogue.drop(name)
+                self.catalogue.drop(name)
 
     def one(self, name: str) -> dict[str, Any]:
         """Return settings, version and what this node holds of one namespace; raises ``InvalidRequest``."""
-        namespaces = self.shared.namespaces
+        namespaces = self.namespaces
         check_name(name)
         held = self._held().get(name, (0, 0))
         return {
@@ -133,10 +135,10 @@ class NamespaceOrders:
 
     def report(self, name: object = None) -> dict[str, Any]:
         """Return one namespace, or all that this node knows of, the default one first; raises ``InvalidRequest``."""
-        node = self.shared.node_id
+        node = self.cluster.node_id
         if name is not None:
             return {"node": node, **self.one(check_name(name))}
-        names = {DEFAULT, *self.shared.namespaces.by_name, *self._held()}
+        names = {DEFAULT, *self.namespaces.by_name, *self._held()}
         other = self.engine.census.other
         return {
             "node": node,
@@ -160,16 +162,11 @@ class NamespaceOrders:
         )
         return found
 
-    def _stamp(self) -> int:
-        clock = self.shared.clock
-        clock.last += 1
-        return clock.last
-
     def _is_over(self, stamp: int, value: bytes) -> bool:
-        return not value and self.shared.now_ms - (stamp >> 16) > self.retention_ms and not self.engine.stale
+        return not value and self.turn.now_ms - (stamp >> 16) > self.retention_ms and not self.engine.stale
 
     def _apply(self, name: str) -> None:
-        namespaces = self.shared.namespaces
+        namespaces = self.namespaces
         self.engine.keeps_newest = namespaces.keeps_newest if namespaces.any_keeps_newest else None
         factor = namespaces.factor(name)
         if factor:
@@ -183,8 +180,8 @@ class NamespaceOrders:
     def _group(self) -> None:
         """Tell the store which namespaces have a policy or a share of their own. The default namespace's policy is that
         of everybody who has none."""
-        by_name = self.shared.namespaces.by_name
-        factor_of = self.shared.namespaces.factor
+        by_name = self.namespaces.by_name
+        factor_of = self.namespaces.factor
         default = by_name.get(DEFAULT)
         policy = (default.eviction if default else "") or self.engine.settings.eviction
         groups = tuple(

@@ -1,25 +1,14 @@
-"""The shared state of a turn: ids, errors, counters."""
+"""Merging records from other nodes into the local store."""
 
 import pytest
 
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import NeedsWhole, NotEnoughReplicas, TimedOut
+from dynacache.errors import NeedsWhole
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.wire.epoch_names import FLUSH
-from dynacache.wire.messages import CALL, ERROR, RESULT, WRITE
+from dynacache.wire.messages import CALL, RESULT, WRITE
 from tests.fake_cluster import FakeCluster
-
-
-def test_errors_say_what_happened() -> None:
-    shared = FakeCluster(3).nodes["n1"].shared
-    shared.effects.sends.clear()
-    shared.fail(5, 1, NotEnoughReplicas("level all cannot be reached now"))
-    shared.timed_out(5, 2, "write", 1, 2)
-    first, second = shared.effects.sends[5]
-    assert first == (ERROR, 1, NotEnoughReplicas.code, "level all cannot be reached now")
-    assert second == (ERROR, 2, TimedOut.code, "write timed out: 1 of 2 replicas answered")
-    assert (shared.counters.errors, shared.counters.unavailable, shared.counters.timeouts) == (2, 1, 1)
 
 
 @pytest.mark.parametrize("end", ["expired", "invalidated"])
@@ -33,13 +22,13 @@ def test_a_change_does_not_apply_to_a_collection_that_is_over_and_still_stored(e
     assert cluster.ask("n1", [CALL, key, add, [[b"b"]], Level.ALL, 500, 60_000])[0] == RESULT
     change = next(content[6][1] for _, _, _, content in reversed(cluster.seen) if content[0] == WRITE)
     assert packed.is_partial(change)
-    shared, engine, partition = cluster.nodes["n2"].shared, cluster.nodes["n2"].engine, cluster.partition(key)
+    local, engine, partition = cluster.nodes["n2"].local, cluster.nodes["n2"].engine, cluster.partition(key)
     engine.remove(partition, key)
     engine.put(partition, key, before)
     if end == "expired":
-        shared.now_ms += 2_000
+        local.turn.now_ms += 2_000
     else:
         engine.epochs.raise_to(FLUSH, b"", b"", packed.HEADER.unpack_from(before)[5])
         engine.epochs_risen()
     with pytest.raises(NeedsWhole):
-        shared.merge(partition, key, change)
+        local.merge(partition, key, change)

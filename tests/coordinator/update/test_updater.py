@@ -6,7 +6,7 @@ import pytest
 
 from dynacache.config import Config, StorageSettings
 from dynacache.datatypes.operations import OPERATIONS
-from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, OutOfMemory, WrongType
+from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, WrongType
 from dynacache.types import Level, MissReason, WriteCondition
 from dynacache.wire.messages import (
     CALL,
@@ -259,15 +259,15 @@ def test_a_touch_that_asks_a_collection_for_the_life_it_has_is_applied(count: in
     assert cluster.record("n2", b"key") == before
 
 
-def test_a_refused_delete_is_done_when_it_is_retried_under_its_operation_id() -> None:
+def test_a_delete_and_its_retry_succeed_without_room_for_a_tombstone() -> None:
     storage = StorageSettings(limit_bytes=16 << 20, tombstone_share=0.000001)
     cluster = FakeCluster(3, attrs.evolve(Config(), storage=storage))
     cluster.ask("n1", _set(b"key", b"value"))
     message = [DELETE, b"key", Level.QUORUM, 300, 0, 0, None, b"operation"]
     for _ in range(2):
         reply = cluster.ask("n1", list(message))
-        assert (reply[0], reply[2]) == (ERROR, OutOfMemory.code), "the value is still there: not done, and said so"
-        assert _read(cluster, "n1", b"key") == b"value"
+        assert reply[0] == DONE
+        assert [_read(cluster, name, b"key") for name in cluster.nodes] == [None] * 3
 
 
 def test_a_fallback_whose_owner_came_back_while_it_read_mints_nothing() -> None:

@@ -234,7 +234,7 @@ def test_of_two_batches_at_once_the_same_wins_for_every_key() -> None:
     for attempt in range(8):
         keys = [qualify("", b"{cart}%d:%d" % (attempt, number)) for number in range(20)]
         for side, order in ((one, keys), (other, keys[::-1])):
-            cluster.nodes[side].shared.clock.last = cluster.nodes[other].shared.clock.last  # as close as can be
+            cluster.nodes[side].turn.clock.last = cluster.nodes[other].turn.clock.last  # as close as can be
             reply = cluster.ask(side, [BATCH, [put(key, side.encode()) for key in order], Level.ONE], 0.0)
             assert reply is None or reply[2] is None
         cluster.run(0.5)
@@ -311,7 +311,7 @@ def test_a_replica_that_evicts_the_collection_to_make_room_takes_nothing_before_
 
 def test_a_session_learns_the_time_of_its_batch_and_the_node_that_of_the_session() -> None:
     cluster = FakeCluster()
-    ahead = cluster.nodes["n1"].shared.clock.last + (50 << 16)
+    ahead = cluster.nodes["n1"].turn.clock.last + (50 << 16)
     for name in cluster.nodes:
         for request, refused in ((put(A, b"x"), None), (put(A, b"x", WriteCondition.IF_ABSENT), [0])):
             reply = cluster.ask(name, [BATCH, [request], Level.STRICT_QUORUM, 0, make_mark(ahead)])

@@ -2,7 +2,6 @@
 
 import msgpack
 
-from dynacache.node.explanation import explain
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -27,14 +26,14 @@ def test_a_copy_is_told_with_its_clock_and_expiry() -> None:
     assert record["versions"][0]["payload_bytes"] == 5
     assert len(record["context"]) == 1
     (other,) = sorted(set(cluster.nodes) - set(owners))[:1]
-    assert explain(cluster.nodes[other], b"key")["role"] == "not an owner"
-    assert explain(cluster.nodes[other], b"key")["copy"]["held"] is False
+    assert cluster.nodes[other].reports.explain(b"key")["role"] == "not an owner"
+    assert cluster.nodes[other].reports.explain(b"key")["copy"]["held"] is False
 
 
 def test_a_collection_is_told_by_its_type() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [CALL, b"key", 16, [[b"a", b"b"]], Level.ALL])
-    record = explain(cluster.nodes["n2"], b"key")["copy"]["record"]
+    record = cluster.nodes["n2"].reports.explain(b"key")["copy"]["record"]
     assert record["found"] is True
     assert record["members"] == 2
     assert [each["kind"] for each in record["versions"]] == ["set"]
@@ -46,14 +45,14 @@ def test_a_delete_an_eviction_and_a_miss_are_told() -> None:
     cluster.ask("n1", [DELETE, b"key", Level.ALL])
     cluster.run(2.0)
     cluster.ask("n1", [GET, b"key", Level.QUORUM])
-    told = explain(cluster.nodes["n1"], b"key")
+    told = cluster.nodes["n1"].reports.explain(b"key")
     assert told["copy"]["record"]["tombstone_age_ms"] > 1_900
     assert told["last_miss"]["reason"] == "deleted"
     cluster.ask("n1", [SET, b"gone", RAW, b"value", Level.ALL])
     engine = cluster.nodes["n1"].engine
     engine.set_limit(engine.usage().total_bytes - 1)
     engine.collect(engine.store.now_ms)
-    copy = explain(cluster.nodes["n1"], b"gone")["copy"]
+    copy = cluster.nodes["n1"].reports.explain(b"gone")["copy"]
     assert (copy["held"], copy["evicted"]) == (False, True)
     assert copy["evicted_version_ms"] > 0
 
@@ -64,9 +63,9 @@ def test_siblings_and_hints_are_told() -> None:
     cluster.cut_link("n2", "n3")
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.QUORUM, 100], 0.2)
     node = cluster.nodes["n1"]
-    other = packed.write(None, ActorIssuer(77), node.shared.clock.last, 0, RAW, b"other", 1)[1]
-    node.shared.merge(cluster.partition(b"key"), b"key", other)
-    told = explain(node, b"key")
+    other = packed.write(None, ActorIssuer(77), node.turn.clock.last, 0, RAW, b"other", 1)[1]
+    node.local.merge(cluster.partition(b"key"), b"key", other)
+    told = node.reports.explain(b"key")
     assert len(told["copy"]["record"]["versions"]) == 2
     assert [hint["target"] for hint in told["hints"]] == ["n3"]
     assert told["hints"][0]["counted"] is False
@@ -76,9 +75,9 @@ def test_siblings_and_hints_are_told() -> None:
 def test_looking_changes_nothing() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL, 0, 1_000])
-    cluster.nodes["n1"].shared.now_ms += 5_000
+    cluster.nodes["n1"].turn.now_ms += 5_000
     before = cluster.nodes["n1"].engine.statistics()
-    assert explain(cluster.nodes["n1"], b"key")["copy"]["record"]["found"] is False
+    assert cluster.nodes["n1"].reports.explain(b"key")["copy"]["record"]["found"] is False
     assert cluster.nodes["n1"].engine.statistics() == before
 
 

@@ -1,0 +1,27 @@
+"""The cluster as requests see it. ``node.members`` and ``node.lag`` keep it current."""
+
+import attrs
+
+from dynacache.coordinator.quorum.links import Links
+from dynacache.coordinator.quorum.routes import Routes
+from dynacache.types import NodeId
+
+__all__ = ["ClusterView"]
+
+
+@attrs.define(eq=False)
+class ClusterView:
+    """Where keys live, which peers are reachable, and this node's standing among them."""
+
+    node_id: NodeId
+    links: Links
+    routes: Routes
+    partition_shift: int
+    digest: int = 0
+    """A hash of the member table's placement inputs. Peers refuse requests that carry a different one."""
+    version: int = 1
+    """The highest protocol version that every member supports."""
+    is_lagging: bool = False
+    """This node may have missed recent writes, so its replica must not answer alone."""
+    is_stopping: bool = False
+    """This node is drained or shutting down, and sends clients to other nodes."""

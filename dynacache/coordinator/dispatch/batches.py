@@ -1,0 +1,129 @@
+"""Several writes to keys of one partition, done as one: all of them or none.
+
+What: a ``BATCH`` carries sets, deletes, touches, increments and changes of collections. Where one of them must know
+more than this node holds, a quorum is read for its key first; when all reads have ended, one turn judges every request,
+mints every version, stores them all and sends them on in one message to each replica (``batch_group``).
+
+Invariants: nothing is stored before every condition was found to hold, every version was minted, and there is room for
+all of them together. A batch that is refused has changed nothing, and its answer says which requests did not hold. All
+keys are different and lie in one partition: keys with the same hash tag do (``cluster.placement.partitions``).
+
+What is promised is as much as one coordinator can promise below level ``strong``: whoever takes the batch takes it
+whole, so that readers of one copy see all of it or nothing. Two sides of a partition may both apply theirs; versions
+then merge key by key, as those of single writes do, and since all of a batch have one time, the same of two batches
+wins for every key that both have set. What repair brings to a copy that missed a batch comes key by key.
+"""
+
+from collections.abc import Callable
+from typing import Any
+
+import attrs
+
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.forward import Forwarder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING, KeyOrder, keys_of
+from dynacache.coordinator.dispatch.requests import NO_STRONG_LEVEL, Request
+from dynacache.coordinator.read.sessions import follow
+from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.update.operations import Update
+from dynacache.coordinator.update.read_policy import needs_first_owner
+from dynacache.coordinator.update.updater import Job, Updater
+from dynacache.errors import InvalidRequest, LevelNotAvailable
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import without_factor
+from dynacache.types import Level
+from dynacache.versioning.marks import parse_mark
+from dynacache.wire.messages import BATCH_LIMIT_COUNT, CALL, INCREMENT
+
+__all__ = ["Batcher"]
+
+_RID = 0
+"""What stands for the request id of the requests in a batch, which have none."""
+_BUILDING = (CALL, INCREMENT)
+"""What builds on what is there, so that a session must have it here first."""
+
+
+@attrs.define(eq=False)
+class Batcher:
+    """Serves BATCH. ``read_request`` checks one request as the gate does: (message, hops) to the message with its key
+    as nodes know it, and the request."""
+
+    turn: Turn
+    cluster: ClusterView
+    settings: CoordinationConfig
+    key_order: KeyOrder
+    updater: Updater
+    forwarder: Forwarder
+    read_request: Callable[[Message, int], tuple[Message, Request]]
+
+    def serve(self, connection: ConnectionId, message: Message, hops: int, follows: bool) -> None:
+        """Begin a batch or forward it; always forward one that ``follows`` a forwarded request. Raises
+        ``DynacacheError`` with nothing changed."""
+        rid, items, level, timeout_ms, seen = _fields(message)
+        read = [self.read_request((item[0], _RID, *item[1:]), hops) for item in items]
+        requests = [request for _, request in read]
+        level = level or max(request.level for request in requests)
+        timeout_ms = timeout_ms or self.settings.write_timeout_ms
+        if level == Level.STRONG:
+            raise LevelNotAvailable(NO_STRONG_LEVEL)
+        if not 0 < level < Level.STRONG or timeout_ms > self.settings.longest_timeout_ms:
+            expected = f"levels 1 to {int(Level.ALL)} and at most {self.settings.longest_timeout_ms} ms"
+            raise InvalidRequest(f"batch: got level {level} and {timeout_ms} ms, expected {expected}")
+        requests = [
+            attrs.evolve(each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in _BUILDING else None)
+            for each in requests
+        ]
+        updates = [self.updater.operations.prepare(request) for request in requests]
+        _check_keys(updates)
+        route = self.cluster.routes.route(updates[0].partition)
+        defers = any(map(needs_first_owner, requests)) and self.forwarder.earlier_owners(updates[0].partition, hops)
+        if follows or defers or not route.coordinates:
+            placed = [(item[0], *item[2:]) for item, _ in read]
+            self.forwarder.forward(connection, (message[0], rid, placed, level, timeout_ms, seen), timeout_ms, hops)
+            self.key_order.begin(connection, rid, keys_of(message), FORWARDED)
+            return
+        self.key_order.begin(connection, rid, keys_of(message), WRITING)
+        if seen is not None:
+            follow(self.turn, seen)
+        self.updater.writer.check(route, level)
+        self.turn.counters.writes += len(updates)
+        self.updater.run(Job(connection, rid, updates, is_batch=True, has_session=seen is not None), route)
+
+
+def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | None]:
+    """Return (rid, requests, level, timeout_ms, seen) of a BATCH; what a request holds is checked by who reads it."""
+    given: list[Any] = [*message[2:], *(0, 0, 0, None)[len(message) - 2 :]]
+    if len(given) != 4:
+        raise InvalidRequest(f"batch: got {len(message)} fields, expected 3 to 6")
+    items, level, timeout_ms, seen = given
+    if type(items) not in (list, tuple) or not 0 < len(items) <= BATCH_LIMIT_COUNT:
+        raise InvalidRequest(f"batch: got {items!r:.80}, expected a list of 1 to {BATCH_LIMIT_COUNT} requests")
+    if not all(type(item) in (list, tuple) and len(item) > 1 for item in items):
+        raise InvalidRequest("batch: expected every request as a list of its kind and fields, without a request id")
+    if type(level) is not int or type(timeout_ms) is not int or timeout_ms < 0:
+        raise InvalidRequest(f"batch: got level {level!r:.40} and timeout_ms {timeout_ms!r:.40}, expected numbers")
+    if seen is not None:
+        parse_mark(seen)
+    return message[1], list(items), level, timeout_ms, seen
+
+
+def _check_keys(requests: list[Update]) -> None:
+    """Raise ``InvalidRequest`` unless the keys are different ones of one partition."""
+    first = requests[0]
+    seen: set[bytes] = set()
+    for each in requests:
+        key = each.request.key
+        if each.partition != first.partition:
+            raise InvalidRequest(
+                f"batch: {_shown(first)} and {_shown(each)} live on different nodes; keys that shall be written as one"
+                " begin with the same hash tag, as {user:7}:cart and {user:7}:profile do"
+            )
+        if key in seen:
+            raise InvalidRequest(f"batch: got {_shown(each)} twice, expected every key once")
+        seen.add(key)
+
+
+def _shown(update: Update) -> str:
+    key = without_factor(update.request.key)
+    return repr(key if key[0] else key[2 + key[1] :])[:100]

@@ -1,0 +1,161 @@
+"""The data on this node: its replicas, and the hints that it keeps as a fallback node.
+
+Records from other nodes enter through ``merge``. It discards versions that this replica knows to be superseded, so a
+late hint, repair or transfer cannot resurrect a value whose successor was evicted or whose tombstone was reaped.
+"""
+
+from collections.abc import Sequence
+
+import attrs
+
+from dynacache.coordinator.ports import HintPort, StorePort
+from dynacache.coordinator.quorum.routes import Route
+from dynacache.coordinator.turn import Turn
+from dynacache.datatypes.orders import Orders
+from dynacache.datatypes.reading import read
+from dynacache.errors import NeedsWhole, OutOfMemory
+from dynacache.types import MissReason
+from dynacache.versioning import packed
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.layout import decode
+from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
+
+__all__ = ["LocalStore"]
+
+
+@attrs.define(eq=False)
+class LocalStore:
+    """Loads, stores and merges records. A route says whether a key is in the store or in the hints."""
+
+    turn: Turn
+    store: StorePort
+    hints: HintPort
+    issuer: ActorIssuer
+    stale_after_ms: int
+    """A replica that has not synchronised for this long may lack deletes whose tombstones were reaped."""
+    orders: Orders = attrs.field(factory=Orders)
+    """Sorted views of recently used collections."""
+    long_clocks: dict[bytes, int] = attrs.field(factory=dict)
+    """Keys whose vector clocks need pruning, with their partitions."""
+
+    def load(self, route: Route, partition: int, key: bytes) -> bytes | None:
+        """Return this node's record of a key, and count that as a use."""
+        if route.is_owner:
+            return self.store.get(partition, key, self.turn.now_ms)
+        hinted = self.hints.find(key, self.turn.now_ms)
+        return None if hinted is None else self.store.left(key, hinted)
+
+    def put(self, route: Route, partition: int, key: bytes, record: bytes) -> None:
+        """Store a version that this node created. Raises ``OutOfMemory`` with nothing changed."""
+        if route.is_owner:
+            self.store.put(partition, key, record)
+        elif not self.hints.add(route.self_stands_for, partition, key, record, self.turn.now_ms, counted=True):
+            raise _hints_full(route)
+
+    def put_all(self, route: Route, partition: int, records: Sequence[tuple[bytes, bytes]]) -> None:
+        """Store all of some (key, record) pairs, or raise ``OutOfMemory`` and store none."""
+        if route.is_owner:
+            with self.store.at_once(partition, records):
+                for key, record in records:
+                    self.store.put(partition, key, record)
+        elif self.hints.admits(route.self_stands_for, records, self.turn.now_ms):
+            for key, record in records:
+                self.put(route, partition, key, record)
+        else:
+            raise _hints_full(route)
+
+    def adopt(self, route: Route, partition: int, key: bytes, record: bytes) -> None:
+        """Merge the result of a quorum read, so that the next version supersedes it. Raises ``OutOfMemory``."""
+        if route.is_owner:
+            self.merge(partition, key, record)
+        elif not self.hints.add(route.self_stands_for, partition, key, record, self.turn.now_ms, counted=False):
+            raise _hints_full(route)
+
+    def merge(self, partition: int, key: bytes, record: bytes) -> bytes | None:
+        """Merge another node's record into the store and return the result, None if nothing is stored.
+
+        Raises ``OutOfMemory``, or ``NeedsWhole`` for a delta whose collection is missing here.
+        """
+        held = self.store.peek(partition, key)
+        if packed.is_partial(record):
+            valid = self._valid(key, held)
+            if valid is None or not packed.is_collected(valid):
+                if self.lacks_base(partition, key, record):
+                    raise NeedsWhole("this copy holds nothing that the change applies to")
+                return valid
+        fresh = record if held is not None else self.not_superseded(partition, key, record)
+        if fresh is None:
+            return None
+        merged = self.store.merge(partition, key, fresh, self.turn.now_ms)
+        if merged is not None and merged is not held:
+            if merged[1] == packed.MANY:
+                self.turn.counters.siblings_created += self.sibling_count(merged) > self.sibling_count(held)
+            if merged[3] > PRUNE_ABOVE_ACTORS:
+                self.long_clocks[key] = partition
+        return merged
+
+    def not_superseded(self, partition: int, key: bytes, record: bytes) -> bytes | None:
+        """Return a record without the versions that this replica remembers as overwritten, deleted or expired."""
+        if self.store.peek(partition, key) is not None:
+            return record
+        before = self.store.superseded_before(partition, key)
+        if not before:
+            return record
+        if record[1] == packed.VALUE and record[2] & packed.FILL:
+            before += self.turn.clock.max_skew_ms << 16  # by another node's clock the fill may be older
+        fresh = packed.since(record, before, with_context=True)
+        self.turn.counters.late_versions_discarded += fresh is not record
+        return fresh
+
+    def receive_repair(self, partition: int, key: bytes, record: bytes) -> bytes | None:
+        """Update hints with a record from anti-entropy or state transfer; return its part that is not superseded."""
+        if self.hints.total_bytes:
+            self.hints.refresh(key, record, self.turn.now_ms)
+        return self.not_superseded(partition, key, record)
+
+    def lacks_base(self, partition: int, key: bytes, record: bytes) -> bool:
+        """Return whether a record is a live delta of a collection that is missing here."""
+        if not packed.is_partial(record):
+            return False
+        held = self._valid(key, self.store.peek(partition, key))
+        if held is not None and packed.is_collected(held):
+            return False
+        left = self._valid(key, record)
+        if left is None or all(version.flags & packed.EXPIRED for version in decode(left).dots.values()):
+            return False
+        if held is None:
+            return self.not_superseded(partition, key, left) is not None
+        return packed.merge(held, left) is not held
+
+    def sibling_count(self, record: bytes | None) -> int:
+        """Return the number of concurrent values besides the winner."""
+        if record is None or (packed.is_collected(record) and packed.is_single(record)):
+            return 0
+        return read(record, self.turn.now_ms).sibling_count
+
+    def count_resolved(self, old: bytes | None) -> None:
+        """Count the siblings that a write over ``old`` discards."""
+        if old is not None and old[1] == packed.MANY:
+            self.turn.counters.siblings_resolved += self.sibling_count(old)
+
+    def incomplete_answer(self, partition: int, record: bytes) -> list[bytes | int]:
+        """Return a warming or stale replica's answer to a read: data that does not count toward a quorum."""
+        record = packed.wire(record)
+        if partition in self.store.stale:
+            return [record, max(0, self.turn.now_ms - self.stale_after_ms) << 16]
+        return [record]
+
+    def gone_reason(self, partition: int, key: bytes, evicted: int) -> MissReason:
+        """Return why no replica has a key. ``evicted`` is the timestamp of its newest evicted version, or 0."""
+        if not evicted:
+            return self.store.why_gone(partition, key)
+        return MissReason.INVALIDATED if evicted <= self.store.ended_until(key, ()) else MissReason.EVICTED
+
+    def _valid(self, key: bytes, record: bytes | None) -> bytes | None:
+        """Return a record without its expired and invalidated versions, which may stay stored for a while."""
+        cleaned = record and packed.clean(record, self.turn.now_ms)
+        return cleaned and self.store.left(key, cleaned)
+
+
+def _hints_full(route: Route) -> OutOfMemory:
+    return OutOfMemory(f"hints for {route.self_stands_for} are at their limit; this node cannot stand in for it")

@@ -1,0 +1,56 @@
+"""The current turn of a node: its time, and the output collected so far.
+
+All parts of a node see the same instant during one turn. Replies to a negative connection id belong to a forwarded
+request; the node sends them to that peer inside ``FORWARD_REPLY``.
+"""
+
+import attrs
+
+from dynacache.coordinator.counters import Counters
+from dynacache.coordinator.read.misses import MissMemory
+from dynacache.errors import DynacacheError, UnavailableError
+from dynacache.events import ConnectionId, Effects, Note
+from dynacache.versioning.hybrid_clock import HybridClock
+from dynacache.wire.messages import ERROR
+
+__all__ = ["NOBODY", "Turn"]
+
+NOBODY = 0
+"""The connection id of background work. Replies to it are discarded."""
+
+
+@attrs.define(eq=False)
+class Turn:
+    """One object per node, advanced by ``Node.handle``."""
+
+    clock: HybridClock
+    now_s: float
+    """Monotonic time."""
+    now_ms: int
+    """The hybrid clock in milliseconds, which expiry times are compared with."""
+    wall_ms: int
+    """This machine's wall clock, which bounds the timestamps accepted from peers."""
+    clock_safe: bool = True
+    """The wall clock agrees with the peers' clocks. Otherwise the node serves nothing."""
+    effects: Effects = attrs.field(factory=Effects)
+    counters: Counters = attrs.field(factory=Counters)
+    reply_bytes: int = 0
+    """Bytes of values read for clients in this turn."""
+    sliding: dict[bytes, bytes] = attrs.field(factory=dict)
+    """Records with a sliding TTL that were read in this turn, by key."""
+    misses: MissMemory = attrs.field(factory=MissMemory)
+
+    def timestamp(self) -> int:
+        """Issue the next hybrid timestamp."""
+        self.clock.last += 1
+        return self.clock.last
+
+    def fail(self, connection: ConnectionId, rid: int, error: DynacacheError) -> None:
+        """Answer a client with an error."""
+        self.counters.errors += 1
+        self.counters.unavailable += isinstance(error, UnavailableError)
+        self.effects.send(connection, (ERROR, rid, error.code, str(error)))
+
+    def note(self, event: str, level: str = "info", **fields: object) -> None:
+        """Emit a log event."""
+        self.effects.others.append(Note(event, fields, level))

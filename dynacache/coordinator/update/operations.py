@@ -1,0 +1,374 @@
+"""The apply step of an update: check the condition, then compute the new version from the loaded record.
+
+To add an operation, write a method that returns a ``Change`` and list it in ``_OPERATIONS``. Its message fields are
+declared in ``dispatch.requests``. Nothing here loads, stores or sends, so an atomic batch can compute all its changes
+before it stores the first. A change that is not stored has no effect.
+"""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any
+
+import attrs
+
+from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.cluster.placement.partitions import fingerprint, partition_of_key
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.coordinator.local_store import LocalStore
+from dynacache.coordinator.quorum.routes import Route
+from dynacache.coordinator.read.reply import metadata_of
+from dynacache.coordinator.read.sessions import mark_of
+from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.update.fills import FillLimits, may_fill, parse_fill
+from dynacache.datatypes.collections import Performed, Terms, perform
+from dynacache.datatypes.counter import increment
+from dynacache.datatypes.members import Operate, Outcome
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.datatypes.reading import View, read
+from dynacache.datatypes.text import joined
+from dynacache.errors import InvalidContext, InvalidRequest, JustInvalidated, WrongType
+from dynacache.events import Message
+from dynacache.types import WriteCondition
+from dynacache.versioning import packed
+from dynacache.versioning.actors import active_since
+from dynacache.versioning.attachments import attach_life, join_tags
+from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
+from dynacache.versioning.fill_tokens import FillToken
+from dynacache.versioning.kernel import longest
+from dynacache.wire.messages import (
+    CALL,
+    DELETE,
+    DONE,
+    FLAG_APPEND,
+    FLAG_METADATA,
+    FLAG_PREVIOUS,
+    FLAG_RECEIPT,
+    INCREMENT,
+    NUMBER,
+    PAYLOAD_FLAGS,
+    RESULT,
+    SET,
+    TOUCH,
+    VALUE_LIMIT_BYTES,
+)
+
+__all__ = ["Change", "Operations", "Update"]
+
+_VALUE_FLAGS = packed.RAW | packed.FILL | packed.TAGGED | packed.SLIDING | packed.COMPRESSED
+"""Flags that a value keeps when it is rewritten."""
+
+
+@attrs.define(eq=False)
+class Update:
+    """One request, and what has been loaded for it."""
+
+    request: Request
+    partition: int
+    context: Context | None = None
+    fill: FillToken | None = None
+    rest: Operate | None = None
+    """The remaining work of a collection operation that runs in slices."""
+    time: int = 0
+    """The timestamp that an atomic batch gives all its versions; 0 for a single update."""
+    held: bytes | None = None
+    """The local record."""
+    record: bytes | None = None
+    """The result of the quorum read, if any. ``Operations.holds`` merges ``held`` into it."""
+    view: View | None = None
+    is_read: bool = False
+    """Other replicas were asked."""
+    blind: bool = False
+    """Too few of them answered."""
+    confirms: bool = False
+    """They were asked only whether a collection has members that this node missed."""
+    evicted: int = 0
+    """The newest timestamp that one of them may have evicted."""
+
+    @property
+    def found(self) -> bool:
+        """Whether the key has a value."""
+        return self.view is not None and self.view.found
+
+
+@attrs.define(eq=False)
+class Change:
+    """The result of an operation."""
+
+    stored: bytes | None
+    """The new local record; None to keep the current one."""
+    replicated: bytes | None
+    """The record or delta for the other replicas; None if nothing changed."""
+    reply: Message
+    rest: Operate | None = None
+
+
+@attrs.define(eq=False)
+class Operations:
+    """The read-modify-write operations. All methods may raise ``DynacacheError``."""
+
+    turn: Turn
+    cluster: ClusterView
+    local: LocalStore
+    namespaces: Namespaces
+    random: Random
+    fill_limits: FillLimits
+
+    def prepare(self, request: Request) -> Update:
+        """Parse the version or fill token that a request carries."""
+        update = Update(request, partition_of_key(request.key, self.cluster.partition_shift))
+        if request.context is not None:
+            update.context = parse_context(request.context, fingerprint(request.key))
+        if request.fill is not None:
+            update.fill = parse_fill(self.turn, request.key, request.fill)
+            update.context = update.fill.context
+        if update.context and active_since(update.context.clock) >> 16 > self.turn.now_ms + self.turn.clock.max_skew_ms:
+            raise InvalidContext("the version is dated ahead of this node's clock")
+        return update
+
+    def holds(self, update: Update) -> bool:
+        """Decode the current value and return whether it meets the request's condition."""
+        request, context = update.request, update.context
+        if request.operation == CALL:  # unconditional, and applied to the local record
+            return True
+        update.record = record = self._current(update)
+        update.view = view = None if record is None else read(record, self.turn.now_ms)
+        if request.flags & (FLAG_PREVIOUS | FLAG_APPEND) and view is not None and view.collection:
+            raise WrongType("the previous value is a collection; read and change it by its own operations")
+        if update.fill is not None:
+            return may_fill(
+                self.local,
+                self.fill_limits,
+                update.partition,
+                request.key,
+                update.fill,
+                request.tags,
+                record,
+                update.evicted,
+            )
+        if not request.condition:
+            if request.operation == DELETE and context is not None:
+                return record is None or may_end(context, record)
+            return request.operation != TOUCH or update.found
+        if request.condition == WriteCondition.IF_VERSION:
+            return record is not None and context is not None and current(context, record, update.found)
+        return update.found == (request.condition == WriteCondition.IF_PRESENT)
+
+    def apply(self, update: Update, route: Route) -> Change:
+        """Compute the change for an update whose condition holds."""
+        request = update.request
+        change = _OPERATIONS[request.operation](self, update, route)
+        # A plain set may succeed and be a miss at once. Any other reply would mislead, and mislead the next caller too.
+        is_plain = request.operation == SET and not (request.condition or request.flags & (FLAG_PREVIOUS | FLAG_APPEND))
+        record = change.replicated
+        if not is_plain and record and self.local.store.has_just_ended(request.key, record, self.turn.clock.last):
+            raise JustInvalidated("what this would write has just been invalidated; try again within a second")
+        # Only the delta of a collection reaches a quorum, so a session has not seen the whole record.
+        change.reply = (*change.reply, *self._metadata(update, route, record, is_seen=request.operation != CALL))
+        return change
+
+    def refusal(self, update: Update, route: Route) -> Message:
+        """Return the reply to an update whose condition does not hold."""
+        return DONE, update.request.rid, False, *self._metadata(update, route, update.record, is_seen=False)
+
+    def _set(self, update: Update, route: Route) -> Change:
+        request = update.request
+        if request.flags & FLAG_APPEND:
+            return self._append(update, route)
+        flags, payload, time = request.payload_flags, request.payload, 0
+        if request.tags:
+            flags, payload = flags | packed.TAGGED, join_tags(request.tags) + payload
+        if flags & packed.SLIDING:
+            flags, payload = attach_life(flags, payload, request.ttl_ms)
+        if update.fill is not None:
+            flags, time = flags | packed.FILL, update.fill.time
+        return self._write(update, route, flags, payload, self._expiry_ms(request.ttl_ms), update.context, time)
+
+    def _append(self, update: Update, route: Route) -> Change:
+        """An existing value keeps its TTL and tags."""
+        request, view = update.request, update.view
+        given = request.payload_flags & PAYLOAD_FLAGS
+        if view is None or not view.found:
+            length, _ = joined(0, b"", given, request.payload, is_first=True)
+            plain = attrs.evolve(request, flags=request.flags & ~FLAG_APPEND)
+            change = self._set(attrs.evolve(update, request=plain), route)
+        else:
+            length, payload = joined(view.flags & PAYLOAD_FLAGS, view.payload, given, request.payload)
+            flags = view.flags & _VALUE_FLAGS & ~packed.FILL
+            change = self._write(update, route, flags, view.attached + payload, view.expire_ms, update.context)
+        change.reply = (NUMBER, request.rid, length)
+        return change
+
+    def _delete(self, update: Update, route: Route) -> Change:
+        """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value."""
+        blind = update.blind or update.context is None
+        time = update.time or self.turn.timestamp()
+        records = packed.delete(update.held, self.local.issuer, time, self.turn.now_ms, update.context, blind)
+        self.local.count_resolved(update.held)
+        return Change(*records, (DONE, update.request.rid, update.found))
+
+    def _increment(self, update: Update, route: Route) -> Change:
+        ttl_ms = self._ttl_of_increment(update)
+        stored, replicated, value = increment(
+            update.held,
+            self.local.issuer,
+            update.request.delta,
+            update.time or self.turn.timestamp(),
+            self._expiry_ms(ttl_ms),
+            self.turn.now_ms,
+            update.blind,
+            persist=ttl_ms == 0,
+            protocol=self.cluster.version,
+        )
+        return Change(stored, replicated, (NUMBER, update.request.rid, value))
+
+    def _ttl_of_increment(self, update: Update) -> int | None:
+        """Return the TTL in ms that an increment sets: 0 for no expiry, None to keep the key's TTL."""
+        request, view = update.request, update.view
+        if view is None or not view.found:
+            return request.ttl_ms
+        namespace = self.namespaces.of(request.key)
+        if not request.ttl_on_create and (request.names_ttl or namespace.default_ttl_ms):
+            return request.ttl_ms
+        maximum_ms = namespace.maximum_ttl_ms
+        return maximum_ms if maximum_ms and not 0 < view.expire_ms <= self.turn.now_ms + maximum_ms else None
+
+    def _call(self, update: Update, route: Route) -> Change:
+        request = update.request
+        operation, first_ms = OPERATIONS[request.call], self._expiry_ms(request.first_ttl_ms)
+        sliding_ms = request.first_ttl_ms if request.payload_flags & packed.SLIDING else 0
+        terms = Terms(first_ms if request.ttl_ms else None, first_ms, sliding_ms, request.tags)
+        asked = route.is_alone or (update.is_read and not update.blind)
+        operate = update.rest or operation.operate
+        done = self._perform(update, route, operation.type_code, operate, request.arguments, terms, asked)
+        return Change(done.local, done.replica, (RESULT, request.rid, done.result), done.rest)
+
+    def _touch(self, update: Update, route: Route) -> Change:
+        """Set the key's TTL. Shortening or removing the TTL of a single value is a write over that version.
+
+        That write keeps the timestamp of the value it repeats, so it never wins over a concurrent set.
+        """
+        request, record, view = update.request, update.record, update.view
+        assert record is not None
+        assert view is not None
+        reply, expire_ms = (DONE, request.rid, True), self._expiry_ms(request.ttl_ms)
+        if not view.expire_ms and not expire_ms:
+            return Change(None, packed.without_members(record), reply)
+        if view.collection:
+            done = self._perform(update, route, view.collection, lambda *_: Outcome(None), (), Terms(expire_ms), True)
+            assert done.replica is not None, "a collection that is visible has members"
+            return Change(done.local, done.replica, reply)
+        is_many, extends = record[1] == packed.MANY, longest(view.expire_ms, expire_ms) == expire_ms
+        if is_many or (extends and expire_ms):
+            if is_many and self.cluster.version >= 2:
+                touched = packed.set_expiry(record, expire_ms, self.turn.clock.last, self.turn.now_ms)
+            elif extends:
+                touched = packed.touch(record, expire_ms)
+            else:
+                raise WrongType("touch: upgrade every node to shorten the TTL of a counter or of concurrent values")
+            stored = touched if update.held is None else packed.merge(update.held, packed.strip_local(touched))
+            return Change(stored, packed.without_members(touched), reply)
+        key_print = fingerprint(request.key)
+        context = parse_context(make_context(record, key_print), key_print)
+        flags, payload = view.flags & _VALUE_FLAGS, view.attached + view.payload
+        return self._write(update, route, flags, payload, expire_ms, context, view.time)
+
+    def _write(
+        self,
+        update: Update,
+        route: Route,
+        flags: int,
+        payload: bytes,
+        expire_ms: int,
+        context: Context | None,
+        time: int = 0,
+    ) -> Change:
+        """Write a plain value. ``time`` replaces the current timestamp in conflicts with concurrent versions."""
+        old = update.held or update.record
+        time = time or update.time or self.turn.timestamp()
+        unknown = self._history_unknown(update, route, old)
+        issuer, now_ms = self.local.issuer, self.turn.now_ms
+        records = packed.write(old, issuer, time, expire_ms, flags, payload, now_ms, context, unknown)
+        self.local.count_resolved(old)
+        return Change(*records, (DONE, update.request.rid, True))
+
+    def _perform(
+        self,
+        update: Update,
+        route: Route,
+        type_code: int,
+        operate: Operate,
+        arguments: Sequence[Any],
+        terms: Terms,
+        asked: bool,
+    ) -> Performed:
+        """Change a collection. ``asked``: the local record includes everything that a quorum holds."""
+        old = update.held
+        performed = perform(
+            old,
+            update.request.key,
+            type_code,
+            operate,
+            arguments,
+            issuer=self.local.issuer,
+            time=update.time or self.turn.timestamp(),
+            now_ms=self.turn.now_ms,
+            terms=terms,
+            random=self.random,
+            orders=self.local.orders,
+            history_unknown=asked and self._history_unknown(update, route, old),
+            unasked=not asked,
+        )
+        if performed.local is not None:
+            if (size := len(performed.local)) > max(VALUE_LIMIT_BYTES, len(old or b"")):
+                raise InvalidRequest(f"the collection would take {size} bytes, expected at most {VALUE_LIMIT_BYTES}")
+            self.local.count_resolved(old)
+        return performed
+
+    def _current(self, update: Update) -> bytes | None:
+        """Merge the local record with the result of the read, which may have been invalidated since."""
+        key, held = update.request.key, update.held
+        record = update.record and self.local.store.left(key, update.record)
+        if record is None:
+            return held
+        if held is not None:
+            return packed.merge(record, packed.strip_local(held))
+        if update.request.operation == TOUCH:  # overwritten and evicted here: a longer TTL would resurrect it
+            return self.local.not_superseded(update.partition, key, record)
+        return record
+
+    def _history_unknown(self, update: Update, route: Route, old: bytes | None) -> bool:
+        if not route.complete:
+            return True
+        return old is None and self.local.store.missing(update.partition, update.request.key) is not None
+
+    def _expiry_ms(self, ttl_ms: int | None) -> int:
+        return self.turn.now_ms + ttl_ms if ttl_ms else 0
+
+    def _metadata(self, update: Update, route: Route, record: bytes | None, is_seen: bool) -> tuple[object, ...]:
+        """Return the optional last field of a reply, which describes ``record`` and the previous value."""
+        request, before = update.request, update.view
+        metadata: dict[str, object] = {}
+        if request.flags & FLAG_METADATA and record is not None:
+            metadata = metadata_of(record, read(record, self.turn.now_ms), request.key)
+        if request.flags & FLAG_PREVIOUS:
+            metadata["p"] = [before.flags & PAYLOAD_FLAGS, before.payload] if before and before.found else None
+        if request.flags & FLAG_RECEIPT:
+            metadata["r"] = {
+                "asked": [self.cluster.node_id, *(each.node_id for each in route.others)],
+                "stood_in": [each.stands_for for each in route.fallbacks],
+                "level": request.level,
+                "coordinator": self.cluster.node_id,
+            }
+        if request.seen is not None:
+            metadata["v"] = mark_of(self.turn, record if is_seen else None)
+        return (metadata,) if metadata else ()
+
+
+_OPERATIONS: dict[int, Callable[[Operations, Update, Route], Change]] = {
+    SET: Operations._set,
+    DELETE: Operations._delete,
+    TOUCH: Operations._touch,
+    INCREMENT: Operations._increment,
+    CALL: Operations._call,
+}

@@ -1,0 +1,1 @@
+"""The admin interface of a node: commands change it, reports describe it."""

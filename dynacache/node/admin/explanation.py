@@ -1,0 +1,141 @@
+"""What one node knows of one key: the data of ``dynacache explain``.
+
+What: ``explain`` gathers this node's copy (its clock, versions, expiry, what is remembered when there is none), the
+state of its partition here, the hints held for other owners, when the partition last agreed with another owner, and the
+last read through this node that found nothing.
+
+Invariant: looking changes nothing: no use is marked, nothing expires by it. Everything is a plain value that msgpack
+can carry: times in milliseconds since 1970 (0 for never or unknown), actors as text, payloads only by their length.
+
+Why on each node and not gathered here: a node answers for itself; who asks joins the answers, and sees who is silent.
+"""
+
+from typing import Any
+
+import attrs
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.turn import Turn
+from dynacache.datatypes.operations import TYPE_NAMES
+from dynacache.datatypes.reading import read
+from dynacache.node.clock_watch import ClockWatch
+from dynacache.node.members import Members
+from dynacache.repair.anti_entropy.core import Exchange
+from dynacache.repair.hints.store import HintStore
+from dynacache.storage.engine import Engine
+from dynacache.storage.records import deleted_ms, is_tombstone
+from dynacache.versioning import kernel
+from dynacache.versioning.actors import FLOOR, Actor, process_of
+from dynacache.versioning.collected import member_count
+from dynacache.versioning.layout import decode
+
+__all__ = ["Explainer"]
+
+_KINDS = {kernel.REGISTER: "value", kernel.TOMBSTONE: "tombstone", kernel.COUNTER: "counter"}
+
+
+@attrs.define(eq=False)
+class Explainer:
+    """Describes keys without changing anything."""
+
+    turn: Turn
+    cluster: ClusterView
+    members: Members
+    engine: Engine
+    hints: HintStore
+    exchange: Exchange
+    watch: ClockWatch
+
+    def explain(self, key: bytes) -> dict[str, Any]:
+        """Return what a node knows of a key."""
+        placement = self.members.placement
+        partition = partition_of_key(key, self.cluster.partition_shift)
+        readers = placement.owners(partition)
+        return {
+            "node": self.cluster.node_id,
+            "partition": partition,
+            "at_ms": self.turn.now_ms,
+            "role": self._role(partition),
+            "owners": list(readers),
+            "write_owners": list(placement.write_owners(partition)),
+            "fallbacks": list(placement.preference(partition)[len(placement.write_owners(partition)) :]),
+            "copy": self._copy(partition, key),
+            "warming": partition in self.engine.warming,
+            "stale": partition in self.engine.stale,
+            "repair_pending": partition in self.engine.dirty,
+            "last_sync_ms": self.exchange.last_sync_ms(partition),
+            "clock": self.watch.trust.value,
+            "hints": [
+                {
+                    "target": target,
+                    "age_ms": max(0, self.turn.now_ms - hint.stored_ms),
+                    "counted": hint.counted,
+                    "record": self._describe(hint.record),
+                }
+                for target, hint in self.hints.of_key(key)
+            ],
+            "last_miss": self.turn.misses.last(key),
+        }
+
+    def _describe(self, record: bytes) -> dict[str, Any]:
+        """Return a record in words: what a reader sees of it, its clock, and each version that lives."""
+        now_ms = self.turn.now_ms
+        running = {process_of(entry.generation): entry.generation for entry in self.members.table.entries.values()}
+        state, view = decode(record), read(record, now_ms)
+        return {
+            "found": view.found,
+            "updated_ms": view.time >> 16,
+            "created_ms": view.created_ms,
+            "expire_ms": view.expire_ms,
+            "tombstone_age_ms": max(0, now_ms - deleted_ms(record)) if is_tombstone(record) else None,
+            "bytes": len(record),
+            "members": member_count(record),
+            "context": {_actor(actor, running): n for actor, n in sorted(state.context.items()) if actor != FLOOR},
+            "pruned_before_ms": state.context.get(FLOOR, 0) >> 16,
+            "versions": [
+                {
+                    "dot": f"{_actor(actor, running)}:{n}",
+                    "kind": _kind(version),
+                    "time_ms": version.time >> 16,
+                    "expire_ms": version.expire_ms,
+                    "payload_bytes": len(version.payload),
+                }
+                for (actor, n), version in sorted(state.dots.items(), key=lambda each: each[1].time, reverse=True)
+            ],
+        }
+
+    def _role(self, partition: int) -> str:
+        placement = self.members.placement
+        if self.cluster.node_id in placement.owners(partition):
+            return "owner"
+        return "writes only" if self.cluster.node_id in placement.write_owners(partition) else "not an owner"
+
+    def _copy(self, partition: int, key: bytes) -> dict[str, Any]:
+        """Return what this node's store holds of the key, or why it holds nothing."""
+        record = self.engine.peek(partition, key)
+        if record is not None:
+            return {"held": True, "record": self._describe(record)}
+        evicted, before = self.engine.missing(partition, key) or 0, self.engine.superseded_before(partition, key) or 0
+        return {
+            "held": False,
+            "evicted": evicted > 0,
+            "evicted_version_ms": evicted >> 16,
+            "deleted_before_ms": 0 if evicted else before >> 16,
+            "gone": self.engine.why_gone(partition, key).name.lower(),
+        }
+
+
+def _kind(version: kernel.Version) -> str:
+    if version.kind == kernel.COLLECTION:
+        return TYPE_NAMES.get(version.payload[-1], "collection").replace("_", " ")
+    return _KINDS.get(version.kind, str(version.kind))
+
+
+def _actor(actor: Actor, running: dict[int, int]) -> str:
+    """Name an actor as process.number; a running process is named by its incarnation."""
+    birth, writer = actor
+    if birth in running.values():  # a protocol 1 actor
+        return f"{birth:x}.{writer}"
+    process = process_of(writer)
+    return f"{running.get(process, process):x}.{birth}"
