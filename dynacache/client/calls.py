@@ -11,17 +11,15 @@ and pipelines, batches and single operations are all lists of it.
 """
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import attrs
 
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.results import Decoder, Reply
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 from dynacache.parsing import Address
 from dynacache.wire.messages import CALL, DELETE, ERROR, INVALIDATE, SET
-
-if TYPE_CHECKING:
-    from dynacache.client.routing import Endpoint
 
 __all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "OPERATION_ID_AT", "Call", "chunks"]
 
@@ -63,9 +61,9 @@ class Call(Generic[ResultT]):
     deadline_s: float = 0.0
     """Monotonic seconds; set when the call starts."""
     attempts: int = 0
-    tried: "tuple[Endpoint, ...]" = ()
+    tried: tuple[Endpoint, ...] = ()
     """Endpoints that failed this call; others are preferred."""
-    endpoint: "Endpoint | None" = None
+    endpoint: Endpoint | None = None
     """Where the present attempt goes."""
     reply: Reply | None = None
     error: DynacacheError | None = None

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.client.calls import OPERATION_ID_AT, Call
-from dynacache.client.routing import Endpoint, Router
+from dynacache.client.endpoints import Endpoint
+from dynacache.client.routing import Router
 from dynacache.errors import UncertainError
 from dynacache.wire.messages import DELETE, SET
 

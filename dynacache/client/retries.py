@@ -15,10 +15,10 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Misdirected
 from dynacache.client.options import seconds_of
 from dynacache.client.ordering import keep_order
 from dynacache.client.results import error_of
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Misdirected
 from dynacache.errors import (
     ClockUnsafe,
     DynacacheError,

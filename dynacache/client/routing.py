@@ -13,93 +13,27 @@ cluster the client uses. That is how a client survives the restart of every node
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import attrs
 
+from dynacache.client.calls import Call
+from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState, MemberTable
-from dynacache.errors import ClusterMismatch, InvalidRequest, ProtocolError, UnavailableError
+from dynacache.errors import ClusterMismatch, InvalidRequest, ProtocolError
 from dynacache.namespaces.names import DEFAULT, FACTOR_LIMIT, check_name, prefix, with_factor
 from dynacache.parsing import Address, format_address
 from dynacache.types import MEMBER_STOPPING
 
-if TYPE_CHECKING:
-    from dynacache.client.calls import Call
+__all__ = ["MEMBER_ALIVE", "PROBE_S", "Router"]
 
-__all__ = [
-    "AVOID_FIRST_S",
-    "AVOID_LONGEST_S",
-    "FAILURES_BEFORE_AVOIDING",
-    "MEMBER_ALIVE",
-    "PROBE_S",
-    "Endpoint",
-    "Misdirected",
-    "Router",
-]
-
-FAILURES_BEFORE_AVOIDING: Final = 3
-AVOID_FIRST_S: Final = 1.0
-AVOID_LONGEST_S: Final = 10.0
 PROBE_S: Final = 1.0
 """How long one request is given to show that an avoided endpoint works again, before another one tries."""
 MEMBER_ALIVE: Final = 0
 """The state of a live member in a pushed topology."""
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
-
-
-class Misdirected(UnavailableError):
-    """A connection meant for one node reached another. Nothing was sent, and the endpoint now has a better address."""
-
-
-@attrs.define(eq=False)
-class Endpoint:
-    """An address and its health as this client has seen it.
-
-    After `FAILURES_BEFORE_AVOIDING` failures in a row it is avoided for 1 s, doubling to 10 s, and then probed by one
-    request at a time. This reacts long before the membership protocol does, and counts for more: a connection that
-    answers is used even if its node is reported dead.
-    """
-
-    address: Address
-    node_id: str | None = None
-    """The node at this address, according to the handshake or the member table."""
-    alive: bool = True
-    """The cluster's opinion of the node."""
-    connections: int = 0
-    """Open connections that have completed the handshake."""
-    failures: int = 0
-    """Failures since the last reply."""
-    avoided_until_s: float = 0.0
-    avoided_for_s: float = 0.0
-    probed_until_s: float = 0.0
-    silent: bool = False
-    """A request has gone unanswered since the last reply, so open connections may be dead."""
-    shared: bool = False
-    """Different nodes answer at this address."""
-
-    def usable(self, now_s: float) -> bool:
-        """Return whether a request sent now is likely to be served."""
-        if self.failures:
-            return self.avoided_until_s <= now_s and self.alive
-        return self.alive or self.connections > 0
-
-    def answered(self) -> None:
-        """Record a reply, which clears all failures."""
-        self.failures = 0
-        self.silent = False
-        self.avoided_until_s = self.avoided_for_s = self.probed_until_s = 0.0
-
-    def failed(self, now_s: float, weight: int = 1) -> None:
-        """Record a failure. Failures while the endpoint is avoided do not lengthen that period."""
-        self.failures += weight
-        if self.failures >= FAILURES_BEFORE_AVOIDING and self.avoided_until_s <= now_s:
-            self.avoided_for_s = min(max(2 * self.avoided_for_s, AVOID_FIRST_S), AVOID_LONGEST_S)
-            self.avoided_until_s = now_s + self.avoided_for_s
-
-    def __str__(self) -> str:
-        return format_address(*self.address)
 
 
 @attrs.define(eq=False)
@@ -160,7 +94,7 @@ class Router:
                 return first
         return self._choose_slowly(owners, now_s, tried, probe)
 
-    def choose_for(self, call: "Call[Any]", now_s: float) -> Endpoint:
+    def choose_for(self, call: Call[Any], now_s: float) -> Endpoint:
         """Return the best endpoint for a call."""
         if call.address is not None:
             return self.endpoint_at(call.address)

@@ -19,9 +19,9 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.options import Duration, checked_timeout_s, level_of
 from dynacache.client.results import Reply
-from dynacache.client.routing import Endpoint
 from dynacache.client.values import Key
 from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError, UnavailableError
 from dynacache.namespaces.names import DEFAULT, qualify

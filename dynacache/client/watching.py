@@ -21,8 +21,8 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import Endpoint, Misdirected
 from dynacache.client.results import Reply, read_pong
-from dynacache.client.routing import Endpoint, Misdirected
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
 from dynacache.client.values import Key
 from dynacache.errors import (

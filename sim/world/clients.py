@@ -16,11 +16,12 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.options import Options as ClientOptions
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Router
+from dynacache.client.routing import Router
 from dynacache.client.scanning import page_call
 from dynacache.errors import (
     ConnectionLost,

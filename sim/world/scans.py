@@ -12,7 +12,8 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.client.routing import Endpoint, Router
+from dynacache.client.endpoints import Endpoint
+from dynacache.client.routing import Router
 from dynacache.client.scanning import ScanWalk, Selection, qualified_prefix, selection
 from dynacache.errors import DynacacheError
 from dynacache.namespaces.names import qualify

@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle, settle_all
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.errors import (
     AuthenticationFailed,
     ClockUnsafe,

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.results import error_of
-from dynacache.client.routing import Endpoint
 from dynacache.client.watching import (
     RETRY_LONGEST_S,
     Conversation,

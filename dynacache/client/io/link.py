@@ -19,11 +19,12 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
 from dynacache.client.io.closing import close_now
 from dynacache.client.io.lookup import Lookup
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.retries import attempt_deadline_s
-from dynacache.client.routing import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected, Router
+from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.entropy import draw_nonce
 from dynacache.errors import (

@@ -11,11 +11,12 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call, chunks
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.link import Link
 from dynacache.client.ordering import route
 from dynacache.client.requests import CLIENT_ID_BYTES, Requests
 from dynacache.client.retries import give_up, settle_all
-from dynacache.client.routing import Endpoint, Router
+from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import DynacacheError, ProtocolError, UnavailableError
 

@@ -10,7 +10,7 @@ import pytest
 
 import dynacache
 from dynacache import ClusterMismatch, InvalidRequest, ProtocolError, RetryPolicy, UnavailableError
-from dynacache.client import routing
+from dynacache.client import endpoints, routing
 from dynacache.errors import NotReady
 from dynacache.wire.messages import GET, SET
 from tests.client.io.balancer import balancer
@@ -115,8 +115,8 @@ def test_a_pinned_cluster_id_accepts_no_other(shell, cluster):
 
 @pytest.mark.parametrize("trouble", ["down", "not ready"])
 def test_calls_that_cannot_be_repeated_return_to_a_recovered_node(shell, cluster, trouble, monkeypatch):
-    monkeypatch.setattr(routing, "AVOID_FIRST_S", 0.01)
-    monkeypatch.setattr(routing, "AVOID_LONGEST_S", 0.01)
+    monkeypatch.setattr(endpoints, "AVOID_FIRST_S", 0.01)
+    monkeypatch.setattr(endpoints, "AVOID_LONGEST_S", 0.01)
     monkeypatch.setattr(routing, "PROBE_S", 0.01)
 
     async def scenario(client):

@@ -15,12 +15,12 @@ import attrs
 from anyio.lowlevel import checkpoint
 
 from dynacache.client.calls import Call
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.link import AsyncLink
 from dynacache.client.io.asynchronous.waiting import EventWaiter, TrioWaiter, waiter_type
 from dynacache.client.io.pool import CLOSED, Pool
 from dynacache.client.requests import Requests
-from dynacache.client.routing import Endpoint
 from dynacache.errors import ConnectionLost, UnavailableError
 
 __all__ = ["KEEP_ALIVE_S", "TICK_S", "AsyncPool"]

@@ -18,9 +18,9 @@ from typing import Final
 
 import attrs
 
+from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.link import Link
 from dynacache.client.io.pool import CLOSED, Pool
-from dynacache.client.routing import Endpoint
 from dynacache.errors import Overloaded, UnavailableError
 
 __all__ = ["IDLE_LIMIT_S", "BlockingPool", "Lease"]
