@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.client.calls import OPERATION_ID_AT, Call
-from dynacache.client.options import Duration, Options, checked_timeout_s
+from dynacache.client.options import Duration, Options, optional_timeout_s
 from dynacache.client.results import Reply
 from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
 from dynacache.namespaces.names import split
@@ -59,7 +59,7 @@ def batch_call(
         ]
 
     message = [BATCH, 0, [_item(call) for call in calls], options.write(level), 0]
-    timeout_s = None if timeout is None else checked_timeout_s(timeout)
+    timeout_s = optional_timeout_s(timeout)
     return Call(message, _TIMEOUT, calls[0].key, decode, False, True, timeout_s)
 
 

@@ -31,6 +31,7 @@ __all__ = [
     "checked_timeout_s",
     "condition_of",
     "level_of",
+    "optional_timeout_s",
     "seconds_of",
     "ttl_ms_of",
 ]
@@ -68,6 +69,11 @@ def checked_timeout_s(timeout: object) -> float:
     if not isinstance(timeout, int | float) or not 0 < timeout <= TIMEOUT_LIMIT_S:
         raise InvalidRequest(f"timeout: got {timeout!r}, expected seconds above 0, at most {TIMEOUT_LIMIT_S:.0f}")
     return float(timeout)
+
+
+def optional_timeout_s(timeout: object) -> float | None:
+    """Like `checked_timeout_s`, but None, which means the client's timeout, stays None."""
+    return None if timeout is None else checked_timeout_s(timeout)
 
 
 def ttl_ms_of(ttl: object) -> int:

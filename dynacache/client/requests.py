@@ -26,19 +26,21 @@ import attrs
 from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.client.compression import compress
-from dynacache.client.invalidations import appendix
-from dynacache.client.options import Duration, Options, checked_timeout_s, condition_of, level_of, ttl_ms_of
+from dynacache.client.options import Duration, Options, condition_of, level_of, optional_timeout_s, ttl_ms_of
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.serializers import BUILT_IN, Codec
-from dynacache.client.single_key import SingleKey
-from dynacache.client.values import Key, encode_key
+from dynacache.client.tags import appendix, pattern_bytes, tag_bytes
+from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
 from dynacache.parsing import parse_addresses
 from dynacache.types import Level
+from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import (
     COMMAND,
     DELETE,
+    FLAG_APPEND,
+    FLAG_LENGTH,
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
@@ -46,6 +48,7 @@ from dynacache.wire.messages import (
     FLAG_SIBLINGS,
     GET,
     INCREMENT,
+    INVALIDATE,
     PAYLOAD_SLIDING,
     PING,
     REPORT,
@@ -68,16 +71,13 @@ _SET_TIMEOUT: Final = 6
 _DELETE_TIMEOUT: Final = 4
 _TOUCH_TIMEOUT: Final = 5
 _INCREMENT_TIMEOUT: Final = 5
+_INVALIDATE_TIMEOUT: Final = 6
 
 
 def _checked_delta(delta: object) -> int:
     if not isinstance(delta, int) or not -DELTA_LIMIT <= delta <= DELTA_LIMIT:
         raise InvalidRequest(f"delta: got {delta!r}, expected an integer within 64 bits")
     return int(delta)
-
-
-def _timeout_s(timeout: Duration | None) -> float | None:
-    return None if timeout is None else checked_timeout_s(timeout)
 
 
 def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
@@ -88,7 +88,7 @@ def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
 
 
 @attrs.define(eq=False)
-class Requests(SingleKey):
+class Requests:
     """Builds the calls of one client in one namespace."""
 
     options: Options
@@ -112,9 +112,6 @@ class Requests(SingleKey):
     def _key(self, key: Key) -> bytes:
         return encode_key(key, self.head)
 
-    def _operation_id(self) -> bytes:
-        return self.next_id()
-
     def _read(
         self,
         key: Key,
@@ -128,7 +125,7 @@ class Requests(SingleKey):
         encoded = self._key(key)
         wire_level, spread = self.options.read(level, max_staleness)
         message = [GET, 0, encoded, wire_level, 0, flags]
-        return Call(message, _GET_TIMEOUT, encoded, decode, True, False, _timeout_s(timeout), spread, default)
+        return Call(message, _GET_TIMEOUT, encoded, decode, True, False, optional_timeout_s(timeout), spread, default)
 
     def get(
         self,
@@ -238,12 +235,18 @@ class Requests(SingleKey):
             repeatable = False
         else:
             flags = FLAG_METADATA | FLAG_RECEIPT if receipt else 0
-            tail = [ttl_ms, flags, 0, None, self._operation_id() if fill is None else None]
+            tail = [ttl_ms, flags, 0, None, self.next_id() if fill is None else None]
             repeatable = fill is None
         tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
         message = [SET, 0, encoded, payload_flags, payload, self.options.write(level), 0, *tail]
         return Call(
-            message, _SET_TIMEOUT, encoded, self.codec.bind(results.read_written), repeatable, True, _timeout_s(timeout)
+            message,
+            _SET_TIMEOUT,
+            encoded,
+            self.codec.bind(results.read_written),
+            repeatable,
+            True,
+            optional_timeout_s(timeout),
         )
 
     def delete(
@@ -267,7 +270,7 @@ class Requests(SingleKey):
         if receipt or condition:
             flags |= FLAG_METADATA | (FLAG_RECEIPT if receipt else 0)
         repeatable = not condition and not previous
-        tail = [flags, condition.value, version, self._operation_id() if repeatable else None]
+        tail = [flags, condition.value, version, self.next_id() if repeatable else None]
         message = [DELETE, 0, encoded, self.options.write(level), 0, *tail]
         return Call(
             message,
@@ -276,7 +279,7 @@ class Requests(SingleKey):
             self.codec.bind(results.read_written),
             repeatable,
             True,
-            _timeout_s(timeout),
+            optional_timeout_s(timeout),
         )
 
     def touch(
@@ -288,7 +291,7 @@ class Requests(SingleKey):
         """
         encoded = self._key(key)
         message = [TOUCH, 0, encoded, ttl_ms_of(ttl), self.options.write(level), 0]
-        return Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, _timeout_s(timeout))
+        return Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, optional_timeout_s(timeout))
 
     def persist(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[bool]:
         """Remove the TTL of a key; return False if the key does not exist. A namespace's maximum TTL still applies."""
@@ -326,13 +329,201 @@ class Requests(SingleKey):
             if ttl is None:
                 raise InvalidRequest("ttl_on_create: needs a ttl")
             message += [None, None, True]
-        return Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, _timeout_s(timeout))
+        return Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, optional_timeout_s(timeout))
+
+    def add(
+        self,
+        key: Key,
+        value: Any,
+        *,
+        ttl: Duration | None = None,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Written]:
+        """Write a value if the key has none; true when it was written: ``set(..., only_if_absent=True)``."""
+        return self.set(key, value, ttl=ttl, only_if_absent=True, level=level, timeout=timeout)
+
+    def replace(
+        self,
+        key: Key,
+        value: Any,
+        *,
+        ttl: Duration | None = None,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Written]:
+        """Write a value if the key has one; true when it was written: ``set(..., only_if_present=True)``."""
+        return self.set(key, value, ttl=ttl, only_if_present=True, level=level, timeout=timeout)
+
+    def compare_and_set(
+        self,
+        key: Key,
+        version: bytes,
+        value: Any,
+        *,
+        ttl: Duration | None = None,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Written]:
+        """Write a value if the key still has the ``version`` of an earlier answer; true when it was written. The
+        `Written` has the new version."""
+        if not isinstance(version, bytes):
+            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes of an earlier answer")
+        return self.set(key, value, ttl=ttl, version=version, level=level, timeout=timeout)
+
+    def get_and_set(
+        self,
+        key: Key,
+        value: Any,
+        default: Any = None,
+        *,
+        ttl: Duration | None = None,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Any]:
+        """Write a value and return the one it replaced, or ``default``.
+
+        Below level "strong", two callers at different coordinators may both be given the same previous value; both new
+        values are then kept as siblings. Use ``set(..., previous=True, receipt=True)`` to learn who coordinated.
+        """
+        call: Call[Any] = self.set(key, value, ttl=ttl, previous=True, level=level, timeout=timeout)
+        call.decode, call.default = self.codec.bind(results.read_previous), default
+        return call
+
+    def get_and_delete(
+        self,
+        key: Key,
+        default: Any = None,
+        *,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[Any]:
+        """Delete a key and return the value it had, or ``default``; two callers may both get it: see `get_and_set`."""
+        call: Call[Any] = self.delete(key, previous=True, level=level, timeout=timeout)
+        call.decode, call.default = self.codec.bind(results.read_previous), default
+        return call
+
+    def append(
+        self,
+        key: Key,
+        value: str | bytes,
+        *,
+        ttl: Duration | None = None,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[int]:
+        """Put text behind the text of a key, or bytes behind its bytes; return the length that the value has then.
+
+        Without a value the key gets this one, to live ``ttl`` seconds as in `set`; a value that is there keeps its life
+        and its tags. Two appends through one coordinator both count. Through different ones at the same moment they are
+        two versions, as two sets are, and readers see one of them. One of unknown fate is never retried. Raises
+        WrongType where the value is something else, or is stored compressed.
+        """
+        if not isinstance(value, str | bytes):
+            raise InvalidRequest(f"append: got {type(value).__name__}, expected text or bytes")
+        encoded = self._key(key)
+        flags, payload = encode_value(value)
+        ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
+        message: list[Any] = [SET, 0, encoded, flags, payload, self.options.write(level), 0, ttl_ms, FLAG_APPEND]
+        return Call(message, _SET_TIMEOUT, encoded, results.read_number, False, True, optional_timeout_s(timeout))
+
+    def length(
+        self,
+        key: Key,
+        *,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
+    ) -> Call[int]:
+        """Return how many characters the text of a key has, or how many bytes; 0 when it has no value. The value stays
+        where it is. Raises WrongType for any other value."""
+        call: Call[Any] = self.get(key, level=level, timeout=timeout, max_staleness=max_staleness)
+        call.message[5], call.decode = FLAG_LENGTH, results.read_length
+        return call
+
+    def range(
+        self,
+        key: Key,
+        start: int | None = None,
+        stop: int | None = None,
+        default: Any = None,
+        *,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
+    ) -> Call[Any]:
+        """Return ``value[start:stop]`` of a text or of bytes, or ``default`` when there is no value. Only that part
+        travels. Raises WrongType for any other value."""
+        for name, place in (("start", start), ("stop", stop)):
+            if place is not None and (type(place) is not int or abs(place) >= 2**31):
+                raise InvalidRequest(f"{name}: got {place!r:.80}, expected a place within a value")
+        call: Call[Any] = self.get(key, default, level=level, timeout=timeout, max_staleness=max_staleness)
+        if (start, stop) != (None, None):
+            call.message += [None, None, [start, stop]]
+        call.decode = results.part_reader(start, stop)
+        return call
+
+    def _invalidation(
+        self, kind: int, argument: bytes, strict: bool, level: LevelName | None, timeout: Duration | None
+    ) -> Call[bool]:
+        write_level = self.options.write(level)
+        message: list[Any] = [INVALIDATE, 0, kind, self.namespace.encode(), argument, write_level, 0, bool(strict)]
+        return Call(message, _INVALIDATE_TIMEOUT, None, results.read_applied, True, True, optional_timeout_s(timeout))
+
+    def invalidate(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Written]:
+        """End the value of one key: the same as `delete`; true when there was one."""
+        return self.delete(key, level=level, timeout=timeout)
+
+    def invalidate_version(
+        self, key: Key, version: bytes, *, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> Call[Written]:
+        """End exactly what the ``version`` of an earlier answer covers; what was written since stays, also members of a
+        collection that were added or changed since.
+
+        Returns a `Written` that is true when something was ended. Unlike ``delete(version=...)`` it is no condition:
+        where the version and a newer one live side by side, the older one goes.
+        """
+        if not isinstance(version, bytes):
+            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes of an earlier answer")
+        encoded = self._key(key)
+        message = [DELETE, 0, encoded, self.options.write(level), 0, 0, 0, version, self.next_id()]
+        return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, optional_timeout_s(timeout))
+
+    def invalidate_tag(
+        self, tag: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> Call[bool]:
+        """End every value of this namespace that was written with a tag up to now; return True once the level is
+        reached, which takes the same time for one value and for a million.
+
+        ``strict`` asks every member for its clock, so that nothing written before is missed and nothing written after
+        is lost. While one does not answer, it reaches as far ahead as clocks may differ (half a second by default):
+        what is written with the tag within that time is invalid too. False asks nobody and stops now; it may miss what
+        a node with a fast clock has written just before.
+        """
+        return self._invalidation(TAG, tag_bytes(tag), strict, level, timeout)
+
+    def invalidate_pattern(
+        self, pattern: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> Call[bool]:
+        """End every value of this namespace whose key matches a pattern: ``*`` any bytes, ``?`` one, ``[a-z]`` one of a
+        set, a backslash takes the next as it is; otherwise as `invalidate_tag`.
+
+        Every node holds each key that is written or read against the pattern for some time, so at most 128 patterns of
+        a namespace are kept; one more raises Overloaded. Use tags for what is invalidated often.
+        """
+        return self._invalidation(PATTERN, pattern_bytes(pattern), strict, level, timeout)
+
+    def flush(
+        self, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> Call[bool]:
+        """End every value of this namespace, and of no other; otherwise as `invalidate_tag`."""
+        return self._invalidation(FLUSH, b"", strict, level, timeout)
 
     def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
         """Return what a node reports of the owners of a key: a map of plain values."""
         encoded = self._key(key)
         message = [REPORT, 0, "owners", encoded]
-        return Call(message, _NO_TIMEOUT, encoded, results.read_report, True, False, _timeout_s(timeout))
+        return Call(message, _NO_TIMEOUT, encoded, results.read_report, True, False, optional_timeout_s(timeout))
 
     def report(
         self, topic: str, argument: Any = None, *, address: str | None = None, timeout: Duration | None = None
@@ -342,7 +533,7 @@ class Requests(SingleKey):
         ``address``: ask exactly this node ("host:port"); None asks whichever answers.
         """
         call: Call[Any] = Call([REPORT, 0, topic, argument], _NO_TIMEOUT, None, results.read_report, True, False)
-        call.timeout_s = _timeout_s(timeout)
+        call.timeout_s = optional_timeout_s(timeout)
         call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
         return call
 
@@ -362,7 +553,7 @@ class Requests(SingleKey):
         for one that cannot be carried out, with nothing changed.
         """
         message = [COMMAND, 0, name, None if arguments is None else dict(arguments)]
-        call: Call[Any] = Call(message, _NO_TIMEOUT, None, results.read_report, True, True, _timeout_s(timeout))
+        call: Call[Any] = Call(message, _NO_TIMEOUT, None, results.read_report, True, True, optional_timeout_s(timeout))
         call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
         return call
 
@@ -398,4 +589,4 @@ class Requests(SingleKey):
 
     def ping(self, *, timeout: Duration | None = None) -> Call[bool]:
         """Return True once any node answers; raises a DynacacheError if none does."""
-        return Call([PING, 0], _NO_TIMEOUT, None, results.read_pong, True, False, _timeout_s(timeout))
+        return Call([PING, 0], _NO_TIMEOUT, None, results.read_pong, True, False, optional_timeout_s(timeout))

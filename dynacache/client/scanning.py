@@ -20,7 +20,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint
-from dynacache.client.options import Duration, checked_timeout_s, level_of
+from dynacache.client.options import Duration, level_of, optional_timeout_s
 from dynacache.client.results import Reply
 from dynacache.client.values import Key
 from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError, UnavailableError
@@ -115,7 +115,7 @@ def page_call(wanted: Selection, cursor: bytes | None, timeout: Duration | None,
         following, keys = read_scanned(reply)
         return ScanPage(tuple(map(wanted.plain, keys)), following or None)
 
-    timeout_s = None if timeout is None else checked_timeout_s(timeout)
+    timeout_s = optional_timeout_s(timeout)
     return Call(message, _SCAN_TIMEOUT, None, decode, True, False, timeout_s, partition=partition)
 
 

@@ -30,11 +30,11 @@ from typing import (
 )
 
 from dynacache.client.calls import Call
-from dynacache.client.invalidations import tags_field
-from dynacache.client.options import Duration, checked_timeout_s, ttl_ms_of
+from dynacache.client.options import Duration, optional_timeout_s, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, Decoder, Reply
 from dynacache.client.serializers import Codec
+from dynacache.client.tags import tags_field
 from dynacache.client.values import Key, encode_key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
@@ -236,5 +236,5 @@ class Handle(Generic[ModeT]):
             message.append(ttl_ms_of(ttl))
         if words:
             message.append(words)
-        timeout_s = None if timeout is None else checked_timeout_s(timeout)
+        timeout_s = optional_timeout_s(timeout)
         return Call(message, _TIMEOUT_POSITION, encoded, decode, not writes, writes, timeout_s, spread, default)

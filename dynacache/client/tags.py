@@ -1,0 +1,55 @@
+"""Checks and encodes the tags, patterns and fill tokens used for invalidation."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from dynacache.client.values import Key, listed
+from dynacache.errors import InvalidRequest
+from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
+from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
+
+__all__ = ["appendix", "pattern_bytes", "tag_bytes", "tags_field"]
+
+
+def tag_bytes(tag: object) -> bytes:
+    """Return the bytes of a tag: text (sent as UTF-8) or bytes, 1 to 128 bytes. Raises InvalidRequest."""
+    return _encoded("tag", tag, TAG_LIMIT_BYTES)
+
+
+def pattern_bytes(pattern: object) -> bytes:
+    """Return the bytes of a glob pattern. Raises InvalidRequest."""
+    return _encoded("pattern", pattern, PATTERN_LIMIT_BYTES)
+
+
+def tags_field(tags: Iterable[Key]) -> list[bytes] | None:
+    """Return the wire form of the tags of a value, each once; None for none. Raises InvalidRequest."""
+    encoded = sorted({tag_bytes(tag) for tag in listed("tags", tags)})
+    if len(encoded) > TAGS_LIMIT:
+        raise InvalidRequest(f"tags: got {len(encoded)}, expected at most {TAGS_LIMIT}")
+    return encoded or None
+
+
+def appendix(tags: Iterable[Key], fill: object, *, conditional: bool) -> list[Any]:
+    """Return the last fields of a SET: (operation id), tags, fill; none where there are none."""
+    encoded = tags_field(tags)
+    if fill is not None and conditional:
+        raise InvalidRequest("fill: got a condition beside it, expected the token of a miss alone")
+    if not isinstance(fill, bytes | None):
+        raise InvalidRequest(f"fill: got {type(fill).__name__}, expected the token of a miss")
+    if encoded is None and fill is None:
+        return []
+    return [*([None] if conditional else []), encoded, *([] if fill is None else [fill])]
+
+
+def _encoded(name: str, given: object, limit_bytes: int) -> bytes:
+    encoded: object = given
+    try:
+        if isinstance(given, str):
+            encoded = given.encode()
+    except UnicodeEncodeError as error:
+        raise InvalidRequest(f"{name}: text must be valid Unicode, got {ascii(given)[:80]}") from error
+    if not isinstance(encoded, bytes):
+        raise InvalidRequest(f"{name}: got {type(given).__name__}, expected text or bytes")
+    if not 0 < len(encoded) <= limit_bytes:
+        raise InvalidRequest(f"{name}: got {len(encoded)} bytes, expected 1 to {limit_bytes}")
+    return encoded
