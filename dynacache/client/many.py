@@ -9,8 +9,8 @@ Why: there is no transaction across keys, and none is pretended. Whoever must kn
 has a result or an error for every position.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, TypeVar
 
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration
@@ -18,9 +18,61 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key, listed
 from dynacache.errors import DynacacheError, InvalidRequest
 
-__all__ = ["delete_calls", "found_values", "get_calls", "raise_failed", "set_calls"]
+__all__ = [
+    "Bulk",
+    "delete_calls",
+    "delete_many",
+    "found_values",
+    "get_calls",
+    "get_many",
+    "raise_failed",
+    "set_calls",
+    "set_many",
+]
+
+R = TypeVar("R")
+Bulk = tuple[Sequence[Call[Any]], Callable[[int], R]]
+"""Calls to run, and a function that then takes the wall clock in milliseconds and returns their combined result."""
 
 _MISSING: Final = object()
+
+
+def get_many(
+    requests: Requests,
+    keys: Iterable[Key],
+    *,
+    level: LevelName | None = None,
+    timeout: Duration | None = None,
+    max_staleness: Duration | None = None,
+) -> Bulk[dict[Key, Any]]:
+    """Return a dict of the keys that exist and their values, in the order given.
+
+    If any read fails, raises that error with a note of how many failed.
+    """
+    wanted = listed("keys", keys)
+    calls = get_calls(requests, wanted, level, timeout, max_staleness)
+    return calls, lambda wall_ms: found_values(wanted, calls, wall_ms)
+
+
+def set_many(
+    requests: Requests,
+    values: Mapping[Any, Any],
+    *,
+    ttl: Duration | None = None,
+    level: LevelName | None = None,
+    timeout: Duration | None = None,
+) -> Bulk[None]:
+    """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
+    calls = set_calls(requests, values, ttl, level, timeout)
+    return calls, lambda _: raise_failed(calls)
+
+
+def delete_many(
+    requests: Requests, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
+) -> Bulk[None]:
+    """Delete several keys. This is not atomic: if one delete fails, its error is raised and the others still apply."""
+    calls = delete_calls(requests, keys, level, timeout)
+    return calls, lambda _: raise_failed(calls)
 
 
 def get_calls(

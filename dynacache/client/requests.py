@@ -28,6 +28,7 @@ from dynacache.client.calls import Call
 from dynacache.client.compression import compress
 from dynacache.client.options import Duration, Options, condition_of, level_of, optional_timeout_s, ttl_ms_of
 from dynacache.client.results import Decoder, Fetched, Written
+from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.tags import appendix, pattern_bytes, tag_bytes
 from dynacache.client.values import Key, encode_key, encode_value
@@ -518,6 +519,21 @@ class Requests:
     ) -> Call[bool]:
         """End every value of this namespace, and of no other; otherwise as `invalidate_tag`."""
         return self._invalidation(FLUSH, b"", strict, level, timeout)
+
+    def scan_page(
+        self,
+        cursor: bytes | None = None,
+        prefix: Key = b"",
+        *,
+        pattern: Key | None = None,
+        count: int | None = None,
+        timeout: Duration | None = None,
+    ) -> Call[ScanPage]:
+        """Return one page of keys and the cursor for the next. `scan` iterates over all pages.
+
+        The cursor holds all state, so any client can continue from it at any time. It is None on the last page.
+        """
+        return page_call(selection(self.head, prefix, pattern, count), cursor, timeout)
 
     def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
         """Return what a node reports of the owners of a key: a map of plain values."""

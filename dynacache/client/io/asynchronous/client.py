@@ -9,9 +9,10 @@ Why: the synchronous client, this one and the two pipelines then cannot drift ap
 """
 
 import functools
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
+from dynacache.client import many
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
@@ -19,15 +20,14 @@ from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
 from dynacache.client.io.pipelines import AsyncPipeline
-from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
+from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
-from dynacache.client.values import Key, listed
+from dynacache.client.values import Key
 from dynacache.client.watching import watch
 from dynacache.entropy import wall_ms_now
 from dynacache.types import KeyChange, Level
@@ -47,6 +47,20 @@ def _awaited(
 
     async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> R:
         return await self.carry(build(self.requests, *args, **kwargs))
+
+    functools.update_wrapper(operation, build)
+    return operation
+
+
+def _bulk(
+    build: Callable[Concatenate[Requests, P], many.Bulk[R]],
+) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
+    """Make a client method from a function that builds several calls."""
+
+    async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> R:
+        calls, result = build(self.requests, *args, **kwargs)
+        await self.run(calls)
+        return result(wall_ms_now())
 
     functools.update_wrapper(operation, build)
     return operation
@@ -115,44 +129,10 @@ class AsyncOperations(Typed[Awaited]):
     settings = _awaited(Requests.settings)
     configure = _awaited(Requests.configure)
     status = _awaited(Requests.status)
-
-    async def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        level: LevelName | None = None,
-        timeout: Duration | None = None,
-        max_staleness: Duration | None = None,
-    ) -> dict[Key, Any]:
-        """The values of those keys that have one, in the order asked for.
-
-        An error is that of one key, with a note of how many failed.
-        """
-        wanted = listed("keys", keys)
-        calls = get_calls(self.requests, wanted, level, timeout, max_staleness)
-        await self.run(calls)
-        return found_values(wanted, calls, wall_ms_now())
-
-    async def set_many(
-        self,
-        values: Mapping[Any, Any],
-        *,
-        ttl: Duration | None = None,
-        level: LevelName | None = None,
-        timeout: Duration | None = None,
-    ) -> None:
-        """Write several values, each on its own: an error is that of one key, the others were carried out."""
-        calls = set_calls(self.requests, values, ttl, level, timeout)
-        await self.run(calls)
-        raise_failed(calls)
-
-    async def delete_many(
-        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
-    ) -> None:
-        """Delete several keys, each on its own: an error is that of one key, the others were carried out."""
-        calls = delete_calls(self.requests, keys, level, timeout)
-        await self.run(calls)
-        raise_failed(calls)
+    scan_page = _awaited(Requests.scan_page)
+    get_many = _bulk(many.get_many)
+    set_many = _bulk(many.set_many)
+    delete_many = _bulk(many.delete_many)
 
     def scan(
         self,
@@ -181,23 +161,6 @@ class AsyncOperations(Typed[Awaited]):
             await self.run(calls)
             for key in walk.take(calls, wall_ms_now()):
                 yield key
-
-    async def scan_page(
-        self,
-        cursor: bytes | None = None,
-        prefix: Key = b"",
-        *,
-        pattern: Key | None = None,
-        count: int | None = None,
-        timeout: Duration | None = None,
-    ) -> ScanPage:
-        """One page of keys and the cursor for the next; `scan` walks through all of them.
-
-        The cursor holds everything: any client can go on with it at any time. Its last page has the cursor None.
-        """
-        call = page_call(selection(self.requests.head, prefix, pattern, count), cursor, timeout)
-        await self.run((call,))
-        return call.result(wall_ms_now())
 
     def subscribe(
         self,

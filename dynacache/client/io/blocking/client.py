@@ -10,9 +10,10 @@ Why: the asynchronous client, this one and the two pipelines then cannot drift a
 """
 
 import functools
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
+from dynacache.client import many
 from dynacache.client.calls import Call
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
@@ -20,15 +21,14 @@ from dynacache.client.io.batches import Batch
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
 from dynacache.client.io.pipelines import Pipeline
-from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.scanning import ScanPage, ScanWalk, page_call, selection
+from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
-from dynacache.client.values import Key, listed
+from dynacache.client.values import Key
 from dynacache.client.watching import watch
 from dynacache.entropy import wall_ms_now
 from dynacache.types import KeyChange, Level
@@ -48,6 +48,18 @@ def _carried_out(
 
     def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.carry(build(self.requests, *args, **kwargs))
+
+    functools.update_wrapper(operation, build)
+    return operation
+
+
+def _bulk(build: Callable[Concatenate[Requests, P], many.Bulk[R]]) -> Callable[Concatenate["Operations", P], R]:
+    """Make a client method from a function that builds several calls."""
+
+    def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> R:
+        calls, result = build(self.requests, *args, **kwargs)
+        self.run(calls)
+        return result(wall_ms_now())
 
     functools.update_wrapper(operation, build)
     return operation
@@ -116,44 +128,10 @@ class Operations(Typed[AtOnce]):
     settings = _carried_out(Requests.settings)
     configure = _carried_out(Requests.configure)
     status = _carried_out(Requests.status)
-
-    def get_many(
-        self,
-        keys: Iterable[Key],
-        *,
-        level: LevelName | None = None,
-        timeout: Duration | None = None,
-        max_staleness: Duration | None = None,
-    ) -> dict[Key, Any]:
-        """The values of those keys that have one, in the order asked for.
-
-        An error is that of one key, with a note of how many failed.
-        """
-        wanted = listed("keys", keys)
-        calls = get_calls(self.requests, wanted, level, timeout, max_staleness)
-        self.run(calls)
-        return found_values(wanted, calls, wall_ms_now())
-
-    def set_many(
-        self,
-        values: Mapping[Any, Any],
-        *,
-        ttl: Duration | None = None,
-        level: LevelName | None = None,
-        timeout: Duration | None = None,
-    ) -> None:
-        """Write several values, each on its own: an error is that of one key, the others were carried out."""
-        calls = set_calls(self.requests, values, ttl, level, timeout)
-        self.run(calls)
-        raise_failed(calls)
-
-    def delete_many(
-        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
-    ) -> None:
-        """Delete several keys, each on its own: an error is that of one key, the others were carried out."""
-        calls = delete_calls(self.requests, keys, level, timeout)
-        self.run(calls)
-        raise_failed(calls)
+    scan_page = _carried_out(Requests.scan_page)
+    get_many = _bulk(many.get_many)
+    set_many = _bulk(many.set_many)
+    delete_many = _bulk(many.delete_many)
 
     def scan(
         self,
@@ -181,23 +159,6 @@ class Operations(Typed[AtOnce]):
         while calls := walk.calls():
             self.run(calls)
             yield from walk.take(calls, wall_ms_now())
-
-    def scan_page(
-        self,
-        cursor: bytes | None = None,
-        prefix: Key = b"",
-        *,
-        pattern: Key | None = None,
-        count: int | None = None,
-        timeout: Duration | None = None,
-    ) -> ScanPage:
-        """One page of keys and the cursor for the next; `scan` walks through all of them.
-
-        The cursor holds everything: any client can go on with it at any time. Its last page has the cursor None.
-        """
-        call = page_call(selection(self.requests.head, prefix, pattern, count), cursor, timeout)
-        self.run((call,))
-        return call.result(wall_ms_now())
 
     def subscribe(
         self,
