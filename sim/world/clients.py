@@ -18,9 +18,10 @@ import attrs
 
 from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint
 from dynacache.client.options import Options as ClientOptions
+from dynacache.client.ordering import route
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.requests import Requests
-from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle
+from dynacache.client.retries import RetryPolicy, attempt_deadline_s, settle, settle_all
 from dynacache.client.routing import Router
 from dynacache.client.scanning import page_call
 from dynacache.errors import (
@@ -46,7 +47,7 @@ from .counts import reads_collection
 from .heap import Heap
 from .network import Address, End, Network
 from .recorder import Recorder
-from .running import OF_A_VERSION, Running
+from .running import OF_A_VERSION, Batch, Running
 from .scans import SimScan
 from .sessions import SimSessions
 
@@ -107,11 +108,12 @@ class SimClient:
         """Begin one operation now."""
         if operation.kind is OperationKind.SCAN:
             self._start_scan(operation)
-            return
-        if operation.kind is OperationKind.PIPELINE:
-            for step in steps_of(operation):
-                self.start(step)
-            return
+        elif operation.kind is OperationKind.PIPELINE:
+            self._attempt_batch([self._begin_operation(step) for step in steps_of(operation)])
+        else:
+            self._attempt(self._begin_operation(operation))
+
+    def _begin_operation(self, operation: Operation) -> Running:
         version = self.versions.get(operation.key)
         kind = operation.kind
         if version is None and kind in OF_A_VERSION:
@@ -126,7 +128,7 @@ class SimClient:
         call.deadline_s = now_s + self.timeout_s
         running = Running(operation, kind, call, self.recorder.next_sequence(), now_s, version, session)
         self.running[operation.number] = running
-        self._attempt(running)
+        return running
 
     def unfinished(self) -> list[OperationRecord]:
         """Return records of what has not ended: its fate is unknown."""
@@ -149,8 +151,27 @@ class SimClient:
             self._conclude(running)
 
     def _attempt(self, running: Running) -> None:
+        self._submit(running, self.router.choose_for(running.call, self.heap.now_s))
+
+    def _attempt_batch(self, members: list[Running]) -> None:
+        batch = Batch({each.call: each for each in members}, len(members))
+        for each in members:
+            each.batch = batch
+        for endpoint, calls in route(list(batch.members), self.router, self.heap.now_s).items():
+            for call in calls:
+                self._submit(batch.members[call], endpoint)
+
+    def _settle_batch(self, batch: Batch) -> None:
+        again, delay_s = settle_all(list(batch.members), self.policy, self.heap.now_s, self._random)
+        for call, running in batch.members.items():
+            if call not in again:
+                self._finish(running)
+        if again:
+            self.recorder.coverage["pipeline tried again"] += 1
+            self.heap.after(delay_s, self._attempt_batch, [batch.members[call] for call in again])
+
+    def _submit(self, running: Running, endpoint: Endpoint) -> None:
         call, now_s = running.call, self.heap.now_s
-        endpoint = self.router.choose_for(call, now_s)
         call.endpoint = endpoint
         link = self._links.get(endpoint) or self._open(endpoint)
         deadline_s = attempt_deadline_s(call, self.policy, now_s)
@@ -167,9 +188,13 @@ class SimClient:
         call = running.call
         is_unheard = error is not None and call.message[0] == GET
         self.recorder.reads_unheard += is_unheard or reads_collection(call.message)
-        if error is not None:
-            call.error = error
-        elif call.reply is not None and call.reply[0] != ERROR:
+        call.error = error
+        if (batch := running.batch) is not None:
+            batch.outstanding -= 1
+            if not batch.outstanding:
+                self._settle_batch(batch)
+            return
+        if error is None and call.reply is not None and call.reply[0] != ERROR:
             self._finish(running)
             return
         now_s = self.heap.now_s

@@ -20,13 +20,21 @@ from ..workload.operations import Operation
 from .scans import SimScan
 from .sessions import SimSession
 
-__all__ = ["OF_A_VERSION", "Running"]
+__all__ = ["OF_A_VERSION", "Batch", "Running"]
 
 _NOT_RECORDED = ("level", "full", "session", "pipeline")
 OF_A_VERSION = frozenset({
     OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
 })  # fmt: skip
 """Operations that name the version which their client saw last."""
+
+
+@attrs.define(eq=False, repr=False)
+class Batch:
+    """One attempt of a pipeline. As in the real clients, its calls are settled together once all have ended."""
+
+    members: dict[Call[Any], "Running"]
+    outstanding: int
 
 
 @attrs.define(eq=False, repr=False)
@@ -44,6 +52,7 @@ class Running:
     """When a fill was given its token."""
     scan: SimScan | None = None
     """Of a scan each call runs as a copy of this."""
+    batch: "Batch | None" = None
 
     def record(
         self, sequence: int | None, now_s: float | None, outcome: Outcome, result: Any, metadata: dict[str, Any]
