@@ -1,14 +1,6 @@
-"""The core of one node in the bench's own process: no sockets, and a clock that is the bench's to move.
+"""A single node core in this process, with virtual time and no sockets.
 
-What: ``CoreNode`` is a node that is a whole cluster, and its virtual time. ``turn`` lets it take one turn and returns
-its answers with the wall and the processor time that it took; ``pass_time`` goes to the node's next deadline. ``still``
-keeps the garbage collector out of a measurement.
-
-Invariant: the node is the product's own, with the settings of a node that has nothing else to do; messages are packed
-and unpacked as on the wire, outside the time that is taken.
-
-Why beside the benches with real processes: what is claimed of a turn (that it is short, or does not grow with the
-number of entries) is a matter of the node's own processor time, which others on the machine do not stretch.
+Measuring the core's own CPU time makes results independent of other load on the machine.
 """
 
 import gc
@@ -47,8 +39,7 @@ class CoreNode:
 
     @classmethod
     def with_room_for(cls, entries: int) -> "CoreNode":
-        """Return a node of a memory that takes so many small entries without evicting any, and one client's
-        connection."""
+        """Return a node with one client connection and enough memory for this many small entries."""
         storage = StorageSettings(limit_bytes=_BASE_BYTES + entries * _BUDGET_BYTES)
         entry = MemberEntry(_NAME, 1, 1, MemberState.NORMAL, "", 1, _NAME, 1)
         table = MemberTable.of(b"b" * 16, 1024, 1, [entry])
@@ -78,14 +69,14 @@ class CoreNode:
         self.now_s = max(self.now_s + 0.0001, self.node.next_deadline())
 
     def settle(self) -> None:
-        """Let the clean-up finish what it has to do now: the trees take their level."""
+        """Finish pending background cleanup."""
         while self.node.engine.collect(self.node.turn.now_ms, 10_000) >= 10_000:
             pass
 
 
 @contextmanager
 def still() -> Iterator[None]:
-    """Keep the garbage collector from running within, and leave it as it was."""
+    """Disable the garbage collector within the block."""
     was_enabled, was_frozen = gc.isenabled(), gc.get_freeze_count()
     gc.collect()
     gc.freeze()

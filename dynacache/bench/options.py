@@ -1,115 +1,106 @@
-"""The options of `dynacache bench`.
-
-What: one attrs class, flattened into options by the command line.
-
-Invariant: options that exist are valid; a wrong one ends in an InvalidOption that names it.
-
-Why its own module: ``--help`` needs the options without what the bench imports.
-"""
+"""The options of `dynacache bench`."""
 
 from pathlib import Path
 from typing import Annotated, Literal
 
 import attrs
-from cyclopts import Parameter
+from cyclopts import Group, Parameter
 
 from dynacache.cli.connection import Connection
-from dynacache.cli.options import DURATION, LEVEL, SIZE
-from dynacache.errors import InvalidOption
+from dynacache.cli.options import DURATION, LEVEL, SIZE, Flag, LevelName, check_ranges
 
 __all__ = ["BenchOptions"]
 
-_Level = Annotated[Literal["one", "quorum", "strict_quorum", "all"], LEVEL]
+_Level = Annotated[LevelName, LEVEL]
+_SELECTORS = Group("Other benchmarks", sort_key=lambda *_: 1)
+_Benchmark = Annotated[Flag, Parameter(group=_SELECTORS)]
 _ROUNDS_WITH_REDIS = 7
 
 
 @Parameter(name="*")
 @attrs.frozen
 class BenchOptions:
-    """What to measure."""
+    """The options of `dynacache bench`."""
 
     server: Annotated[tuple[str, ...], Parameter(name=["--server", "-s"], negative=(), show_default=False)] = (
         attrs.field(default=(), repr=False)
     )
-    """host:port of the nodes of a running cluster, each named; left out, a cluster is started for the bench."""
+    """Measure the running cluster at this address instead of starting one."""
     secret_file: Path | None = None
     """File whose first line is the running cluster's secret. Default: DYNACACHE_SECRET_FILE or DYNACACHE_SECRET."""
     nodes: int = 3
-    """Nodes of a cluster started for the bench; --scale and the restarts have their own."""
-    memory: Annotated[bool, Parameter(negative=())] = False
-    """Fill one engine with --entries entries and measure memory and pauses instead of sending requests."""
-    scale: Annotated[bool, Parameter(negative=())] = False
-    """Grow a cluster of three nodes to five and shrink it to three again under load: what fails, what is lost, how much
-    moves, what it costs in latency."""
-    restart_empty: Annotated[bool, Parameter(negative=())] = False
-    """Kill one of five nodes under load and start it again empty: what fails, how long until it is filled, how many
-    bytes that takes."""
-    rolling: Annotated[bool, Parameter(negative=())] = False
-    """Stop and start each of five nodes in turn under load, waiting each time until it is ready and complete."""
-    exchange: Annotated[bool, Parameter(negative=())] = False
-    """Let two replicas of --entries entries compare what they hold, with 0, 1 and 1,000 differences: the bytes and the
-    processor time of it."""
-    rest: Annotated[bool, Parameter(negative=())] = False
-    """Repair at rest: the processor time of idle nodes, the traffic between full ones that evict, and what 100,000
-    entries that expire at once cause."""
-    soak_memory: Annotated[bool, Parameter(negative=())] = False
-    """Fill a node with values of mixed sizes to four times its --limit, then delete and rewrite for --seconds (600):
-    what the operating system sees of it, pauses, throughput against that of a second node, which is half full."""
-    shift_sizes: Annotated[bool, Parameter(negative=())] = False
-    """Fill a node of --limit with small values, then write larger ones, large ones and small ones again, each for
-    --seconds (30): what the operating system sees of it."""
-    expiry: Annotated[bool, Parameter(negative=())] = False
-    """Let --entries entries expire within ten seconds on a node under load: how late they are freed, pauses, p99."""
-    churn: Annotated[bool, Parameter(negative=())] = False
-    """Load three full nodes of --limit with sets, short TTLs, deletes, tag invalidations and collection writes for
-    --seconds (600) at --rate (2,000), with one node down for 30 % of the time. Reports errors, older values read, peak
-    memory and hit ratio."""
+    """Number of nodes to start, for throughput, --types and --rest."""
+    memory: _Benchmark = False
+    """Memory overhead per entry and garbage collection pauses, with --entries entries."""
+    scale: _Benchmark = False
+    """Failures, lost writes, moved data and latency while a loaded cluster grows from 3 to 5 nodes and back."""
+    restart_empty: _Benchmark = False
+    """Failures and recovery time when one of five loaded nodes is killed and restarted."""
+    rolling: _Benchmark = False
+    """Failures and recovery time in a rolling restart of five loaded nodes."""
+    exchange: _Benchmark = False
+    """Traffic and CPU time of anti-entropy for --entries entries with 0, 1 and 1,000 differences."""
+    rest: _Benchmark = False
+    """Cost of anti-entropy on idle nodes, on full nodes that evict, and after mass expiry."""
+    soak_memory: _Benchmark = False
+    """Resident memory, pauses and throughput of a node that is written to four times its --limit and then rewritten for
+    --seconds (600).
+    """
+    shift_sizes: _Benchmark = False
+    """Resident memory of a full node of --limit when the value size changes every --seconds (30)."""
+    expiry: _Benchmark = False
+    """Delay, pauses and latency while --entries entries expire within ten seconds."""
+    churn: _Benchmark = False
+    """Errors, stale reads, peak memory and hit ratio of three full nodes of --limit under sets, short TTLs, deletes,
+    tag invalidations and collection writes. Runs for --seconds (600) at --rate (2,000), with one node down for 30 % of
+    the time.
+    """
     limit: str = "512MiB"
-    """Memory of each node of --churn, --soak-memory and --shift-sizes."""
-    invalidate: Annotated[bool, Parameter(negative=())] = False
-    """Invalidate a tag with no entry and with --entries tagged entries: the time of the answer, and of the sweep that
-    follows, with its longest slice."""
-    types: Annotated[bool, Parameter(negative=())] = False
-    """Operations on collections of 10, 1,000 and 100,000 members, one client, beside Redis where it is installed: how
-    many a second, bytes on the wire; and what a member costs in memory, also when it has gone."""
-    hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False)] = ()
-    """Play this trace through caches of 1, 5, 10 and 25 % of its keys under every eviction policy, beside exact LRU,
-    the optimum and what is installed of the extra ``bench``; repeat it for several."""
+    """Memory limit of each node for --churn, --soak-memory and --shift-sizes."""
+    invalidate: _Benchmark = False
+    """Reply time of a tag invalidation, and pauses while --entries tagged entries are swept."""
+    types: _Benchmark = False
+    """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
+    hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
+    """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
+    extra; repeatable.
+    """
     entries: int = 1_000_000
-    """Entries for --memory, --exchange, --expiry and --invalidate."""
+    """Number of entries for --memory, --exchange, --expiry and --invalidate."""
     against: Literal["redis"] | None = None
-    """Measure Redis too: one master, two replicas, SET followed by WAIT 1; rounds alternate."""
+    """Also measure Redis, as one master and two replicas with WAIT 1 after each SET."""
     connections: int = 50
-    """Connections, spread over the nodes."""
+    """Total number of client connections."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()
-    """Requests sent together on a connection; repeat it for several. Left out: 1 and 16, with --types 16."""
+    """Pipeline depth; repeatable. Default: 1 and 16, or 16 with --types."""
     value_bytes: Annotated[int | None, SIZE] = None
-    """Size of values; left out, 512, or 64 with --memory."""
+    """Value size. Default: 512; 1024 for throughput with --rate; 64 with --memory."""
     read_share: float | None = None
-    """Share of reads; left out, writes and reads are measured apart (with --rate: 0.8)."""
+    """Fraction of requests that are reads. Default: reads and writes are measured separately, or 0.8 with --rate."""
     read_level: _Level = "quorum"
-    """Level of reads."""
+    """Consistency level of reads."""
     write_level: _Level = "quorum"
-    """Level of writes."""
+    """Consistency level of writes."""
     keys: int | None = None
-    """Keys to draw from; all of them are written before anything is measured. Left out, 10,000, or 50,000 where data
-    move."""
+    """Number of distinct keys, all written in advance. Default: 10,000, or 50,000 for scaling and restarts."""
     zipf: float = 0.0
-    """Exponent of Zipf's law for the keys; 0 uses them evenly."""
+    """Zipf exponent of key popularity; 0 for uniform."""
     trace: Path | None = None
-    """Take the keys from this trace (one key a line, .xz or plain)."""
+    """Take the keys from this trace (one key per line; plain, .gz or .xz)."""
     rate: Annotated[tuple[float, ...], Parameter(negative=(), show_default=False)] = ()
-    """Send so many requests a second on schedule (open loop); repeat it for several. Where data move, 300 if left
-    out."""
+    """Send a fixed number of requests per second (open loop); repeatable. Default: as many as possible, or 300 for
+    scaling and restarts.
+    """
     seconds: Annotated[float | None, DURATION] = None
-    """Length of each round; left out, 1.5 (with --types 1). Where data move, the time before the first change, 10 if
-    left out."""
+    """Duration of a round. Default: 1.5, or 1 with --types. For scaling and restarts, the time before the first change.
+    Default: 10.
+    """
     requests: int = 0
-    """End a round after so many requests instead; 0 goes by time."""
+    """Finish a round after this many requests instead of --seconds."""
     rounds: int | None = None
-    """Rounds; left out, 7 with --against and 3 without."""
+    """Number of rounds. Default: 3, or 7 with --against."""
     seed: int = 1
-    """Seed of keys and order."""
+    """Random seed."""
 
     @property
     def address(self) -> str:
@@ -141,22 +132,6 @@ class BenchOptions:
         return self.rounds or (_ROUNDS_WITH_REDIS if self.against else 3)
 
     def __attrs_post_init__(self) -> None:
-        """Check ranges."""
-        for name, lowest, highest in (
-            ("nodes", 1, 64),
-            ("entries", 1000, 100_000_000),
-            ("connections", 1, 10_000),
-            ("value_bytes", 0, 1024 * 1024),
-            ("read_share", 0.0, 1.0),
-            ("keys", 100, 1_000_000),
-            ("zipf", 0.0, 10.0),
-            ("seconds", 0.1, 3600.0),
-            ("requests", 0, 10**9),
-            ("rounds", 1, 1000),
-            ("depth", 1, 127),
-            ("rate", 1.0, 1e6),
-        ):
-            given = getattr(self, name)
-            for value in given if isinstance(given, tuple) else (given,):
-                if value is not None and not lowest <= value <= highest:
-                    raise InvalidOption(f"--{name.replace('_', '-')}: got {value}, expected {lowest} to {highest}")
+        check_ranges(self, nodes=(1, 64), entries=(1000, 100_000_000), keys=(100, 1_000_000), zipf=(0.0, 10.0))
+        check_ranges(self, connections=(1, 10_000), depth=(1, 127), rate=(1.0, 1e6), read_share=(0.0, 1.0))
+        check_ranges(self, value_bytes=(0, 1024 * 1024), seconds=(0.1, 3600.0), requests=(0, 10**9), rounds=(1, 1000))

@@ -1,25 +1,28 @@
-"""Redis to compare with: one master and two replicas on loopback, in memory only.
+"""Local Redis servers to compare with. Persistence is off, so Redis is measured at its fastest."""
 
-What: `start_redis` starts three of the installed redis-server, makes two of them replicas of the first and waits until
-both are in sync. `RedisLink` is the one blocking connection it needs for that.
-
-Invariant: no persistence and no fork at work (``save ""``, ``appendonly no``, diskless sync without delay), so Redis is
-measured at its fastest; the servers live in the group's temporary folder and end with it.
-
-Why Debian's: everybody can install the same one. `redis_version` goes into the report.
-"""
-
+import contextlib
 import shutil
 import socket
 import time
 
 import attrs
 
+from dynacache.bench.load.resp import encode_command
 from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports
 
-__all__ = ["REPLICAS", "RedisLink", "RedisServers", "redis_version", "start_redis"]
+__all__ = [
+    "NOT_INSTALLED",
+    "REPLICAS",
+    "RedisLink",
+    "RedisServers",
+    "is_installed",
+    "redis_version",
+    "start_redis",
+    "start_server",
+]
 
 REPLICAS = 2
+NOT_INSTALLED = "redis-server is not installed (Debian: apt-get install redis-server)"
 _START_TIMEOUT_S = 20.0
 
 
@@ -42,9 +45,7 @@ class RedisLink:
 
     def ask(self, *words: str) -> str:
         """Send a command, return its answer as text; an error answer comes back with its minus sign."""
-        self._socket.sendall(
-            f"*{len(words)}\r\n".encode() + b"".join(f"${len(w.encode())}\r\n{w}\r\n".encode() for w in words)
-        )
+        self._socket.sendall(encode_command(*(word.encode() for word in words)))
         line = self._lines.readline()
         if line.startswith(b"$") and line != b"$-1\r\n":
             line = self._lines.read(int(line[1:]) + 2)
@@ -56,53 +57,40 @@ class RedisLink:
         self._socket.close()
 
 
-def start_redis(group: ProcessGroup) -> RedisServers:
-    """Start a master with two replicas in the group; raises StartFailed."""
-    executable = shutil.which("redis-server")
-    if executable is None:
-        raise StartFailed("redis-server is not installed (Debian: apt-get install redis-server)")
-    ports = free_ports(1 + REPLICAS)
-    children = []
-    for position, port in enumerate(ports):
-        name = f"redis-{port}"
-        folder = group.folder / name
-        folder.mkdir()
-        options = {
-            "port": str(port),
-            "bind": "127.0.0.1",
-            "dir": str(folder),
-            "save": "",
-            "appendonly": "no",
-            "repl-diskless-sync": "yes",
-            "repl-diskless-sync-delay": "0",
-            "daemonize": "no",
-        }
-        command = [executable, *(word for name, value in options.items() for word in (f"--{name}", value))]
-        if position:
-            command += ["--replicaof", "127.0.0.1", str(ports[0])]
-        children.append(group.start(name, command))
+def is_installed() -> bool:
+    """Return whether redis-server is on the path."""
+    return shutil.which("redis-server") is not None
+
+
+def start_server(group: ProcessGroup, port: int, *options: str) -> Child:
+    """Start one server without persistence and wait until it accepts connections. Raises StartFailed."""
+    if not is_installed():
+        raise StartFailed(NOT_INSTALLED)
+    folder = group.folder / f"redis-{port}"
+    folder.mkdir()
+    command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder)]
+    child = group.start(folder.name, [*command, "--save", "", "--appendonly", "no", "--daemonize", "no", *options])
     deadline = time.monotonic() + _START_TIMEOUT_S
-    version = _wait_until_synchronised(ports[0], children, deadline)
-    return RedisServers(tuple(ports), tuple(children), version)
-
-
-def _wait_until_synchronised(port: int, children: list[Child], deadline: float) -> str:
-    while time.monotonic() < deadline:
-        for child in children:
-            if not child.running:
-                raise StartFailed(f"{child.name} ended: {child.said()}")
-        try:
-            link = RedisLink(port)
-        except OSError:
-            time.sleep(0.05)
-            continue
-        try:
-            if _reaches_all_replicas(link):
-                return redis_version(link.ask("INFO", "server"))
-        finally:
-            link.close()
+    while child.running and time.monotonic() < deadline:
+        with contextlib.suppress(OSError):
+            RedisLink(port).close()
+            return child
         time.sleep(0.05)
-    raise StartFailed(f"the replicas of redis-server on port {port} did not get in sync")
+    raise StartFailed(f"redis-server did not start: {child.said()}")
+
+
+def start_redis(group: ProcessGroup) -> RedisServers:
+    """Start a master with two replicas and wait until they are in sync. Raises StartFailed."""
+    ports = free_ports(1 + REPLICAS)
+    children = [start_server(group, ports[0], "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")]
+    children += [start_server(group, port, "--replicaof", "127.0.0.1", str(ports[0])) for port in ports[1:]]
+    deadline = time.monotonic() + _START_TIMEOUT_S
+    with contextlib.closing(RedisLink(ports[0])) as link:
+        while not _reaches_all_replicas(link):
+            if time.monotonic() > deadline:
+                raise StartFailed(f"the replicas of redis-server on port {ports[0]} did not get in sync")
+            time.sleep(0.05)
+        return RedisServers(tuple(ports), tuple(children), redis_version(link.ask("INFO", "server")))
 
 
 def _reaches_all_replicas(link: RedisLink) -> bool:

@@ -71,7 +71,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "misses": diagnostics.misses,
     },
     "Testing": {
-        "bench": ("dynacache.bench.command:bench", "Run benchmarks."),
+        "bench": ("dynacache.bench.command:bench", "Run benchmarks; by default, throughput and latency."),
         "sim": ("dynacache.simulator.cli:app", "Run deterministic cluster simulations with injected faults."),
     },
 }

@@ -1,22 +1,8 @@
-"""The verdict: is every acknowledged write, or one that may rightly stand in its place, still readable?
+"""Check that no acknowledged write was lost.
 
-What: `judge` takes the writers' journals and one reading of each key that has an acknowledged write, and counts the
-acknowledged writes that are lost.
-
-Rules. Each reading shows the winner and its siblings, every one of them stamped with the write that made it.
-
-- A write is kept when a value is readable that is it, or that comes from a write which did not end before this one
-  began: such a write is its causal successor, or was concurrent with it and won.
-- It is lost when everything readable comes from writes that had ended before it began, when nothing is readable, or
-  when the reading failed: it was read once, and that was the answer.
-- A write of unknown fate may be applied at any time after it began, so it never counts as "ended before".
-- A key that reads as evicted is memory pressure and no loss; it is counted apart.
-
-Invariant: real time is enough to judge. A write that began after another was acknowledged must supersede or beat it; a
-cluster that shows the older one alone has lost the newer.
-
-Why siblings count: of two writes within the same millisecond at two coordinators the earlier may win by clock; the
-other is then kept beside it until a reader resolves the two, and nothing is lost.
+A write survives if the value read, or one of its siblings, comes from that write or from one that did not finish before
+it began. A write with unknown outcome may take effect at any later time. A failed read counts as a loss; an eviction is
+counted separately.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,13 +1,4 @@
-"""Latencies in a fixed number of counters.
-
-What: a `Histogram` counts durations in buckets whose borders grow by 2.2 % each, from a microsecond to about three
-minutes; two of them can be added, and the later one of a pair reduced by the earlier.
-
-Invariant: bounded memory however long a run lasts; a percentile is at most one bucket (2.2 %) above the true value.
-
-Why: the demo may run for hours, and its live table wants the percentiles of the last second, which is the difference of
-two snapshots. The idea of fixed relative precision is that of HdrHistogram.
-"""
+"""A fixed-size latency histogram, after HdrHistogram. Buckets grow by 2.2 %, from a microsecond to three minutes."""
 
 import math
 

@@ -1,13 +1,7 @@
-"""What each writer has done: the demo's own memory of every write, against which the cluster is judged.
+"""A compact record of every write that a workload makes.
 
-What: a `Journal` belongs to one writer. Each write has a sequence number, a key, the instant at which it began and the
-instant at which it was acknowledged: infinity while, or if never, it was answered (it may be applied at any time), not
-a number if it was refused and so must never be applied. `stamp` puts key, writer and sequence into the value, so that a
-value read later says which write it is.
-
-Invariant: a write is in the journal before its first byte leaves; sequence numbers of a writer are never reused.
-
-Why arrays of numbers: twenty bytes a write, so a run of an hour still fits.
+A write is recorded before it is sent. Its end time is infinity until it is acknowledged, and NaN if it was definitely
+refused. Each value carries its key, writer and sequence number, so a read identifies the write it came from.
 """
 
 import math

@@ -1,17 +1,9 @@
-"""A cluster of real node processes on loopback, for the demo and the bench.
-
-What: `LocalCluster` starts N founders, waits until every one of them tells the same member table with everybody alive,
-kills one and starts it again as an operator would: same address, no memory, no mention of founders, any living node as
-its seed. `add` starts a node that joins; `forget` is for one that has left.
-
-Invariant: a node runs ``python -m dynacache serve`` with this interpreter, so what is shown is what is shipped. Waiting
-has a deadline, and a node that ends too early is quoted in the error.
-"""
+"""A cluster of ``python -m dynacache serve`` processes on loopback."""
 
 import contextlib
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import attrs
@@ -21,7 +13,7 @@ from dynacache.errors import DynacacheError
 from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports
 from dynacache.parsing import format_address
 
-__all__ = ["LocalCluster", "agreed"]
+__all__ = ["LocalCluster", "agreed", "running_cluster"]
 
 _HOST = "127.0.0.1"
 _START_TIMEOUT_S = 30.0
@@ -133,7 +125,7 @@ class LocalCluster:
         """Raise StartFailed for a node that has ended by itself, with its last words."""
         for child in self.children:
             if not child.running:
-                raise StartFailed(f"{child.name} ended with exit code {child.process.returncode}: {child.said()}")
+                raise StartFailed(f"{child.name} exited with code {child.process.returncode}: {child.said()}")
 
     def close(self) -> None:
         """Close the connections that reports came over; the nodes belong to the group."""
@@ -154,3 +146,12 @@ def agreed(reports: Sequence[Mapping[str, Any]], count: int) -> bool:
             return False
         seen.add((report["cluster"], tuple(sorted((member["node"], member["place"]) for member in members))))
     return len(seen) == 1
+
+
+@contextlib.contextmanager
+def running_cluster(count: int, memory: str, settings: Sequence[str] = ()) -> Iterator[LocalCluster]:
+    """Start a cluster, wait until it is ready, and stop it when the block exits. Raises StartFailed."""
+    with ProcessGroup() as group, contextlib.closing(LocalCluster(group, count, memory, settings)) as cluster:
+        cluster.start()
+        cluster.wait_until_agreed()
+        yield cluster

@@ -1,15 +1,7 @@
-"""Child processes of the demo and the bench: free ports, start, kill, and nothing left behind.
+"""Child processes that never outlive their ``with`` block, and free ports for them.
 
-What: a `ProcessGroup` starts children, each with its standard output and error in a file of a temporary folder, and
-ends them all when its ``with`` block ends, in whatever way: first politely, then by SIGKILL. `release` lets them live
-on (``demo --keep``).
-
-Invariant: after the block no child of the group runs and the folder is gone, unless the group was released. Children
-have their own session, so an interrupt typed at the terminal reaches this process alone, which then ends them in order.
-
-Ports: `free_ports` hands out ports on which both TCP and UDP can be bound, below the range from which the system takes
-ports for outgoing connections; else a killed node could find its port taken by somebody's connection when it starts
-again.
+Children run in their own session, so Ctrl-C reaches only the parent, which stops them in order. Ports lie below the
+ephemeral range; otherwise an outgoing connection could take the port of a node that is restarting.
 """
 
 import contextlib

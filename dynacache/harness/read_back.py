@@ -1,10 +1,7 @@
-"""Read every key that has an acknowledged write at quorum.
+"""Read keys back at quorum for the checker.
 
-What: `read_back` fetches keys through a few threads and turns each answer into a `Reading` for the verdict.
-
-Invariant: the first answer for each key is what counts. An error, or a miss for any reason but eviction, leaves the key
-unreadable. A miss of which the nodes say that they do not know is no answer: one of them is being filled again, or was
-too slow to be heard. It is asked again, `_ASKED_COUNT` times in all, and counts then.
+The first reply counts, except that a miss with an undecided reason (a replica is warming or did not respond) is
+retried.
 """
 
 import time

@@ -1,15 +1,8 @@
-"""Processor time and resident memory of other processes.
+"""CPU time and resident memory of other processes. Both are None if the process is gone or the system cannot report
+them.
 
-What: `cpu_seconds` is what all threads of a process, ended ones too, have used since it started: from the process's own
-CPU clock, or else from the ticks in /proc/PID/stat. The clock of a process that is running lags by up to `TICK_S`.
-
-Invariant: the figure never goes down while the process lives; a process that is gone, or a system that does not tell,
-gives None, never a made-up zero.
-
-Why: throughput on a shared machine says little without the share that each process took of it. A tick of /proc is
-10 ms, too coarse for rounds of a second. Linux gives every process a CPU clock whose id is computed from its pid
-(clock_getcpuclockid(3): the complement of the pid, three bits to the left, kind 2), readable by anyone. That clock
-moves only when the process is switched or the scheduler ticks; the resolution of the coarse clocks is such a tick.
+/proc counts in 10 ms ticks, too coarse for short rounds, so on Linux the process's CPU clock is used. Its id is derived
+from the pid as in clock_getcpuclockid(3). For a running process it lags by up to `TICK_S`.
 """
 
 import os

@@ -1,14 +1,4 @@
-"""Recorded request streams: one request a line, the key first, in the order in which they happened.
-
-What: `read_trace` yields the keys of a plain, xz or gzip text file. A size may follow the key, after white space.
-Blank lines are skipped.
-
-Invariant: a line becomes one key, unchanged, as bytes; a file that is not such a trace ends in one clear `ValueError`
-that names the file and the line.
-
-Why: synthetic keys flatter a cache. A recording has the bursts, scans and one-hit keys that a law of probability
-leaves out, so hit ratios mean something.
-"""
+"""Read request traces: one key per line, optionally followed by a size. Files may be plain, gzip or xz."""
 
 import gzip
 import itertools

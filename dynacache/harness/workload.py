@@ -1,14 +1,6 @@
-"""The workload: threads that use the cluster through the public client, and a journal of what they wrote.
+"""Client threads that read and write keys at a fixed rate and keep a journal of their writes.
 
-What: each `Worker` draws keys (Zipf's law, or its share of a trace), reads or writes them, and counts. With a trace it
-reads through: a miss is written, as an application that fills its cache would. `Workload` starts and stops them and
-adds their counts up.
-
-Invariant: every request ends in exactly one count: served, failed (an error within the client's deadline, after its
-retries) or, for a write, unknown (it may have been applied). A value that does not belong to its key is counted too.
-
-Why threads: the synchronous client is one that people use, and a thread for each pretended user needs no scheduler. The
-pace is bounded, so that on a small machine the requests are served by the cluster instead of queueing for a processor.
+With a trace the workload is cache-aside: every miss is followed by a write.
 """
 
 import random

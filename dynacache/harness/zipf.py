@@ -1,15 +1,4 @@
-"""Which key comes next: Zipf's law and its plain companion.
-
-What: a `KeySampler` draws ranks 0 .. count-1. With an exponent above 0, rank r comes with probability proportional to
-1 / (r + 1) ** exponent; with 0 every rank is equally likely.
-
-Invariant: the sequence is a pure function of the `random.Random` handed in, so two systems under comparison are asked
-for the same keys in the same order.
-
-Why: real caches see a few hot keys and a long tail (Breslau et al., "Web Caching and Zipf-like Distributions", 1999,
-found exponents of 0.64 to 0.83 at proxies; key-value stores show about 0.99). The cumulative weights are computed once
-and searched by bisection, so a draw costs the logarithm of the number of keys.
-"""
+"""Draw key ranks from a Zipf distribution: rank r has probability proportional to ``1 / (r + 1) ** exponent``."""
 
 import itertools
 import random

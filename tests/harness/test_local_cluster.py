@@ -102,7 +102,7 @@ def test_waiting_asks_every_node_and_has_an_end(fake_client: FakeClient, monkeyp
         with pytest.raises(StartFailed, match="did not agree"):
             cluster.wait_until_agreed(0.05)
         cluster.kill(1)
-        with pytest.raises(StartFailed, match="exit code -9"):
+        with pytest.raises(StartFailed, match="code -9"):
             cluster.wait_until_agreed(5.0)
         cluster.close()
     assert fake_client.closed

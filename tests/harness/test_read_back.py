@@ -30,7 +30,7 @@ def test_other_values_are_foreign(value: Any) -> None:
     assert read_key(FakeClient({b"a": value}), b"a") == Reading(foreign=True)
 
 
-def test_a_failure_is_an_answer() -> None:
+def test_a_failure_is_an_report() -> None:
     client = FakeClient(errors={"fetch": NotEnoughReplicas("1 of 2")})
     assert read_key(client, b"a") == Reading(error="NotEnoughReplicas: 1 of 2")
     assert len(client.calls) == 1

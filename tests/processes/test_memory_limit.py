@@ -5,29 +5,26 @@ import sys
 import attrs
 import pytest
 
-from dynacache.bench.load.phases import Phase
-from dynacache.bench.memory.soak import Watch, run_phase
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup
+from dynacache.bench.load.phases import Phase, run_phase
+from dynacache.bench.memory.soak import Watch
+from dynacache.bench.sampler import sampling
+from dynacache.harness.local_cluster import running_cluster
 
-pytestmark = [pytest.mark.processes, pytest.mark.alone]
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
+
+
 LIMIT = 96 * 2**20
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_resident_memory_stays_within_five_per_cent_of_the_limit() -> None:
-    with ProcessGroup() as group:
-        cluster = LocalCluster(group, 1, str(LIMIT))
-        try:
-            cluster.start()
-            cluster.wait_until_agreed()
-            phase = Phase("127.0.0.1", cluster.ports[0], cluster.children[0].pid, key_count=22_000, depth=32)
-            with Watch(phase.pid) as watch:
-                filled = run_phase(attrs.evolve(phase, fill=True))
-                churn = run_phase(attrs.evolve(phase, seconds=1.0, seed=2))
-            report = cluster.report(0, "statistics")
-        finally:
-            cluster.close()
+    with running_cluster(1, str(LIMIT)) as cluster:
+        phase = Phase("127.0.0.1", cluster.ports[0], cluster.children[0].pid, key_count=22_000, depth=32)
+        watch = Watch(phase.pid)
+        with sampling(watch.sample):
+            filled = run_phase(attrs.evolve(phase, fill=True))
+            churn = run_phase(attrs.evolve(phase, seconds=1.0, seed=2))
+        report = cluster.report(0, "statistics")
     assert filled.failures == churn.failures == 0
     assert report["storage_evicted"] > 0
     assert report["memory_limit_bytes"] == LIMIT

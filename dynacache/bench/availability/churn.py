@@ -4,7 +4,6 @@ Three nodes are filled past their limit, then loaded at a fixed rate for ten equ
 third period and restarted after the sixth. Resident memory comes from the operating system, not from the nodes.
 """
 
-import contextlib
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -12,16 +11,16 @@ from collections.abc import Callable, Mapping, Sequence
 import attrs
 
 from dynacache.bench.availability.churn_load import Counts, Workload
-from dynacache.bench.availability.report import Promise, broken_promises, promises_record, promises_table
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.sampler import Repeated
+from dynacache.bench.sampler import sampling
+from dynacache.bench.targets import Target, with_targets
 from dynacache.cli.output import Result, Table
 from dynacache.client.io.blocking.client import Client
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed
+from dynacache.harness.local_cluster import LocalCluster, running_cluster
+from dynacache.harness.processes import StartFailed
 from dynacache.harness.resources import resident_bytes
 
-__all__ = ["Period", "churn", "churn_answer"]
+__all__ = ["Period", "churn", "churn_report"]
 
 _SECONDS = 600.0
 _RATE = 2000.0
@@ -42,48 +41,44 @@ class Period:
     counts: Counts
 
 
-@attrs.define(eq=False)
-class _PeakMemory(Repeated):
-    cluster: LocalCluster
-    peak_bytes: int = 0
-
-    def look(self) -> None:
-        self.peak_bytes = max(self.peak_bytes, *(resident_bytes(child.pid) or 0 for child in self.cluster.children))
-
-
 def churn(options: BenchOptions, limit_bytes: int, log: Callable[[str], None]) -> Result:
     """Run the benchmark and return its report. Raises StartFailed if a node does not start, or exits."""
     if resident_bytes() is None:
         raise StartFailed("--churn needs /proc to measure resident memory")
     period_s = (options.seconds or _SECONDS) / len(_NODES_UP)
     rate = options.rate[0] if options.rate else _RATE
-    with ProcessGroup() as group, contextlib.closing(LocalCluster(group, 3, str(limit_bytes))) as cluster:
-        cluster.start()
-        cluster.wait_until_agreed()
-        with Client(cluster.addresses, read_level=options.read_level, write_level=options.write_level) as client:
-            workload = Workload(client, limit_bytes, options.seed)
-            log(f"filling three nodes on {', '.join(cluster.addresses)}")
-            periods = [_measure("fill", cluster, workload.fill)]
-            cluster.check_running()
-            for number, nodes_up in enumerate(_NODES_UP, 1):
-                if nodes_up < periods[-1].nodes_up:
-                    cluster.kill(2)
-                elif nodes_up > periods[-1].nodes_up:
-                    cluster.restart(2)
-                periods.append(_measure(str(number), cluster, lambda counts: _pace(workload, counts, period_s, rate)))
-                log(", ".join(map(" ".join, zip(_COLUMNS, _row(periods[-1], limit_bytes), strict=True))))
-                if periods[-1].nodes_up != nodes_up:
-                    cluster.check_running()
-    return churn_answer(periods, limit_bytes, workload.examples)
+    with (
+        running_cluster(3, str(limit_bytes)) as cluster,
+        Client(cluster.addresses, read_level=options.read_level, write_level=options.write_level) as client,
+    ):
+        workload = Workload(client, limit_bytes, options.seed)
+        log(f"filling three nodes on {', '.join(cluster.addresses)}")
+        periods = [_measure("fill", cluster, workload.fill)]
+        cluster.check_running()
+        for number, nodes_up in enumerate(_NODES_UP, 1):
+            if nodes_up < periods[-1].nodes_up:
+                cluster.kill(2)
+            elif nodes_up > periods[-1].nodes_up:
+                cluster.restart(2)
+            periods.append(_measure(str(number), cluster, lambda counts: _pace(workload, counts, period_s, rate)))
+            log(", ".join(map(" ".join, zip(_COLUMNS, _row(periods[-1], limit_bytes), strict=True))))
+            if periods[-1].nodes_up != nodes_up:
+                cluster.check_running()
+    return churn_report(periods, limit_bytes, workload.examples)
 
 
 def _measure(name: str, cluster: LocalCluster, load: Callable[[Counts], None]) -> Period:
     counts, started = Counts(), time.monotonic()
-    with _PeakMemory(cluster) as memory:
+    resident_sizes: list[int] = []
+
+    def sample() -> None:
+        resident_sizes.extend(resident_bytes(child.pid) or 0 for child in cluster.children)
+
+    with sampling(sample):
         load(counts)
-    memory.look()
+    sample()
     nodes_up = sum(child.running for child in cluster.children)
-    return Period(name, nodes_up, time.monotonic() - started, memory.peak_bytes, counts)
+    return Period(name, nodes_up, time.monotonic() - started, max(resident_sizes), counts)
 
 
 def _pace(workload: Workload, counts: Counts, seconds: float, rate: float) -> None:
@@ -106,33 +101,25 @@ def _row(period: Period, limit_bytes: int) -> tuple[str, ...]:
     )
 
 
-def churn_answer(periods: Sequence[Period], limit_bytes: int, examples: Mapping[str, str]) -> Result:
+def churn_report(periods: Sequence[Period], limit_bytes: int, examples: Mapping[str, str]) -> Result:
     """Report the fill and the ten periods. The exit code is 1 if a target is missed."""
     errors = sum((period.counts.errors for period in periods), Counter[str]())
     peak_bytes = max(period.peak_resident_bytes for period in periods)
     drop = periods[2].counts.hit_ratio - periods[-1].counts.hit_ratio
     targets = [
-        Promise("requests refused for lack of room", sum(errors[kind] for kind in _NO_ROOM), 0),
-        Promise("older values read", sum(period.counts.older_values for period in periods), 0),
-        Promise("peak resident memory, % of the limit", round(100 * peak_bytes / limit_bytes, 1), 110),
-        Promise("hit ratio lost from period 2 to period 10, points", round(100 * drop, 1), 2),
+        Target("requests refused for lack of room", sum(errors[kind] for kind in _NO_ROOM), 0),
+        Target("older values read", sum(period.counts.older_values for period in periods), 0),
+        Target("peak resident memory, % of the limit", round(100 * peak_bytes / limit_bytes, 1), 110),
+        Target("hit ratio lost from period 2 to period 10, points", round(100 * drop, 1), 2),
     ]
-    missed = broken_promises(targets)
     record = {
         "limit_bytes": limit_bytes,
         "periods": [attrs.asdict(period) | {"hit_ratio": period.counts.hit_ratio} for period in periods],
         "errors": errors,
         "examples": examples,
-        "promises": promises_record(targets),
     }
     rows = tuple(_row(period, limit_bytes) for period in periods)
-    return Result(
-        record,
-        tables=(Table(f"three nodes of {limit_bytes / 2**20:g} MiB", _COLUMNS, rows), promises_table("", targets)),
-        notes=(
-            "errors: " + (", ".join(f"{count:,} {kind}" for kind, count in errors.most_common()) or "none"),
-            *(f"first {kind}: {text}" for kind, text in examples.items()),
-        ),
-        error="\n".join(missed),
-        exit_code=1 if missed else 0,
-    )
+    table = Table(f"three nodes of {limit_bytes / 2**20:g} MiB", _COLUMNS, rows)
+    notes = ["errors: " + (", ".join(f"{count:,} {kind}" for kind, count in errors.most_common()) or "none")]
+    notes += [f"first {kind}: {text}" for kind, text in examples.items()]
+    return attrs.evolve(with_targets(record, [table], targets), notes=tuple(notes))

@@ -1,13 +1,7 @@
-"""A cluster that is changed under load: fill it, load it, time what happens in between, and judge every write.
+"""A cluster under a checked workload, for scenarios that change it.
 
-What: a `Trial` starts nodes, writes every key once, and lets pretended users of the public client read and write until
-the end. `stretch` times a part of that: requests, failures, latencies, and the bytes that nodes took from each other.
-`finish` stops the users, reads back every key and judges.
-
-Invariant: what was filled in is judged like any other acknowledged write. A stretch counts what began and ended in it;
-bytes are those that the receivers counted, also of nodes that have ended since, as they were last asked.
-
-Why the client's own view: a node that says it is fine is no evidence; a user who was served is.
+Each phase records what the clients saw and how many bytes moved between nodes. At the end, every acknowledged write is
+read back.
 """
 
 import time
@@ -64,7 +58,7 @@ class Trial:
 
     cluster: LocalCluster
     shape: Shape
-    tell: Callable[[str], None]
+    log: Callable[[str], None]
     stretches: list[Stretch] = attrs.field(factory=list)
     workload: Workload = attrs.field(init=False)
     _client: Client = attrs.field(init=False)
@@ -78,11 +72,11 @@ class Trial:
 
     def start(self) -> None:
         """Start the nodes, fill them and let the users begin; raises StartFailed."""
-        self.tell(f"starting {self.cluster.count} nodes on {', '.join(self.cluster.addresses)}")
+        self.log(f"starting {self.cluster.count} nodes on {', '.join(self.cluster.addresses)}")
         self.cluster.start()
-        self.tell(f"all agree after {self.cluster.wait_until_agreed():.1f} s")
+        self.log(f"cluster ready after {self.cluster.wait_until_agreed():.1f} s")
         self._client = self.cluster.connect()
-        self.tell(f"filling it with {len(self.shape.keys):,} keys")
+        self.log(f"writing {len(self.shape.keys):,} keys")
         self._fill()
         self.workload = Workload(self.shape, self._client)
         self.workload.start()
@@ -103,7 +97,7 @@ class Trial:
     @contextmanager
     def stretch(self, name: str, ideal_copies: float = 0.0) -> Iterator[None]:
         """Time the block; `ideal_copies` is how many copies of all the data have to move in it."""
-        self.tell(name)
+        self.log(name)
         before, moved = self.workload.counts(), self._moved()
         began = time.monotonic()
         yield
@@ -140,7 +134,7 @@ class Trial:
         while not holds():
             self._moved()
             if time.monotonic() > ends:
-                raise StartFailed(f"{what}: not within {timeout_s:g} s")
+                raise StartFailed(f"{what}: not finished within {timeout_s:g} s")
             time.sleep(_PAUSE_S)
 
     def is_complete(self, position: int) -> bool:
@@ -153,7 +147,7 @@ class Trial:
         keys = self.shape.keys[:: max(1, len(self.shape.keys) // _SAMPLE)]
         sizes = [size for key in keys if (size := self._record_bytes(key))]
         if not sizes:
-            raise StartFailed("no node tells how large its records are")
+            raise StartFailed("no node reported its record sizes")
         return int(sum(sizes) / len(sizes) * len(self.shape.keys))
 
     def _record_bytes(self, key: bytes) -> int:
@@ -165,9 +159,9 @@ class Trial:
 
     def _moved(self) -> int:
         for position, child in enumerate(self.cluster.children):
-            told = self.cluster.report(position, "statistics") if child.running else {}
-            if told:
-                self._received[child.pid] = sum(int(told.get(name, 0)) for name in _RECEIVED)
+            report = self.cluster.report(position, "statistics") if child.running else {}
+            if report:
+                self._received[child.pid] = sum(int(report.get(name, 0)) for name in _RECEIVED)
         return sum(self._received.values())
 
     def finish(self) -> Verdict:
@@ -175,10 +169,10 @@ class Trial:
         ended = self.workload.stop()
         crashes = [worker.crash for worker in self.workload.workers if worker.crash]
         if crashes or not ended:
-            raise StartFailed(f"the load did not end well: {'; '.join(crashes) or 'a request never ended'}")
+            raise StartFailed(f"the workload failed: {'; '.join(crashes) or 'a request never finished'}")
         journals: Sequence[Journal] = [*self.workload.journals, self._filled]
         positions = acknowledged_keys(journals)
-        self.tell(f"reading back {len(positions):,} keys at quorum")
+        self.log(f"reading back {len(positions):,} keys at quorum")
         return judge(journals, self.shape.keys, read_back(self._client, self.shape.keys, positions))
 
     def close(self) -> None:

@@ -1,13 +1,6 @@
-"""One client of each system for the bench of collections: send a batch, wait for all of its answers.
+"""Minimal blocking clients for dynacache and Redis that time a batch and count its bytes.
 
-What: `NodesClient` talks to the owner of a key, `RedisClient` to the master; both are a `TypeClient`. They count what
-they send and receive, and ask the server how much it has sent to its replicas.
-
-Invariant: both send a batch in one piece and stop the clock at its last answer; an answer that is no success raises
-StartFailed. A batch of writes ends, with Redis, in one ``WAIT 1``: all of it is then with the master and one replica,
-as ours is with two of three owners.
-
-Why blocking sockets: there is one client, which does nothing else.
+For Redis, a batch of writes ends with ``WAIT 1``, which matches a quorum of two out of three.
 """
 
 import contextlib
@@ -19,6 +12,7 @@ import attrs
 
 from dynacache.bench.collections.requests import Asked
 from dynacache.bench.load.connect import greeted
+from dynacache.bench.load.resp import encode_command
 from dynacache.bench.load.topology import Topology
 from dynacache.bench.redis_servers import RedisLink
 from dynacache.cluster.placement.partitions import key_hash, partition_of
@@ -33,7 +27,7 @@ __all__ = ["NodesClient", "RedisClient", "TypeClient"]
 _RECEIVE_BYTES = 262_144
 _TIMEOUT_S = 60.0
 _REQUEST_TIMEOUT_MS = 30_000
-_WAIT = b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n"
+_WAIT = encode_command(b"WAIT", b"1", b"0")
 
 
 class TypeClient(Protocol):
@@ -88,11 +82,11 @@ class NodesClient:
     def replicated_bytes(self, key: bytes) -> int:
         """See `TypeClient`; exact where nobody else uses the node."""
         link = self._link(key)
-        told_bytes = link.received_bytes
+        client_bytes = link.received_bytes
         (answer,) = self._exchange(link, frame_of_messages([(REPORT, 1, "statistics")]), 1)
         if answer[0] != REPORTED:
             raise StartFailed(f"a node refused a report: {answer[1:]}")
-        return int(answer[2]["network_sent_bytes"]) - told_bytes
+        return int(answer[2]["network_sent_bytes"]) - client_bytes
 
     def _exchange(self, link: _Link, data: bytes, count: int) -> list[Message]:
         answers: list[Message] = []
@@ -136,7 +130,7 @@ class RedisClient:
 
     def ask(self, key: bytes, requests: list[Asked], writes: bool) -> float:
         """See `TypeClient`."""
-        data = b"".join([_encoded(asked.command) for asked in requests]) + (_WAIT if writes else b"")
+        data = b"".join([encode_command(*asked.command) for asked in requests]) + (_WAIT if writes else b"")
         left = sum(asked.lines for asked in requests) + writes
         self.sent_bytes += len(data)
         last = b""
@@ -155,9 +149,9 @@ class RedisClient:
 
     def replicated_bytes(self, key: bytes) -> int:
         """See `TypeClient`."""
-        return self.told("stats", "total_net_repl_output_bytes")
+        return self.info("stats", "total_net_repl_output_bytes")
 
-    def told(self, section: str, name: str) -> int:
+    def info(self, section: str, name: str) -> int:
         """Return a number that the server tells of itself."""
         lines = self._link.ask("INFO", section).splitlines()
         return next(int(line.partition(":")[2]) for line in lines if line.startswith(f"{name}:"))
@@ -165,7 +159,3 @@ class RedisClient:
     def size_bytes(self, key: bytes) -> int:
         """Return what a key takes in the server's memory."""
         return int(self._link.ask("MEMORY", "USAGE", key.decode(), "SAMPLES", "0").removeprefix(":"))
-
-
-def _encoded(words: tuple[bytes, ...]) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])

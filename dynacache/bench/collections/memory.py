@@ -1,19 +1,6 @@
-"""What a member costs in memory beside itself, and what is left of it when it has gone.
-
-What: ``python -m dynacache.bench.collections.memory`` fills the core of one node with collections of one type and size,
-and prints how the process grew; then it removes every member, and lets the horizon pass. `measure` runs it as a child.
-
-Invariant: members come and go by the requests that clients send. Payload is the bytes of members, values and scores
-alone, so keys and all that is kept for a collection as a whole count as cost of its members. Time is virtual: the
-horizon is the one of the node's own settings.
-
-Why a child for each case: memory that another case has freed would be used again and make members look free.
-"""
+"""Memory overhead per collection member, and what remains after all members are removed and the grace period passes."""
 
 import gc
-import json
-import subprocess
-import sys
 from collections.abc import Iterator
 
 import attrs
@@ -26,7 +13,7 @@ from dynacache.harness.resources import resident_bytes
 from dynacache.server.collector import calm
 from dynacache.wire.messages import CALL, DELETE, DONE, RESULT
 
-__all__ = ["PAYLOAD_BYTES", "MemberFigures", "main", "measure", "measure_redis", "run_here"]
+__all__ = ["PAYLOAD_BYTES", "MemberFigures", "measure_redis", "run_here"]
 
 PAYLOAD_BYTES = {
     "set": MEMBER_BYTES,
@@ -58,15 +45,6 @@ class MemberFigures:
     """What is left of a collection when all its members are removed: bytes of its tombstone."""
     after_horizon: int
     """Tombstones, and anything else that is remembered of these keys, when the horizon has passed."""
-
-
-def measure(type_name: str, size: int) -> MemberFigures:
-    """Measure in a child process; raises StartFailed."""
-    command = [sys.executable, "-m", "dynacache.bench.collections.memory", type_name, str(size)]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    if ended.returncode:
-        raise StartFailed(f"the fill ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
-    return MemberFigures(**json.loads(ended.stdout))
 
 
 def measure_redis(client: RedisClient, type_name: str, size: int) -> float:
@@ -127,13 +105,3 @@ def _ask(core: CoreNode, message: tuple[object, ...]) -> None:
     replies, _, _ = core.turn(message)
     if replies[-1][0] not in (RESULT, DONE):
         raise StartFailed(f"a node refused a request: {replies[-1]}")
-
-
-def main(arguments: list[str]) -> int:
-    """Measure as the arguments say and print the figures."""
-    print(json.dumps(attrs.asdict(run_here(arguments[0], int(arguments[1])))))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -1,10 +1,4 @@
-"""The report of `dynacache bench --types`: operations by size beside Redis, and members in memory.
-
-What: `types_answer` turns what was measured into an `Result`.
-
-Invariant: whatever a table shows is in the JSON. Removed members that leave anything behind after the horizon make the
-exit code 1; rates are shown, not judged.
-"""
+"""The report of ``bench --types``."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -16,19 +10,19 @@ from dynacache.bench.collections.run import OURS, REDIS, TypesFigures
 from dynacache.bench.collections.speed import SpeedFigures, Weight
 from dynacache.cli.output import Result, Table
 
-__all__ = ["types_answer"]
+__all__ = ["types_report"]
 
 _SPEED_COLUMNS = (
     *("type", "operation", "members", "dynacache/s", "Redis/s", "ratio", "lowest-highest"),
-    *("bytes asked", "answered", "to replicas", "Redis: asked", "answered", "to replicas"),
+    *("request B", "reply B", "replication B", "Redis: request B", "reply B", "replication B"),
 )
 _MEMBER_COLUMNS = (
     *("type", "members", "resident B/member", "accounted B/member", "Redis B/member"),
-    *("B left when all are removed", "left after the horizon"),
+    *("tombstone B", "left after grace period"),
 )
 
 
-def types_answer(figures: TypesFigures) -> Result:
+def types_report(figures: TypesFigures) -> Result:
     """The report."""
     settings = ", ".join(f"{name.replace('_', ' ')} {value}" for name, value in figures.settings.items() if value)
     tables = [
@@ -37,7 +31,7 @@ def types_answer(figures: TypesFigures) -> Result:
     ]
     redis: Sequence[float | None] = figures.redis_members or [None] * len(figures.members)
     rows = tuple(_member_row(each, other) for each, other in zip(figures.members, redis, strict=True))
-    tables.append(Table("memory of a member above its payload, the collection's own included", _MEMBER_COLUMNS, rows))
+    tables.append(Table("overhead per member, including the collection's own", _MEMBER_COLUMNS, rows))
     left = [f"{each.type_name} of {each.size:,}" for each in figures.members if each.after_horizon]
     record: dict[str, Any] = {
         "settings": dict(figures.settings),
@@ -49,7 +43,7 @@ def types_answer(figures: TypesFigures) -> Result:
     return Result(
         record,
         tables=tuple(tables),
-        error=f"removed members left something behind after the horizon: {', '.join(left)}" if left else "",
+        error=f"data remained after the tombstone grace period: {', '.join(left)}" if left else "",
         exit_code=1 if left else 0,
     )
 

@@ -1,13 +1,7 @@
-"""What the bench of collections asks for: each request as a node and as Redis are asked.
+"""Equivalent collection requests for dynacache and Redis.
 
-What: `steps` yields batches of one operation after another, for as long as they are drawn, and `fill` the requests that
-make a collection. An `Asked` has both forms of one request.
-
-Invariant: both systems are asked for the same members in the same order, from the same seed. Whatever one batch adds
-the next one takes away, so a collection is never larger than its size and one batch.
-
-Why steps in turn: a rank or a range after changes is what a leaderboard asks; alone, each would be answered from an
-order that nothing has touched.
+Reads alternate with writes, so that ranks and ranges are not served from an untouched index. Each batch undoes the
+growth of the one before it.
 """
 
 from collections.abc import Iterator

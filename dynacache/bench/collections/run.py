@@ -1,10 +1,4 @@
-"""The run of `dynacache bench --types`: a cluster and Redis are started, asked, and compared.
-
-What: `measured_types` starts three nodes, or takes the cluster that is named, and Redis with two replicas if it is
-installed. It measures operations first, with both there, and then what members cost in memory.
-
-Invariant: both systems are up, idle and filled alike while either is asked; nothing else is measured meanwhile.
-"""
+"""``bench --types``: start a cluster and Redis, then measure speed and memory."""
 
 import contextlib
 import os
@@ -16,15 +10,14 @@ from typing import Any
 import attrs
 
 from dynacache.bench.collections.clients import NodesClient, RedisClient, TypeClient
-from dynacache.bench.collections.memory import PAYLOAD_BYTES, MemberFigures, measure_redis
-from dynacache.bench.collections.memory import measure as measure_members
+from dynacache.bench.collections.memory import PAYLOAD_BYTES, MemberFigures, measure_redis, run_here
 from dynacache.bench.collections.speed import SIZES, SpeedFigures
 from dynacache.bench.collections.speed import measure as measure_speed
+from dynacache.bench.isolation import run_isolated
 from dynacache.bench.load.topology import topology_of
-from dynacache.bench.memory import redis_overhead as redis_memory
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import start_redis
-from dynacache.harness.local_cluster import LocalCluster
+from dynacache.bench.redis_servers import NOT_INSTALLED, is_installed, start_redis
+from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import ProcessGroup
 from dynacache.types import Level
 
@@ -51,29 +44,33 @@ class TypesFigures:
     """Bytes of a member above its payload in Redis, in the order of ``members``; empty without Redis."""
 
 
-def measured_types(options: BenchOptions, tell: Callable[[str], None]) -> TypesFigures:
+def measured_types(options: BenchOptions, log: Callable[[str], None]) -> TypesFigures:
     """Measure as the options say. Raises StartFailed, and errors of the tree where the cluster named is not there."""
     secret, version = options.read_secret(), ""
     seconds, rounds, depths = options.seconds or _SECONDS, options.rounds or _ROUNDS, options.depth or (_DEPTH,)
     cases = [(type_name, size) for type_name in PAYLOAD_BYTES for size in SIZES]
     redis_members: list[float] = []
     with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        address = options.address if options.server else _started(options.nodes, group, tell)
+        address = (
+            options.address
+            if options.server
+            else stack.enter_context(running_cluster(options.nodes, _NODE_MEMORY)).addresses[0]
+        )
         read_level, write_level = Level[options.read_level.upper()], Level[options.write_level.upper()]
         ours = NodesClient(topology_of(address, secret), secret, stack, read_level, write_level)
         clients: dict[str, TypeClient] = {OURS: ours}
-        if redis_memory.is_there():
+        if is_installed():
             servers = start_redis(group)
             version = servers.version
             clients[REDIS] = redis = RedisClient(servers.ports[0], stack)
         else:
-            tell("redis-server is not installed (Debian: apt-get install redis-server): left out")
-        speed = {depth: measure_speed(clients, SIZES, depth, seconds, rounds, options.seed, tell) for depth in depths}
+            log(f"skipping Redis: {NOT_INSTALLED}")
+        speed = {depth: measure_speed(clients, SIZES, depth, seconds, rounds, options.seed, log) for depth in depths}
         if version:
             redis_members = [measure_redis(redis, *case) for case in cases]
-    tell(f"memory of {len(cases)} kinds of collections")
+    log(f"measuring the memory of {len(cases)} collections")
     with ThreadPoolExecutor(os.cpu_count()) as pool:  # each is measured in a process of its own, and nothing is timed
-        members = list(pool.map(lambda case: measure_members(*case), cases))
+        members = list(pool.map(lambda case: run_isolated(run_here, *case), cases))
     settings = {
         "python": platform.python_version(),
         "processors": os.cpu_count(),
@@ -85,15 +82,3 @@ def measured_types(options: BenchOptions, tell: Callable[[str], None]) -> TypesF
         "redis": version or None,
     }
     return TypesFigures(settings, speed, members, redis_members)
-
-
-def _started(count: int, group: ProcessGroup, tell: Callable[[str], None]) -> str:
-    """Start a cluster in the group; return the address of a node."""
-    cluster = LocalCluster(group, count, _NODE_MEMORY)
-    tell(f"starting {count} nodes on {', '.join(cluster.addresses)}")
-    cluster.start()
-    try:
-        cluster.wait_until_agreed()
-    finally:
-        cluster.close()
-    return cluster.addresses[0]

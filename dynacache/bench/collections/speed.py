@@ -1,15 +1,4 @@
-"""Operations on collections of several sizes: how many a second, and how many bytes each takes on its way.
-
-What: `measure` makes a set, a hash, a list and a sorted set of each size in every system it is given, weighs each
-operation, and then runs `steps` against one system after the other, round by round. `SpeedFigures` is what comes out
-for one operation at one size.
-
-Invariant: an operation's rate counts only the time from sending its batches to their last answers, and never that of
-the other operations between them. Bytes are taken from what the client sent and received and from the servers' own
-counts, in batches of the same depth.
-
-Why one client: what is asked is what an operation costs, not how many clients a server bears.
-"""
+"""Operations per second and bytes per operation on collections of several sizes, from one client."""
 
 import statistics
 from collections import defaultdict
@@ -63,13 +52,13 @@ def measure(
     seconds: float,
     rounds: int,
     seed: int,
-    tell: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> list[SpeedFigures]:
     """Measure everything, ``seconds`` for each system, type, size and round. Raises StartFailed."""
     figures = []
     for type_name in SPEED_TYPES:
         for size in sizes:
-            tell(f"{type_name.replace('_', ' ')} of {size:,}, {depth} requests at a time")
+            log(f"{type_name.replace('_', ' ')} of {size:,}, {depth} requests at a time")
             key = f"bench:{type_name}:{size}:{depth}".encode()
             for client in clients.values():
                 for asked in fill(type_name, key, size):
@@ -85,7 +74,7 @@ def measure(
                 operation: " and ".join(f"{statistics.median(each):,.0f}" for each in by_system.values())
                 for operation, by_system in found.items()
             }
-            tell("  " + ", ".join(f"{operation} {shown}/s" for operation, shown in rates.items()))
+            log("  " + ", ".join(f"{operation} {shown}/s" for operation, shown in rates.items()))
             figures += [
                 SpeedFigures(
                     type_name,

@@ -1,16 +1,8 @@
-"""Hit ratios on recorded request streams: our policies, exact LRU, the optimum and the libraries of others.
+"""``bench --hit-ratio``: replay traces through the eviction policies, exact LRU, Belady's optimum and other libraries.
 
-What: ``measure`` plays each trace through a cache of 1, 5, 10 and 25 % of its distinct keys (or of their bytes, where
-the trace has sizes) under each policy: read, and on a miss fill. Ours run in a real storage engine of one node, every
-read a ``get`` and every fill a ``put`` of a packed record. The exact LRU, the optimum and the libraries are beside it.
-
-Invariant: every system gets the same requests and may hold the same number of entries, or of value bytes, at any time;
-nothing is told which keys come next but the optimum. Belady's rule is the optimum for entries; in bytes it is greedy,
-furthest next use first, and only close to it.
-
-Why the engine is told how many entries to hold instead of being given a memory limit: entries of other systems have
-other overheads, and a hit ratio per byte of overhead would compare those. Its ghosts are what the default share of the
-limit has room for with entries of some 270 bytes: 27 for a hundred entries.
+Each cache holds 1, 5, 10 or 25 % of the trace's distinct keys, or of their bytes if the trace has sizes. By bytes,
+Belady's rule is only close to optimal. The engine is limited by entry count rather than memory, so that overheads do
+not affect the comparison. It gets 27 ghosts per 100 entries, as the default share allows for 270-byte entries.
 """
 
 import heapq
@@ -68,7 +60,7 @@ class HitRatio:
 
 
 def measure(
-    paths: Sequence[Path], tell: Callable[[str], None], limit: int | None = None, shares: Sequence[float] = SHARES
+    paths: Sequence[Path], log: Callable[[str], None], limit: int | None = None, shares: Sequence[float] = SHARES
 ) -> list[HitRatio]:
     """Measure every trace at every size. Raises ValueError for a file that is no trace."""
     found: list[HitRatio] = []
@@ -79,7 +71,7 @@ def measure(
         if any(size is not None for _, size in sized):
             cases.append(("bytes", [(key, max(1, size or 0)) for key, size in sized]))
         for unit, requests in cases:
-            tell(f"{name}, {len(requests):,} requests, by {unit}")
+            log(f"{name}, {len(requests):,} requests, by {unit}")
             whole = sum(dict(requests).values())
             for share in shares:
                 found += _measure_one(name, unit, share, max(1, int(whole * share)), requests)

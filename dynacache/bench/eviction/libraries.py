@@ -1,13 +1,4 @@
-"""Cache libraries of others to compare with, from the extra ``bench``.
-
-What: each library as a function that makes a cache of a capacity and returns how to read a key and how to fill it.
-
-Invariant: a library is used as its documentation says, and holds no more than the capacity after every call: one that
-evicts later is told to do so at once. What is not installed is left out.
-
-Why these: cachetools is what most Python programs use; theine (W-TinyLFU) and moka (TinyLFU) are the best kept of
-those with an admission policy. Only the first counts bytes.
-"""
+"""Adapters for the cache libraries of the ``bench`` extra. Lazy eviction is forced after every call."""
 
 import importlib
 import importlib.util

@@ -1,18 +1,6 @@
-"""A million entries that expire within ten seconds, on a node that goes on serving.
+"""``bench --expiry``: a real node serves open-loop load while many entries expire within ten seconds.
 
-What: `expire` starts one node, fills it with entries whose expiries lie evenly in ten seconds, and loads it with reads
-and writes of other keys on schedule: once in quiet, once while the entries expire. Meanwhile it asks the node how many
-entries it holds, and for its longest pause. Before that, `expiry_turns` measures the same in the core of a node, by
-processor time.
-
-Invariant: how late memory is freed is judged against the expiries that were asked for: `late_s` is the longest time
-that an entry was still there after its own instant, over all looks. The p99 of both windows comes from the same
-requests in the same order.
-
-Why the node tells its pauses: from outside, its processor time is known to a tick of 4 ms only, and by the clock it
-would be blamed for whatever else the machine does.
-
-Why on schedule (open loop): a closed loop would ask less while the node is busy, and so hide what it is to show.
+Pauses are taken from the node's statistics, because its CPU time is too coarse from outside.
 """
 
 import time
@@ -20,13 +8,12 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from dynacache.bench.expiry import turns as expiry_turns
-from dynacache.bench.expiry.turns import TurnFigures
-from dynacache.bench.load.phases import Found, Phase
-from dynacache.bench.memory.soak import run_phase
-from dynacache.bench.sampler import Repeated
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed
+from dynacache.bench.expiry.turns import TurnFigures, run_here
+from dynacache.bench.isolation import run_isolated
+from dynacache.bench.load.phases import Found, Phase, run_phase
+from dynacache.bench.sampler import sampling
+from dynacache.harness.local_cluster import LocalCluster, running_cluster
+from dynacache.harness.processes import StartFailed
 
 __all__ = ["WITHIN_S", "ExpiryFigures", "expire", "lateness_of"]
 
@@ -84,41 +71,15 @@ def lateness_of(looks: Sequence[tuple[float, int]], ends_at: float, within_s: fl
     return latest
 
 
-@attrs.define(eq=False)
-class _Looks(Repeated):
-    """Asks the node for its entries and its longest pause."""
-
-    cluster: LocalCluster
-    extra: int
-    """Entries that do not expire."""
-    found: list[tuple[float, int]] = attrs.field(factory=list)
-    pause_ms: float = 0.0
-
-    def look(self) -> None:
-        """Ask once."""
-        before_s = time.time()
-        told = self.cluster.report(0, "statistics")
-        if told:
-            self.found.append((before_s, told["storage_entries"] - self.extra))
-            self.pause_ms = max(self.pause_ms, told["pause_recent_ms"])
+def expire(entries: int, log: Callable[[str], None]) -> ExpiryFigures:
+    """Measure a node core, then a real node. Raises StartFailed."""
+    log(f"measuring a node core with {entries:,} entries")
+    turns = run_isolated(run_here, entries, WITHIN_S)
+    with running_cluster(1, str(_MEMORY_LEAST + entries * _ENTRY_BYTES)) as cluster:
+        return _expire(cluster, entries, turns, log)
 
 
-def expire(entries: int, settings: tuple[str, ...], tell: Callable[[str], None]) -> ExpiryFigures:
-    """Fill one node, and watch the entries go; raises StartFailed."""
-    tell(f"the core of a node: {entries:,} entries, turns by processor time")
-    turns = expiry_turns.measure(entries, WITHIN_S)
-    memory = str(_MEMORY_LEAST + entries * _ENTRY_BYTES)
-    with ProcessGroup() as group:
-        cluster = LocalCluster(group, 1, memory, settings)
-        try:
-            cluster.start()
-            cluster.wait_until_agreed()
-            return _expire(cluster, entries, turns, tell)
-        finally:
-            cluster.close()
-
-
-def _expire(cluster: LocalCluster, entries: int, turns: TurnFigures, tell: Callable[[str], None]) -> ExpiryFigures:
+def _expire(cluster: LocalCluster, entries: int, turns: TurnFigures, log: Callable[[str], None]) -> ExpiryFigures:
     base = Phase("127.0.0.1", cluster.ports[0], cluster.children[0].pid, value_bytes=_VALUE_BYTES)
     load = attrs.evolve(
         base, first_key=_LOAD_FIRST, key_count=_LOAD_KEYS, value_bytes=_LOAD_BYTES, set_share=0.2, delete_share=0.0
@@ -127,26 +88,35 @@ def _expire(cluster: LocalCluster, entries: int, turns: TurnFigures, tell: Calla
     load = attrs.evolve(load, rate=_RATE, seconds=WITHIN_S)
     fill_s = entries / (others.rate * _FILL_SHARE)
     ends_at = time.time() + fill_s + _REST_S + WITHIN_S + 2 * _REST_S
-    tell(f"a node of its own: {entries:,} entries, which expire within {WITHIN_S:.0f} s")
+    log(f"filling a real node with {entries:,} entries that expire within {WITHIN_S:.0f} s")
     filled = run_phase(
         attrs.evolve(base, key_count=entries, fill=True, depth=32, ends_at=ends_at, ends_within_s=WITHIN_S)
     )
     if filled.failures:
         raise StartFailed(f"{filled.failures} writes failed while the node was filled")
-    tell(f"filled at {filled.rate:,.0f} a second; {_RATE:,.0f} requests a second of other keys in quiet")
+    log(f"filled at {filled.rate:,.0f}/s; measuring the baseline at {_RATE:,.0f} requests/s")
     quiet = run_phase(load)
-    tell("the same while the entries expire")
+    log("measuring during expiry")
     _sleep_until(ends_at - _REST_S / 2)
-    with _Looks(cluster, _LOAD_KEYS) as looks:
+    remaining: list[tuple[float, int]] = []
+    pauses_ms = [0.0]
+
+    def sample() -> None:
+        now_s = time.time()
+        if report := cluster.report(0, "statistics"):
+            remaining.append((now_s, report["storage_entries"] - _LOAD_KEYS))
+            pauses_ms.append(report["pause_recent_ms"])
+
+    with sampling(sample):
         meanwhile = run_phase(attrs.evolve(load, seconds=WITHIN_S + _REST_S))
         time.sleep(_REST_S)
     cluster.check_running()
-    late_s = lateness_of(looks.found, ends_at, WITHIN_S, entries)
-    left = looks.found[-1][1] if looks.found else entries
-    return ExpiryFigures(entries, quiet, meanwhile, late_s, left, len(looks.found), looks.pause_ms, turns)
+    late_s = lateness_of(remaining, ends_at, WITHIN_S, entries)
+    left = remaining[-1][1] if remaining else entries
+    return ExpiryFigures(entries, quiet, meanwhile, late_s, left, len(remaining), max(pauses_ms), turns)
 
 
 def _sleep_until(at_s: float) -> None:
     if at_s < time.time():
-        raise StartFailed("the fill took longer than was foreseen; use fewer --entries")
+        raise StartFailed("the fill took longer than expected; use fewer --entries")
     time.sleep(at_s - time.time())

@@ -1,19 +1,8 @@
-"""What a million entries that expire cost the core of a node: each turn, by processor time.
+"""The cost of mass expiry in a node core, by CPU time.
 
-What: one node core in a process of its own (`core_node`), filled with entries whose expiries lie evenly in ten seconds.
-``measure`` lets requests of other keys come on schedule while they expire, and times every turn.
-
-Invariant: virtual time passes as the node asks for it and as requests come, and a turn takes as much of it as it took
-of the processor. So the node is as late, and as often in the way of a request, as it would be with a processor of its
-own, whatever else this machine does.
-
-Why beside `expiry`, which watches a real node: what that one sees from outside contains what the operating system does
-with two processes. Both figures are printed.
+Each turn advances virtual time by the CPU time it took, so the result is that of a node with a core to itself.
 """
 
-import json
-import subprocess
-import sys
 from random import Random
 
 import attrs
@@ -22,14 +11,13 @@ from dynacache.bench.core_node import CoreNode, still
 from dynacache.bench.load.job import percentile
 from dynacache.cluster.placement.partitions import key_hash
 from dynacache.events import Message
-from dynacache.harness.processes import StartFailed
 from dynacache.harness.resources import resident_bytes
 from dynacache.node import Node
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.messages import GET, PAYLOAD_RAW, SET
 
-__all__ = ["TurnFigures", "main", "measure", "run_here"]
+__all__ = ["TurnFigures", "run_here"]
 
 _RATE = 2_000.0
 _QUIET_S = 2.0
@@ -60,20 +48,6 @@ class TurnFigures:
     left: int
     resident_bytes: tuple[int, int, int]
     """Of the process, as the system counts them: before the fill, full, and when everything was gone."""
-
-
-def measure(entries: int, within_s: float) -> TurnFigures:
-    """Measure in a child process; raises StartFailed."""
-    ended = subprocess.run(
-        [sys.executable, "-m", "dynacache.bench.expiry.turns", str(entries), str(within_s)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if ended.returncode:
-        raise StartFailed(f"the measurement ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
-    told = json.loads(ended.stdout)
-    return TurnFigures(**told | {"resident_bytes": tuple(told["resident_bytes"])})
 
 
 @attrs.define(eq=False)
@@ -165,13 +139,3 @@ def _fill(node: Node, entries: int, ends_ms: int, within_ms: int) -> None:
         record, _ = packed.write(None, issuer, time, expire_ms, packed.RAW, b"%064d" % number, now_ms)
         engine.put(key_hash(key) >> shift, key, record)
     engine.take_changed()  # as a node does all the time; a million changes at once would be the bench's own
-
-
-def main(arguments: list[str]) -> int:
-    """Measure as the arguments say and print the figures."""
-    print(json.dumps(attrs.asdict(run_here(int(arguments[0]), float(arguments[1])))))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -1,38 +1,32 @@
-"""The report of `dynacache bench --invalidate`: figures, promises, and whether they were kept.
-
-What: `invalidation_answer` turns what was measured without entries and with them into an `Result`.
-
-Invariant: as for every report of the bench, whatever decides is in the JSON, and a promise that is not kept makes the
-exit code 1. Slices are judged by processor time, which other processes on the machine do not stretch.
-"""
+"""The report of ``bench --invalidate``."""
 
 from collections.abc import Sequence
 
 import attrs
 
-from dynacache.bench.availability.report import Promise, broken_promises, promises_record, promises_table
 from dynacache.bench.invalidation.sweep import InvalidationFigures
+from dynacache.bench.targets import Target, with_targets
 from dynacache.cli.output import Result, Table
 
-__all__ = ["invalidation_answer"]
+__all__ = ["invalidation_report"]
 
 _GROWTH_LIMIT = 3.0
 """The answer with all entries may take so many times the one without any: caches of the machine, nothing else."""
 _SLICE_LIMIT_MS = 5.0
 _COLUMNS = (
     "entries",
-    "answer, median ms",
-    "longest ms of processor",
+    "median reply ms",
+    "longest reply CPU ms",
     "sweep s",
-    "sweep processor s",
+    "sweep CPU s",
     "longest slice ms",
-    "of processor",
+    "longest slice CPU ms",
     "slices",
     "stale reads",
 )
 
 
-def invalidation_answer(figures: Sequence[InvalidationFigures]) -> Result:
+def invalidation_report(figures: Sequence[InvalidationFigures]) -> Result:
     """The report, the fewest entries first."""
     rows = tuple(
         (
@@ -50,15 +44,22 @@ def invalidation_answer(figures: Sequence[InvalidationFigures]) -> Result:
     )
     first, last = figures[0], figures[-1]
     growth = last.answer_median_ms / first.answer_median_ms
-    promises = [
-        Promise(f"answer with {last.entries:,} entries, times that with none", round(growth, 2), _GROWTH_LIMIT),
-        Promise("longest slice of the sweep, ms of processor", last.longest_slice_cpu_ms, _SLICE_LIMIT_MS),
-        Promise("reads that returned what had been invalidated", sum(each.stale_reads for each in figures), 0),
+    targets = [
+        Target(
+            f"answer with {last.entries:,} entries, times that with none",
+            round(growth, 2),
+            _GROWTH_LIMIT,
+            "reply time relative to an empty node",
+        ),
+        Target(
+            "longest slice of the sweep, ms of processor",
+            last.longest_slice_cpu_ms,
+            _SLICE_LIMIT_MS,
+            "longest sweep slice (CPU ms)",
+        ),
+        Target(
+            "reads that returned what had been invalidated", sum(each.stale_reads for each in figures), 0, "stale reads"
+        ),
     ]
-    broken = broken_promises(promises)
-    return Result(
-        {"invalidations": [attrs.asdict(each) for each in figures], "promises": promises_record(promises)},
-        tables=(Table("one node: a tag invalidated, then everything", _COLUMNS, rows), promises_table("", promises)),
-        error="\n".join(broken),
-        exit_code=1 if broken else 0,
-    )
+    table = Table("tag invalidation on one node", _COLUMNS, rows)
+    return with_targets({"invalidations": [attrs.asdict(each) for each in figures]}, [table], targets)

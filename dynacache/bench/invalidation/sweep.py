@@ -1,19 +1,5 @@
-"""What an invalidation costs a node: its answer, with and without entries, and the sweep that follows.
+"""``bench --invalidate``: time a tag invalidation and the sweep that frees its entries, in a node core."""
 
-What: one node core in a process of its own, its store filled with tagged entries. ``measure`` times the turns that
-serve ``INVALIDATE`` of a tag that nothing has, then invalidates the tag that every entry has, and times each turn
-until the store is swept, with reads in between.
-
-Invariant: time passes as the node asks for it: between two turns lies what ``next_deadline`` says, in virtual time, so
-the seconds of the sweep are those that a node would take, and the turns are timed as they run.
-
-Why the node and not a client: what is claimed is that the work does not grow with the number of entries, and that no
-turn is long. A socket adds the same to both.
-"""
-
-import json
-import subprocess
-import sys
 from random import Random
 from statistics import median
 
@@ -21,7 +7,6 @@ import attrs
 
 from dynacache.bench.core_node import START_MS, CoreNode, still
 from dynacache.cluster.placement.partitions import key_hash
-from dynacache.harness.processes import StartFailed
 from dynacache.node import Node
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -29,7 +14,7 @@ from dynacache.versioning.attachments import pack_tags
 from dynacache.wire.epoch_names import TAG
 from dynacache.wire.messages import DONE, GET, INVALIDATE, MISS
 
-__all__ = ["InvalidationFigures", "main", "measure", "run_here"]
+__all__ = ["InvalidationFigures", "run_here"]
 
 _REPEATS = 400
 _SWEEP_LIMIT_S = 600.0
@@ -50,19 +35,6 @@ class InvalidationFigures:
     slices: int
     stale_reads: int
     """Reads during the sweep that returned what had been invalidated."""
-
-
-def measure(entries: int) -> InvalidationFigures:
-    """Measure in a child process; raises StartFailed."""
-    ended = subprocess.run(
-        [sys.executable, "-m", "dynacache.bench.invalidation.sweep", str(entries)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if ended.returncode:
-        raise StartFailed(f"the measurement ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
-    return InvalidationFigures(**json.loads(ended.stdout))
 
 
 def run_here(entries: int) -> InvalidationFigures:
@@ -121,13 +93,3 @@ def _fill(node: Node, entries: int) -> None:
         payload = pack_tags([b"all", b"group:%d" % (number % 1000)]) + b"%064d" % number
         record, _ = packed.write(None, issuer, (START_MS << 16) + number % 65_536, 0, flags, payload, START_MS)
         engine.put(key_hash(key) >> shift, key, record)
-
-
-def main(arguments: list[str]) -> int:
-    """Measure as the argument says and print the figures."""
-    print(json.dumps(attrs.asdict(run_here(int(arguments[0])))))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))

@@ -1,12 +1,7 @@
-"""The closed loop: each connection sends a batch, waits for all of its answers, and sends the next.
+"""Closed-loop load: each connection sends a batch, waits for all replies, and sends the next.
 
-What: `run_closed` drives every connection from one poll loop for as long as the window lasts.
-
-Invariant: a connection has at most one batch on its way; nothing is counted before its last answer is here.
-
-Why so bare: on two cores the generator competes with the servers it measures. A batch costs one poll share, one recv,
-one comparison of lengths, one clock reading and one send; answers of the expected length are not parsed (see
-`dialects`), everything else is.
+The generator competes with the servers for CPU, so it does not parse replies that have the expected length and contain
+no sign of an error (see `dialects`).
 """
 
 import itertools
@@ -15,10 +10,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 import attrs
 
-from dynacache.bench.load.batch import Batch
 from dynacache.bench.load.connect import Connection
 from dynacache.bench.load.dialects import Dialect, Reader
-from dynacache.bench.load.job import Job, Outcome
+from dynacache.bench.load.job import Batch, Job, Outcome
 from dynacache.bench.load.polling import Poller
 from dynacache.bench.load.stream import Request
 from dynacache.bench.load.window import Window
@@ -144,7 +138,7 @@ def _send_rest(lane: _Lane, poller: Poller) -> None:
 def _examine(lane: _Lane, data: bytes, window: Window) -> bool:
     """Parse what came; return whether the batch is complete."""
     if not data:
-        raise ConnectionError("a server closed a connection while it was loaded")
+        raise ConnectionError("a server closed a connection during the run")
     if not lane.examined:
         lane.examined = True
         lane.reader.expect(lane.batch)

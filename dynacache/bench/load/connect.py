@@ -1,12 +1,4 @@
-"""Open the generator's connections and say hello on them, one after the other, before the clock runs.
-
-What: `open_connections` spreads a job's connections over its targets. With a node it goes through the hello and waits
-for the topology that follows it, so that from then on only answers to requests arrive; Redis needs neither.
-
-Invariant: a connection handed out is ready and non-blocking, without Nagle's delay; on any error all are closed.
-
-Why blocking until then: fifty connections take milliseconds, and a hello that fails should say so at once.
-"""
+"""Open the load generator's connections and complete their handshakes before the measurement starts."""
 
 import contextlib
 import os
@@ -62,7 +54,7 @@ def greeted(
     while True:
         data = connected.recv(_RECEIVE_BYTES)
         if not data:
-            raise ConnectionError("the node closed the connection during the hello")
+            raise ConnectionError("the node closed the connection during the handshake")
         for message in reader.feed(data):
             if hello.done:
                 if message[0] == TOPOLOGY:

@@ -1,16 +1,6 @@
-"""Two protocols seen through one keyhole: encode a batch of requests, tell when it is answered.
+"""Encode requests and classify replies, for the dynacache protocol and for RESP.
 
-What: a `Dialect` turns requests into a `Batch` (the bytes to send, how many answers must come, how long they are when
-all goes well) and makes the `Reader` that examines answers.
-
-Invariant: an answer is counted once and as what it is: served, a miss, or a failure. The generator takes a short cut
-when exactly the expected number of bytes has come and nothing in them looks `odd`; whatever else comes goes through the
-reader, which parses every byte.
-
-Why: the generator shares two cores with the servers under test, so what it spends on an answer is what they do not
-have. Comparing a length costs a tenth of decoding, and costs the same for both protocols.
-
-The equal of a write at W=2 in Redis is SET followed by WAIT 1: the master's own copy and one replica's.
+The Redis equivalent of a quorum write is SET followed by WAIT 1: the master and one replica have the value.
 """
 
 from collections.abc import Sequence
@@ -18,9 +8,8 @@ from typing import Protocol
 
 import attrs
 
-from dynacache.bench.load.batch import Batch
-from dynacache.bench.load.job import Job
-from dynacache.bench.load.resp import CONFIRMATION, READ, UNCONFIRMED, WRITE, RespReader
+from dynacache.bench.load.job import Batch, Job
+from dynacache.bench.load.resp import CONFIRMATION, READ, UNCONFIRMED, WRITE, RespReader, encode_command
 from dynacache.bench.load.stream import Request, payload_of
 from dynacache.wire.codec import LENGTH_BYTES, frame_of_messages, pack_message
 from dynacache.wire.framing import FrameReader
@@ -138,15 +127,15 @@ class RedisDialect:
         parts, kinds, reply_bytes = [], [], 0
         for position, request in enumerate(requests, 1):
             if request.is_read:
-                parts.append(_command(b"GET", request.key))
+                parts.append(encode_command(b"GET", request.key))
                 kinds.append(READ)
                 reply_bytes += self._value_bytes
             else:
-                parts.append(_command(b"SET", request.key, self._payload))
+                parts.append(encode_command(b"SET", request.key, self._payload))
                 kinds.append(WRITE if self._wait == "none" else UNCONFIRMED)
                 reply_bytes += len(b"+OK\r\n")
             if UNCONFIRMED in kinds and ((self._wait == "each" and not request.is_read) or position == len(requests)):
-                parts.append(_command(b"WAIT", b"1", b"0"))
+                parts.append(encode_command(b"WAIT", b"1", b"0"))
                 kinds.append(CONFIRMATION)
                 reply_bytes += len(b":1\r\n")
         return Batch(b"".join(parts), len(requests), reply_bytes, "".join(kinds))
@@ -158,10 +147,6 @@ class RedisDialect:
     def reader(self) -> Reader:
         """See `Dialect`."""
         return RespReader()
-
-
-def _command(*words: bytes) -> bytes:
-    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
 
 def dialect_of(job: Job) -> Dialect:

@@ -1,21 +1,11 @@
-"""What the load generator is told, and what it answers: two records that cross a pipe as JSON.
+"""The input and output of the load generator.
 
-What: a `Job` names the servers, the shape of the load and what to watch; an `Outcome` carries counts, seconds,
-latencies and processor time of the measured window alone.
-
-Invariant: everything that decides which bytes are sent is in the job, seed included, so two systems given jobs that
-differ only in dialect and targets see the same keys and values in the same order.
-
-Why: the generator is a process of its own. Its processor time is then told apart from everyone else's, its garbage
-collector is off, and nothing that draws a screen takes a turn in its loop.
+A job determines every byte that is sent, so two systems see the same keys and values in the same order.
 """
-
-import json
-from typing import Any
 
 import attrs
 
-__all__ = ["Job", "Latencies", "Outcome", "percentile"]
+__all__ = ["Batch", "Job", "Latencies", "Outcome", "percentile"]
 
 
 @attrs.frozen
@@ -56,20 +46,6 @@ class Job:
     watch: tuple[int, ...] = ()
     """Process ids whose processor time is read at both ends of the window."""
     secret: str = attrs.field(default="", repr=False)
-
-    def to_json(self) -> str:
-        """The job as one line."""
-        return json.dumps(attrs.asdict(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> "Job":
-        """The inverse of `to_json`."""
-        fields: dict[str, Any] = json.loads(text)
-        fields["targets"] = tuple((host, port) for host, port in fields["targets"])
-        fields["watch"] = tuple(fields["watch"])
-        if fields["owners"] is not None:
-            fields["owners"] = tuple(tuple(targets) for targets in fields["owners"])
-        return cls(**fields)
 
 
 @attrs.frozen
@@ -117,20 +93,19 @@ class Outcome:
         """Requests a second."""
         return self.requests / self.seconds if self.seconds else 0.0
 
-    def to_json(self) -> str:
-        """The outcome as one line."""
-        return json.dumps(attrs.asdict(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> "Outcome":
-        """The inverse of `to_json`."""
-        fields: dict[str, Any] = json.loads(text)
-        for name in ("latencies", "read_latencies", "write_latencies"):
-            fields[name] = Latencies(**fields[name])
-        fields["server_cpu_s"] = tuple(fields["server_cpu_s"])
-        return cls(**fields)
-
 
 def percentile(ordered: list[float], share: float) -> float:
     """The value below which `share` of an ascending, non-empty list lies (nearest rank)."""
     return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
+
+
+@attrs.frozen
+class Batch:
+    """Pipelined requests, encoded before the measurement starts."""
+
+    data: bytes
+    count: int
+    reply_bytes: int
+    """Length of the replies if every read hits and every write succeeds."""
+    kinds: str
+    """The kind of each expected reply, for dialects whose replies carry no request id."""

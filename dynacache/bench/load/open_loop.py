@@ -1,13 +1,7 @@
-"""The open loop: requests leave on schedule, whether or not earlier ones have been answered.
+"""Open-loop load: requests are sent on a fixed schedule, whether or not earlier ones were answered.
 
-What: request i is due at start + i / rate and goes to connection i modulo the connections. Its latency runs from the
-instant at which it was due, not from when it was sent, to its answer.
-
-Invariant: the schedule never waits. What the generator itself sends late is part of the latency and is also told apart
-(`late_ms`); what has no answer at the end is counted as unanswered, not left out.
-
-Why: a closed loop stops asking while the server stalls, and so hardly notices the stall ("coordinated omission", a name
-Gil Tene gave it). On schedule, everybody who would have waited is counted.
+Latency is measured from the time a request was due. This avoids coordinated omission, where a client stops sending
+during a stall and so does not record it.
 """
 
 import time
@@ -16,10 +10,9 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from dynacache.bench.load.batch import Batch
 from dynacache.bench.load.connect import Connection
 from dynacache.bench.load.dialects import DEPTH_LIMIT, Dialect, Reader
-from dynacache.bench.load.job import Job, Outcome
+from dynacache.bench.load.job import Batch, Job, Outcome
 from dynacache.bench.load.polling import Poller
 from dynacache.bench.load.stream import Request
 from dynacache.bench.load.window import Window
@@ -149,7 +142,7 @@ class _Schedule:
             except BlockingIOError:
                 continue
             if not data:
-                raise ConnectionError("a server closed a connection while it was loaded")
+                raise ConnectionError("a server closed a connection during the run")
             now = time.perf_counter()
             for rid, outcome in lane.reader.feed(data):
                 self._count(lane, rid, outcome, now)

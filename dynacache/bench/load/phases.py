@@ -1,43 +1,32 @@
-"""The load of the soak and of the expiry bench: values of mixed sizes, drawn as they are sent, and the node's pauses.
+"""Load for the memory and expiry benchmarks: mixed value sizes, generated as they are sent.
 
-What: ``python -m dynacache.bench.load.phases`` reads a `Phase` on standard input, carries it out on one node and
-prints a `Found`. Closed loop (``rate`` 0): each connection sends ``depth`` requests and waits for their answers. Open
-loop: one request at a time, on schedule, whatever has been answered.
-
-Invariant: a pause is told twice, by the clock and as far as the node can have worked in it: never more than the clock
-says, nor than its processor time. What others on the machine take is not the node's doing. In a closed loop a pause is
-the time between two answers to whomever, while requests are under way; in an open loop from the instant at which a
-request was due to its answer.
-
-Why the processor time is read with care: the system brings that of a running process up to date once a tick. In a
-closed loop the node never rests, so a tick is added; in an open loop it is read when the next request leaves.
-
-Why not the generator of the other benches: that one sends one size, encoded before the clock runs, round and round;
-here ten gigabytes of different sizes are sent once.
+A pause is the gap between two replies (closed loop) or the wait of one request (open loop). It is reported by wall
+time, and also bounded by the node's CPU time so that other processes do not count against it. The CPU clock of a
+running process lags by up to one scheduler tick, which is added in the closed loop.
 """
 
 import contextlib
 import gc
-import json
 import random
 import selectors
 import socket
-import sys
 import time
 from collections import deque
+from collections.abc import Mapping
 from typing import Any
 
 import attrs
 
+from dynacache.bench.isolation import run_isolated
 from dynacache.bench.load.connect import greeted
 from dynacache.bench.load.job import percentile
-from dynacache.errors import DynacacheError
+from dynacache.cli.output import Table
 from dynacache.harness.resources import TICK_S, cpu_seconds
 from dynacache.wire.codec import frame_of_packed, pack_message
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, PAYLOAD_RAW, SET, VALUE
 
-__all__ = ["PAUSE_S", "SIZES", "Found", "Load", "Phase", "draw_size", "main"]
+__all__ = ["PAUSE_S", "SIZES", "Found", "Load", "Phase", "draw_size", "phases_table", "run_phase"]
 
 PAUSE_S = 0.01
 """Pauses longer than this are counted."""
@@ -54,7 +43,7 @@ _LEVEL_ONE = 1
 
 @attrs.frozen
 class Phase:
-    """What is asked of one node for a while."""
+    """One phase of load on one node."""
 
     host: str
     port: int
@@ -82,7 +71,7 @@ class Phase:
 
 @attrs.frozen
 class Found:
-    """What a phase found: counts, seconds, milliseconds."""
+    """The measurements of one phase."""
 
     requests: int
     failures: int
@@ -267,7 +256,7 @@ class Load:
         """Take answers; False when there was no whole one."""
         data = lane.socket.recv(_RECEIVE_BYTES)
         if not data:
-            raise ConnectionError("the node closed a connection while it was loaded")
+            raise ConnectionError("the node closed a connection during the run")
         answers = [message for message in lane.reader.feed(data) if message[0] in _REPLIES]
         now_s = time.perf_counter()
         for message in answers:
@@ -297,20 +286,38 @@ class Load:
         return cpu_seconds(self.phase.pid) or 0.0
 
 
-def main() -> int:
-    """Read the phase, carry it out, print what was found; return the exit code."""
+def run_phase(phase: Phase) -> Found:
+    """Run a phase in a fresh process. Raises StartFailed."""
+    return run_isolated(_run_phase, phase)
+
+
+def _run_phase(phase: Phase) -> Found:
     gc.disable()
-    phase = Phase(**json.loads(sys.stdin.read()))
-    try:
-        with contextlib.ExitStack() as stack:
-            sockets = [greeted((phase.host, phase.port), "", _TIMEOUT_S, stack)[0] for _ in range(phase.connections)]
-            found = Load(phase, [_Lane(each) for each in sockets]).run()
-    except (OSError, ValueError, DynacacheError) as error:
-        print(f"{type(error).__name__}: {error}", file=sys.stderr)
-        return 1
-    print(json.dumps(attrs.asdict(found)))
-    return 0
+    with contextlib.ExitStack() as stack:
+        sockets = [greeted((phase.host, phase.port), "", _TIMEOUT_S, stack)[0] for _ in range(phase.connections)]
+        return Load(phase, [_Lane(each) for each in sockets]).run()
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def phases_table(title: str, loads: Mapping[str, Found]) -> Table:
+    """Tabulate the results of several phases."""
+    columns = (
+        "phase",
+        "requests/s",
+        "server us/request",
+        "failed",
+        "p50 ms",
+        "p99 ms",
+        "longest pause ms",
+        "CPU bound ms",
+    )
+    rows = tuple(
+        (
+            name,
+            f"{each.rate:,.0f}",
+            f"{1e6 * each.cpu_s / each.requests if each.requests else 0:.1f}",
+            each.failures,
+            *(f"{figure:.2f}" for figure in (each.p50_ms, each.p99_ms, each.longest_ms, each.longest_busy_ms)),
+        )
+        for name, each in loads.items()
+    )
+    return Table(title, columns, rows)

@@ -1,13 +1,7 @@
-"""Wait for many sockets, and for an instant, with as little ceremony as the system allows.
+"""A thin wrapper around epoll or kqueue.
 
-What: `Poller` hides epoll, or kqueue where there is none; `poll_precisely` waits for a socket or for a moment that may
-be less than a millisecond away.
-
-Invariant: a descriptor that has something to read is reported at every call until it is read (level-triggered).
-
-Why not `selectors`: it builds an object for each ready socket at each turn, which at one request a turn is a fifth of
-what the generator spends. And epoll counts its timeout in whole milliseconds, too coarse to send 5,000 requests a
-second on schedule; select() takes microseconds, and an epoll descriptor can itself be waited for.
+`selectors` allocates for each ready socket, which is a fifth of the generator's CPU time. Also, epoll's timeout has
+millisecond resolution, too coarse for an open loop.
 """
 
 import select

@@ -1,20 +1,12 @@
-"""Answers of Redis, parsed byte by byte: the part of RESP2 that SET, GET and WAIT use.
-
-What: a `RespReader` is told which answers to expect, in order, and turns bytes into outcomes: one for each request.
-
-Invariant: a SET that must be confirmed is counted when the WAIT behind it has answered, and as failed when that WAIT
-reports no replica or the SET itself was refused. Bytes may be cut anywhere.
-
-Why an own reader: the generator must not depend on a Redis client's library, and it needs four of the protocol's forms.
-"""
+"""The subset of RESP2 that the benchmarks need. A SET followed by WAIT counts only once a replica has confirmed it."""
 
 from collections import deque
 
 import attrs
 
-from dynacache.bench.load.batch import Batch
+from dynacache.bench.load.job import Batch
 
-__all__ = ["CONFIRMATION", "READ", "UNCONFIRMED", "WRITE", "RespReader"]
+__all__ = ["CONFIRMATION", "READ", "UNCONFIRMED", "WRITE", "RespReader", "encode_command"]
 
 READ = "r"
 """The answer to a GET."""
@@ -68,3 +60,8 @@ class RespReader:
             self._unconfirmed.clear()
         else:
             answers.append((0, outcome))
+
+
+def encode_command(*words: bytes) -> bytes:
+    """Encode a Redis command."""
+    return b"*%d\r\n" % len(words) + b"".join([b"$%d\r\n%b\r\n" % (len(word), word) for word in words])

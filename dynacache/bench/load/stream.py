@@ -1,13 +1,4 @@
-"""The requests of a run, drawn before it starts: which key, read or write.
-
-What: `requests_for` gives each target its own list of `Request`, as long as fits a bounded number of bytes once
-encoded; connections walk through it from different places and begin again at its end.
-
-Invariant: a function of the job alone. With ``owners`` a target is asked only for keys that the partition-aware client
-would ask it for; without, all targets share one list. Either way the same keys are drawn, so a comparison is fair.
-
-Why: nothing is drawn, hashed or encoded while the clock runs.
-"""
+"""Generate the requests of a job in advance, so that nothing is drawn or hashed during the measurement."""
 
 import random
 from pathlib import Path

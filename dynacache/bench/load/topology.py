@@ -1,14 +1,4 @@
-"""Which server owns which keys, from the topology that a node tells its clients.
-
-What: `topology_of` says hello to one node and turns its TOPOLOGY message into the addresses of the members that hold
-keys and, for each partition, which of them own it.
-
-Invariant: the generator asks for a key at the first of its owners, exactly as `client.routing` does while all nodes are
-well, so the bench measures what an application would see.
-
-Why the first and not any: all clients then meet at one coordinator for a key, whose versions follow each other; with
-several coordinators the bench would measure concurrent versions that our clients do not make.
-"""
+"""Find the node to send each partition's requests to: its first replica, as the client does in a healthy cluster."""
 
 import contextlib
 

@@ -1,13 +1,4 @@
-"""The measured window of a run: when it begins and ends, and what is counted within it.
-
-What: a `Window` is told the time once a turn. When the warm-up is over it forgets everything counted so far and reads
-the processor clocks; when the seconds (or the requests) are up it reads them again and says so.
-
-Invariant: requests, latencies and processor time cover the same interval.
-
-Why: the first batches fill connections, caches and dicts; a share of the processor is only a share of something if
-both were measured between the same two instants.
-"""
+"""The measured interval of a run, after the warm-up. Counts, latencies and CPU time all cover exactly this interval."""
 
 import time
 from collections.abc import Callable

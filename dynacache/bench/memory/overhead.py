@@ -1,36 +1,30 @@
-"""What an entry costs in memory, and the longest pause at a full store: measured in a process of its own.
+"""``bench --memory``: bytes per entry beyond its key and value, and the longest pauses of a full engine.
 
-What: ``python -m dynacache.bench.memory.overhead`` fills one storage engine, as a node would, and prints the figures as
-JSON; `measure` runs it as a child. Payload is the bytes of keys and values; everything else is what an entry costs.
-
-Invariant: resident memory is what the system counts for the process, so nothing that the engine's own account leaves
-out stays hidden; both are reported. Times are wall time, with the processor time of the same worst case beside it, so
-that a moment in which another process had the processor is not taken for a pause of ours. The collector is set as a
-node sets it after its start, and then made to collect everything, several times, with the store full.
-
-Why a child: memory that something else has freed before would be used again and make entries look free.
+Reports both resident memory and the engine's own accounting. Each fill runs in a fresh process.
 """
 
 import gc
-import json
 import random
-import subprocess
-import sys
 import time
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import attrs
 
+from dynacache.bench.isolation import run_isolated
+from dynacache.bench.memory import redis_overhead
+from dynacache.bench.memory.redis_overhead import RedisMemory
+from dynacache.bench.redis_servers import NOT_INSTALLED, is_installed
+from dynacache.cli.output import Result, Table
 from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.config import StorageSettings
-from dynacache.harness.processes import StartFailed
 from dynacache.harness.resources import resident_bytes
 from dynacache.server.collector import calm
 from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 
-__all__ = ["DEFAULT_EVICTION", "MemoryFigures", "fill", "main", "measure"]
+__all__ = ["DEFAULT_EVICTION", "MemoryFigures", "fill", "measure_overhead", "memory_report"]
 
 DEFAULT_EVICTION = StorageSettings().eviction
 
@@ -38,6 +32,8 @@ _PARTITIONS = 1024
 _START_MS = 1_700_000_000_000
 _RAW = 1
 _COLLECTIONS = 5
+_KEY_BYTES = 39
+_TTLS_S = (0.0, 3600.0)
 _BUDGET_BYTES = 400
 """Memory limit granted for each entry, so that nothing is evicted."""
 
@@ -58,23 +54,6 @@ class MemoryFigures:
     longest_collection_cpu_ms: float
     evicted: int
     eviction: str = DEFAULT_EVICTION
-
-
-def measure(
-    entries: int, key_bytes: int, value_bytes: int, ttl_s: float, eviction: str = DEFAULT_EVICTION
-) -> MemoryFigures:
-    """Fill an engine in a child process; raises StartFailed."""
-    arguments = [str(entries), str(key_bytes), str(value_bytes), str(ttl_s), eviction]
-    ended = subprocess.run(
-        [sys.executable, "-m", "dynacache.bench.memory.overhead", *arguments],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if ended.returncode:
-        raise StartFailed(f"the fill ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
-    fields: dict[str, Any] = json.loads(ended.stdout)
-    return MemoryFigures(**fields)
 
 
 def fill(
@@ -136,12 +115,59 @@ def _timed(work: Any) -> tuple[float, float]:
     return (time.perf_counter() - before) * 1000, (time.thread_time() - before_cpu) * 1000
 
 
-def main(arguments: list[str]) -> int:
-    """Fill as the arguments say and print the figures."""
-    entries, key_bytes, value_bytes = (int(word) for word in arguments[:3])
-    print(json.dumps(attrs.asdict(fill(entries, key_bytes, value_bytes, float(arguments[3]), *arguments[4:]))))
-    return 0
+def measure_overhead(entries: int, value_bytes: int, log: Callable[[str], None]) -> Result:
+    """Measure each policy that keeps per-entry data, and Redis if it is installed, with and without a TTL."""
+    figures: list[MemoryFigures] = []
+    for eviction in ("lru", "lfu", "s3fifo"):
+        log(f"filling an engine with {entries:,} entries under {eviction}")
+        figures += [run_isolated(fill, entries, _KEY_BYTES, value_bytes, ttl_s, eviction) for ttl_s in _TTLS_S]
+    if not is_installed():
+        log(f"skipping Redis: {NOT_INSTALLED}")
+        return memory_report(figures)
+    log(f"filling Redis with {entries:,} entries")
+    return memory_report(
+        figures, [redis_overhead.measure(entries, _KEY_BYTES, value_bytes, ttl_s) for ttl_s in _TTLS_S]
+    )
 
 
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+def memory_report(figures: Sequence[MemoryFigures], redis: Sequence[RedisMemory] = ()) -> Result:
+    """The report of fills without and with expiry, by policy, and of the same in Redis where it was measured."""
+    columns = (
+        "system",
+        "eviction",
+        "entries",
+        "TTL",
+        "resident B/entry",
+        "accounted B/entry",
+        "longest insert",
+        "longest GC",
+    )
+    rows = tuple(
+        (
+            "dynacache",
+            each.eviction,
+            f"{each.entries:,}",
+            f"{each.ttl_s:g} s" if each.ttl_s else "none",
+            f"{each.resident_overhead_bytes:.1f}",
+            f"{each.accounted_overhead_bytes:.1f}",
+            f"{each.longest_insert_ms:.2f} ms (CPU {each.longest_insert_cpu_ms:.2f})",
+            f"{each.longest_collection_ms:.2f} ms (CPU {each.longest_collection_cpu_ms:.2f})",
+        )
+        for each in figures
+    )
+    rows += tuple(
+        (
+            f"redis {each.version}",
+            each.eviction,
+            f"{each.entries:,}",
+            f"{each.ttl_s:g} s" if each.ttl_s else "none",
+            f"{each.resident_overhead_bytes:.1f}",
+            f"{each.accounted_overhead_bytes:.1f}",
+            "-",
+            "-",
+        )
+        for each in redis
+    )
+    title = f"overhead per entry; keys of {figures[0].key_bytes}, values of {figures[0].value_bytes} bytes"
+    record = {"fills": [attrs.asdict(each) for each in figures], "redis": [attrs.asdict(each) for each in redis]}
+    return Result(record, tables=(Table(title, columns, rows),))

@@ -1,11 +1,7 @@
-"""Does the limit hold when the usual size of values changes? That is when a heap has gaps into which nothing fits.
+"""``bench --shift-sizes``: does the memory limit hold when the typical value size changes?
 
-What: `shift_sizes` fills a node with values of one size, and then writes others, of one size after the other, as fast
-as it takes them.
-
-Invariant: as in the soak, what is judged is what ``/proc`` says of the node's process.
-
-Why keys are drawn and not written in order: what came together would go together, and leave whole pages.
+That is when heap fragmentation is worst. Keys are drawn at random, because values written in order would also be freed
+in order and release whole pages.
 """
 
 import time
@@ -14,9 +10,10 @@ from contextlib import ExitStack
 
 import attrs
 
-from dynacache.bench.load.phases import Found, Phase
-from dynacache.bench.memory.soak import Memory, Watch, run_phase, started_node
-from dynacache.harness.processes import ProcessGroup
+from dynacache.bench.load.phases import Found, Phase, run_phase
+from dynacache.bench.memory.soak import Memory, Watch
+from dynacache.bench.sampler import sampling
+from dynacache.harness.local_cluster import running_cluster
 
 __all__ = ["VALUE_SIZES", "Stage", "shift_sizes"]
 
@@ -38,15 +35,15 @@ class Stage:
     """The store's limit at the end, as a part of the whole one."""
 
 
-def shift_sizes(limit_bytes: int, seconds: float, sizes: Sequence[int], tell: Callable[[str], None]) -> list[Stage]:
+def shift_sizes(limit_bytes: int, seconds: float, sizes: Sequence[int], log: Callable[[str], None]) -> list[Stage]:
     """Start a node with a limit and write values of each size for so many seconds; raises StartFailed."""
     stages: list[Stage] = []
-    with ProcessGroup() as group, ExitStack() as stack:
-        node = started_node(group, stack, limit_bytes, ())
+    with running_cluster(1, str(limit_bytes)) as node, ExitStack() as stack:
         phase = Phase("127.0.0.1", node.ports[0], node.children[0].pid, seconds=seconds, delete_share=0.0)
-        watch = stack.enter_context(Watch(phase.pid))
+        watch = Watch(phase.pid)
+        stack.enter_context(sampling(watch.sample))
         for value_bytes in sizes:
-            tell(f"values of {value_bytes:,} bytes for {seconds:.0f} s")
+            log(f"values of {value_bytes:,} bytes for {seconds:.0f} s")
             fitting, first_key = limit_bytes // (value_bytes + _OVERHEAD_BYTES), phase.first_key + phase.key_count
             phase = attrs.evolve(phase, value_bytes=value_bytes, first_key=first_key, key_count=2 * fitting)
             if not stages:

@@ -1,38 +1,23 @@
-"""The soak: does one limit hold for what the operating system sees, hour after hour of writes and deletes?
+"""``bench --soak-memory``: does resident memory stay at the limit under sustained writes and deletes?
 
-What: `soak` starts a node with ``--memory``, fills it to four times the limit, then rewrites and deletes all over for
-as long as told; values are of mixed sizes (`soak_load.SIZES`). A thread reads the node's resident memory ten times a
-second all along. A second node with the same limit is filled to the half; every minute it is asked the same for some
-seconds.
-
-Invariant: what is judged is what ``/proc`` says of the node's process, not what the node says of itself; pauses are
-judged by what the node can have worked in them, and shown as wall time as well.
-
-Why a second node: the promise about throughput compares the same draws with and without eviction, and a machine that
-others use may be a third faster a minute later. Asked in turns, both meet the same weather. They are not the same
-requests all the same: below, nearly every set finds its key and replaces, above, most find none, insert and evict. What
-an insertion costs without eviction is seen when the half is filled; both comparisons are told, and the promise is held
-against the one with rewrites.
+One node is written to four times its limit and then rewritten. A second, half-full node gets the same load in
+alternation, as the baseline for throughput without eviction. Most of its sets replace a value where those of the full
+node insert one, so the report also compares inserts alone and an equal mix.
 """
 
-import contextlib
-import json
 import statistics
-import subprocess
-import sys
 import time
 from collections.abc import Callable, Sequence
 from typing import Any
 
 import attrs
 
-from dynacache.bench.load.phases import Found, Phase
-from dynacache.bench.sampler import Repeated
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed, child_environment
+from dynacache.bench.load.phases import Found, Phase, run_phase
+from dynacache.bench.sampler import sampling
+from dynacache.harness.local_cluster import LocalCluster, running_cluster
 from dynacache.harness.resources import resident_bytes
 
-__all__ = ["MEAN_ENTRY_BYTES", "Memory", "SoakFigures", "Watch", "merged", "run_phase", "soak", "started_node"]
+__all__ = ["MEAN_ENTRY_BYTES", "Memory", "SoakFigures", "Watch", "merged", "soak"]
 
 MEAN_ENTRY_BYTES = 2_750
 """What an entry of the mixture takes on the average, key and overhead included."""
@@ -107,15 +92,15 @@ class SoakFigures:
 
 
 @attrs.define(eq=False)
-class Watch(Repeated):
-    """Reads a process's resident memory."""
+class Watch:
+    """Samples of a process's resident memory."""
 
     pid: int
     samples: list[tuple[float, int]] = attrs.field(factory=list)
     """(monotonic second, bytes)."""
 
-    def look(self) -> None:
-        """Read it once."""
+    def sample(self) -> None:
+        """Take one sample."""
         counted = resident_bytes(self.pid)
         if counted is not None:
             self.samples.append((time.monotonic(), counted))
@@ -128,21 +113,6 @@ class Watch(Repeated):
         return Memory(min(parts), statistics.median(parts), max(parts), len(parts))
 
 
-def run_phase(phase: Phase) -> Found:
-    """Carry a phase out in a process of its own; raises StartFailed with its words."""
-    ended = subprocess.run(
-        [sys.executable, "-m", "dynacache.bench.load.phases"],
-        input=json.dumps(attrs.asdict(phase)),
-        capture_output=True,
-        text=True,
-        check=False,
-        env=child_environment(),
-    )
-    if ended.returncode:
-        raise StartFailed(f"the load ended early: {ended.stderr.strip()[-500:]}")
-    return Found(**json.loads(ended.stdout))
-
-
 def merged(founds: Sequence[Found]) -> Found:
     """Return what phases found together; the median of their medians, and the worst of their p99."""
     sums = {name: sum(getattr(each, name) for each in founds) for name in _SUMMED}
@@ -150,23 +120,12 @@ def merged(founds: Sequence[Found]) -> Found:
     return Found(**sums, **worst, p50_ms=statistics.median(each.p50_ms for each in founds))
 
 
-def soak(limit_bytes: int, seconds: float, settings: tuple[str, ...], tell: Callable[[str], None]) -> SoakFigures:
-    """Start two nodes with a limit and soak one of them; raises StartFailed."""
-    with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        full, half_full = (started_node(group, stack, limit_bytes, settings) for _ in range(2))
-        with Watch(full.children[0].pid) as watch:
-            return _soak(full, half_full, watch, limit_bytes, seconds, tell)
-
-
-def started_node(
-    group: ProcessGroup, stack: contextlib.ExitStack, limit_bytes: int, settings: tuple[str, ...]
-) -> LocalCluster:
-    """Return a cluster of one that serves, and ends with the stack; raises StartFailed."""
-    cluster = LocalCluster(group, 1, str(limit_bytes), settings)
-    stack.callback(cluster.close)
-    cluster.start()
-    cluster.wait_until_agreed()
-    return cluster
+def soak(limit_bytes: int, seconds: float, log: Callable[[str], None]) -> SoakFigures:
+    """Run the soak test. Raises StartFailed."""
+    with running_cluster(1, str(limit_bytes)) as full, running_cluster(1, str(limit_bytes)) as half_full:
+        watch = Watch(full.children[0].pid)
+        with sampling(watch.sample):
+            return _soak(full, half_full, watch, limit_bytes, seconds, log)
 
 
 def _soak(
@@ -175,19 +134,19 @@ def _soak(
     watch: Watch,
     limit_bytes: int,
     seconds: float,
-    tell: Callable[[str], None],
+    log: Callable[[str], None],
 ) -> SoakFigures:
     keys = limit_bytes // MEAN_ENTRY_BYTES
     half, many = int(keys * _HALF_SHARE), _OVER * keys
-    tell(f"a second node, half full: {half:,} entries of mixed sizes")
+    log(f"filling a second node to half its limit: {half:,} entries of mixed sizes")
     below = Phase("127.0.0.1", half_full.ports[0], half_full.children[0].pid, key_count=half, set_share=_SET_SHARE)
     inserting = run_phase(attrs.evolve(below, fill=True))
-    tell(f"filling to {_OVER} times the limit: {many:,} entries")
+    log(f"filling to {_OVER} times the limit: {many:,} entries")
     above = attrs.evolve(below, port=full.ports[0], pid=full.children[0].pid, key_count=many)
     began_s = time.monotonic()
     filling = run_phase(attrs.evolve(above, fill=True))
     filled_s = time.monotonic()
-    tell(f"rewriting and deleting among them for {seconds:.0f} s, and now and then in the half-full one")
+    log(f"rewriting and deleting for {seconds:.0f} s, alternating with the half-full node")
     founds_below: list[Found] = []
     founds_above: list[Found] = []
     minutes: list[Memory] = []

@@ -1,28 +1,23 @@
-"""What repair costs two replicas: with no difference, with one, with a thousand; full and evicting; at a mass expiry.
+"""``bench --exchange`` and ``--rest``: the traffic and CPU time of anti-entropy between two replicas.
 
-What: ``python -m dynacache.bench.repair.anti_entropy`` measures in a process of its own and prints figures as JSON;
-`measure` runs it as a child. `exchange_case` lets one replica miss so many writes and counts until both are equal.
-`eviction_case` fills both far beyond their memory, so that each evicts something else, and watches the traffic end.
-`expiry_case` lets many entries end in the same second while the two compare all the time.
-
-Invariant: bytes are those of frames, both directions; records, which have to travel, are counted apart. Processor time
-is that of both replicas, with the keeping of their stores.
-
-Why two sizes: that bytes grow with the differences and not with the data is seen when the data are ten times as many.
+Two data sizes show that traffic grows with the number of differences, not with the number of entries.
 """
-
-import json
-import subprocess
-import sys
-from typing import Any
 
 import attrs
 
 from dynacache.bench.repair.replica_pair import ReplicaPair
 from dynacache.config import RepairConfig
-from dynacache.harness.processes import StartFailed
 
-__all__ = ["ExchangeCase", "RestCase", "eviction_case", "exchange_case", "expiry_case", "filled", "main", "measure"]
+__all__ = [
+    "ExchangeCase",
+    "RestCase",
+    "eviction_case",
+    "exchange_case",
+    "exchange_cases",
+    "expiry_case",
+    "filled",
+    "rest_cases",
+]
 
 _VALUE_BYTES = 64
 _BUDGET_BYTES = 600
@@ -65,16 +60,6 @@ class RestCase:
     """Records and ghosts that travelled because of a difference."""
     bytes_by_minute: tuple[int, ...]
     differing_leaves_by_minute: tuple[int, ...]
-
-
-def measure(entries: int, what: str) -> list[dict[str, Any]]:
-    """Measure ``exchange`` or ``rest`` in a child process; raises StartFailed."""
-    command = [sys.executable, "-m", "dynacache.bench.repair.anti_entropy", what, str(entries)]
-    ended = subprocess.run(command, capture_output=True, text=True, check=False)
-    if ended.returncode:
-        raise StartFailed(f"the measurement ended with exit code {ended.returncode}: {ended.stderr.strip()[-500:]}")
-    found: list[dict[str, Any]] = json.loads(ended.stdout)
-    return found
 
 
 def filled(entries: int, limit_bytes: int = 0, repair: RepairConfig = _REPAIR) -> ReplicaPair:
@@ -157,22 +142,15 @@ def _moved(pair: ReplicaPair) -> int:
     return pair.total("records_sent") + pair.total("witnessed")
 
 
-def main(arguments: list[str]) -> int:
-    """Measure as the arguments say and print the figures."""
-    what, entries = arguments[0], int(arguments[1])
-    found: list[Any] = []
-    if what == "exchange":
-        for count in (max(1000, entries // 10), entries):
-            pair = filled(count)
-            found += [exchange_case(pair, count, differences) for differences in _DIFFERENCES]
-    elif what == "rest":
-        found.append(eviction_case(_EVICTION_ENTRIES, _EVICTION_LIMIT_BYTES, 30))
-        found.append(expiry_case(_EXPIRING))
-    else:
-        raise ValueError(f"got {what!r}, expected exchange or rest")
-    print(json.dumps([attrs.asdict(case) for case in found]))
-    return 0
+def exchange_cases(entries: int) -> list[ExchangeCase]:
+    """Measure 0, 1 and 1,000 differences, at a tenth of the size and at the full size."""
+    cases = []
+    for count in (max(1000, entries // 10), entries):
+        pair = filled(count)
+        cases += [exchange_case(pair, count, differences) for differences in _DIFFERENCES]
+    return cases
 
 
-if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+def rest_cases() -> list[RestCase]:
+    """Measure replicas that evict, and replicas whose entries expire at once."""
+    return [eviction_case(_EVICTION_ENTRIES, _EVICTION_LIMIT_BYTES, 30), expiry_case(_EXPIRING)]

@@ -1,12 +1,6 @@
-"""What an idle cluster costs: the processor time of nodes that hold data and are asked nothing.
+"""The CPU use of idle nodes, with and without anti-entropy. The difference includes the wake-ups that it causes.
 
-What: `idle_share` starts nodes, fills them, lets them finish what the fill has left to do, and reads their CPU clocks
-over a stretch of time. Measured twice, with repair as it is by default and with repair that never comes, the difference
-is what repair costs.
-
-Invariant: nobody asks the nodes for reports while they are measured, since an answer costs more than a minute of rest.
-
-Why the difference: a profile would count only what runs under a function's name, not the wake-ups that it causes.
+No reports are requested during the measurement, since one costs more than a minute of idling.
 """
 
 import time
@@ -14,8 +8,8 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup, StartFailed
+from dynacache.harness.local_cluster import LocalCluster, running_cluster
+from dynacache.harness.processes import StartFailed
 from dynacache.harness.resources import cpu_seconds
 
 __all__ = ["NO_REPAIR", "IdleFigures", "idle_figures", "idle_share"]
@@ -42,24 +36,18 @@ class IdleFigures:
         return max(0.0, self.with_repair - self.without_repair)
 
 
-def idle_figures(nodes: int, keys: int, seconds: float, memory: str, tell: Callable[[str], None]) -> IdleFigures:
+def idle_figures(nodes: int, keys: int, seconds: float, memory: str, log: Callable[[str], None]) -> IdleFigures:
     """Measure an idle cluster with and without repair; raises StartFailed."""
     shares = []
     for settings in ((), NO_REPAIR):
-        with ProcessGroup() as group:
-            cluster = LocalCluster(group, nodes, memory, settings)
-            try:
-                shares.append(idle_share(cluster, keys, seconds, tell))
-            finally:
-                cluster.close()
+        with running_cluster(nodes, memory, settings) as cluster:
+            shares.append(idle_share(cluster, keys, seconds, log))
     return IdleFigures(nodes, keys, seconds, *shares)
 
 
-def idle_share(cluster: LocalCluster, keys: int, seconds: float, tell: Callable[[str], None]) -> float:
+def idle_share(cluster: LocalCluster, keys: int, seconds: float, log: Callable[[str], None]) -> float:
     """The share of one core that a node takes when nothing is asked of it; the mean of all nodes."""
-    cluster.start()
-    cluster.wait_until_agreed()
-    tell(f"filling {cluster.count} nodes with {keys:,} keys, then leaving them alone")
+    log(f"filling {cluster.count} nodes with {keys:,} keys")
     client = cluster.connect(_CLIENT_TIMEOUT_S)
     try:
         for start in range(0, keys, _BATCH):
@@ -79,5 +67,5 @@ def idle_share(cluster: LocalCluster, keys: int, seconds: float, tell: Callable[
     ]
     cluster.check_running()
     if not used:
-        raise StartFailed("this system does not tell how much processor time a process has used")
+        raise StartFailed("cannot read the CPU time of other processes on this system")
     return sum(used) / len(used) / took

@@ -1,13 +1,5 @@
-"""Two replicas of everything in one process: real stores and exchange cores, a wire that counts, time that is given.
-
-What: a `ReplicaPair` holds two owners of all partitions. Messages between them are framed and parsed as on a socket,
-and their bytes counted by kind. `run` lets virtual time pass; `cpu_s` is the processor time that both sides took in it.
-
-Invariant: deterministic but for the processor time. A question is answered within a virtual millisecond or so, and
-nothing is ever lost; the two clocks differ by `SKEW_MS`, as those of two machines do.
-
-Why not two processes: a million entries, hours between two walks and one difference among them are then measured within
-a minute, and no socket or scheduler stands between the cores and the clock.
+"""Two replicas in one process: real engines and anti-entropy cores, virtual time, and a lossless link that counts
+bytes.
 """
 
 import time

@@ -1,12 +1,4 @@
-"""The bench's report: the same figures as tables and as JSON.
-
-What: `report_answer` and `memory_answer` turn outcomes into an `Result`.
-
-Invariant: whatever a table shows is in the JSON; every figure that was taken over several rounds carries its spread; a
-failure, a miss or a request without an answer is spelled out and sets the exit code.
-
-Why a verdict is left to the reader: the targets are in the documentation, and depend on the machine.
-"""
+"""The throughput report. Any failed, missed or unanswered request makes the exit code 1."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -14,12 +6,10 @@ from typing import Any
 import attrs
 
 from dynacache.bench.load.job import Outcome
-from dynacache.bench.memory.overhead import MemoryFigures
-from dynacache.bench.memory.redis_overhead import RedisMemory
 from dynacache.bench.throughput.rounds import Spread, Summary, ratio_of, summarise
 from dynacache.cli.output import Result, Table
 
-__all__ = ["memory_answer", "report_answer"]
+__all__ = ["throughput_report"]
 
 _COLUMNS = (
     *("case", "system", "requests/s", "lowest-highest", "p50 ms", "p99 ms", "p99.9 ms"),
@@ -28,20 +18,20 @@ _COLUMNS = (
 _OURS = "dynacache"
 
 
-def report_answer(
+def throughput_report(
     settings: Mapping[str, Any], found: Mapping[str, Mapping[str, Sequence[Outcome]]], open_loop: bool
 ) -> Result:
     """The report of a load, by case and system."""
     rows: list[tuple[object, ...]] = []
     ratio_rows: list[tuple[object, ...]] = []
     record: list[dict[str, Any]] = []
-    complaints = []
+    errors = []
     for case, systems in found.items():
         summaries = {name: summarise(outcomes) for name, outcomes in systems.items()}
         ratios = _ratios(systems, open_loop)
         for name, summary in summaries.items():
             rows.append(_row(case, name, summary, open_loop))
-            complaints += _complaints(case, name, summary)
+            errors += _errors(case, name, summary)
         ratio_rows += [(case, f"{_OURS} / {name}", what, *_cells(ratio)) for name, what, ratio in ratios]
         record.append(
             {
@@ -57,8 +47,8 @@ def report_answer(
     return Result(
         {"settings": dict(settings), "cases": record},
         tables=tuple(tables),
-        error="\n".join(complaints),
-        exit_code=1 if complaints else 0,
+        error="\n".join(errors),
+        exit_code=1 if errors else 0,
     )
 
 
@@ -98,53 +88,10 @@ def _cells(ratio: Spread) -> tuple[str, str]:
     return f"{ratio.median:.2f}", f"{ratio.lowest:.2f}-{ratio.highest:.2f}"
 
 
-def _complaints(case: str, name: str, summary: Summary) -> list[str]:
+def _errors(case: str, name: str, summary: Summary) -> list[str]:
     counts = {"failed": summary.failures, "missed": summary.misses, "were not answered": summary.unanswered}
     return [f"{case}, {name}: {count} requests {what}" for what, count in counts.items() if count]
 
 
 def _title(settings: Mapping[str, Any]) -> str:
     return ", ".join(f"{name.replace('_', ' ')} {value}" for name, value in settings.items() if value is not None)
-
-
-def memory_answer(figures: Sequence[MemoryFigures], redis: Sequence[RedisMemory] = ()) -> Result:
-    """The report of fills without and with expiry, by policy, and of the same in Redis where it was measured."""
-    columns = (
-        "system",
-        "eviction",
-        "entries",
-        "expiry",
-        "resident B/entry",
-        "accounted B/entry",
-        "longest insert",
-        "longest collection",
-    )
-    rows = tuple(
-        (
-            _OURS,
-            each.eviction,
-            f"{each.entries:,}",
-            f"{each.ttl_s:g} s" if each.ttl_s else "never",
-            f"{each.resident_overhead_bytes:.1f}",
-            f"{each.accounted_overhead_bytes:.1f}",
-            f"{each.longest_insert_ms:.2f} ms (processor {each.longest_insert_cpu_ms:.2f})",
-            f"{each.longest_collection_ms:.2f} ms (processor {each.longest_collection_cpu_ms:.2f})",
-        )
-        for each in figures
-    )
-    rows += tuple(
-        (
-            f"redis {each.version}",
-            each.eviction,
-            f"{each.entries:,}",
-            f"{each.ttl_s:g} s" if each.ttl_s else "never",
-            f"{each.resident_overhead_bytes:.1f}",
-            f"{each.accounted_overhead_bytes:.1f}",
-            "-",
-            "-",
-        )
-        for each in redis
-    )
-    title = f"bytes above payload; keys of {figures[0].key_bytes}, values of {figures[0].value_bytes} bytes"
-    record = {"fills": [attrs.asdict(each) for each in figures], "redis": [attrs.asdict(each) for each in redis]}
-    return Result(record, tables=(Table(title, columns, rows),))

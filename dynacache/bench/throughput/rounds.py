@@ -1,12 +1,6 @@
-"""Rounds: every case on every system in turn, again and again, and what they add up to.
+"""Run the systems in alternating order and summarise the rounds.
 
-What: a `Case` is one shape of load. `run_rounds` runs all cases for all systems, the systems in alternating order, as
-many times as asked; `summarise` takes medians and spreads; `ratio_of` divides the two systems round by round.
-
-Invariant: a ratio pairs two runs that stood next to each other in time, so a machine that slows down for a minute
-changes both sides of it. Medians and extremes of the pairs are reported, never the ratio of two bests.
-
-Why alternating: on a shared machine, what a system gets in one minute says little about the next.
+Ratios pair runs that were adjacent in time, so a slow period of the machine affects both sides.
 """
 
 import statistics
@@ -16,7 +10,7 @@ import attrs
 
 from dynacache.bench.load.job import Job, Outcome
 
-__all__ = ["Case", "Ratio", "Spread", "Summary", "ratio_of", "run_rounds", "spread_of", "summarise"]
+__all__ = ["Case", "Spread", "Summary", "ratio_of", "run_rounds", "spread_of", "summarise"]
 
 
 @attrs.frozen
@@ -34,9 +28,6 @@ class Spread:
     median: float
     lowest: float
     highest: float
-
-
-Ratio = Spread
 
 
 @attrs.frozen
@@ -59,7 +50,7 @@ class Summary:
 
 
 def run_rounds(
-    cases: Sequence[Case], rounds: int, run: Callable[[Job], Outcome], tell: Callable[[str], None]
+    cases: Sequence[Case], rounds: int, run: Callable[[Job], Outcome], log: Callable[[str], None]
 ) -> dict[str, dict[str, list[Outcome]]]:
     """Run everything; return the outcomes by case and system, in the order of the rounds."""
     found: dict[str, dict[str, list[Outcome]]] = {case.name: {name: [] for name in case.jobs} for case in cases}
@@ -69,7 +60,7 @@ def run_rounds(
             for name in names:
                 outcome = run(case.jobs[name])
                 found[case.name][name].append(outcome)
-                tell(f"round {number + 1} of {rounds}: {case.name}, {name}: {outcome.rate:,.0f} requests/s")
+                log(f"round {number + 1} of {rounds}: {case.name}, {name}: {outcome.rate:,.0f} requests/s")
     return found
 
 
@@ -99,7 +90,7 @@ def summarise(outcomes: Sequence[Outcome]) -> Summary:
     )
 
 
-def ratio_of(ours: Sequence[Outcome], theirs: Sequence[Outcome], measure: Callable[[Outcome], float]) -> Ratio | None:
+def ratio_of(ours: Sequence[Outcome], theirs: Sequence[Outcome], measure: Callable[[Outcome], float]) -> Spread | None:
     """Our figure divided by theirs, round by round; None where a round of theirs shows nothing to divide by."""
     pairs = [(measure(mine), measure(other)) for mine, other in zip(ours, theirs, strict=True)]
     if not pairs or not all(other for _, other in pairs):

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from dynacache.bench.availability.churn import Period, churn_answer
+from dynacache.bench.availability.churn import Period, churn_report
 from dynacache.bench.availability.churn_load import Counts, Workload
 from dynacache.bench.command import bench
 from dynacache.bench.options import BenchOptions
@@ -85,13 +85,13 @@ def test_a_refused_write_shows_as_an_error():
 def test_a_missed_target_fails_the_run(resident, counts, complaint):
     good = {"page_reads": 100, "page_hits": 50}
     periods = 10 * [Period("", 3, 1.0, 100, Counts(**good))] + [Period("", 3, 1.0, resident, Counts(**good | counts))]
-    answer = churn_answer(periods, 100, {})
+    answer = churn_report(periods, 100, {})
     assert answer.exit_code == bool(complaint)
     assert complaint in answer.error
 
 
 @pytest.mark.processes
-@pytest.mark.alone
+@pytest.mark.slow
 def test_short_run_on_real_nodes(capsys):
     bench(options=BenchOptions(churn=True, limit="96MiB", seconds=6), output="json")
     report = json.loads(capsys.readouterr().out)

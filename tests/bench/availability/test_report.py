@@ -4,8 +4,9 @@ import io
 
 import attrs
 
-from dynacache.bench.availability.report import Promise, kept_promises, trial_answer
+from dynacache.bench.availability.report import common_targets, trial_report
 from dynacache.bench.availability.trial import Stretch
+from dynacache.bench.targets import Target
 from dynacache.cli.output import show
 from dynacache.harness.checker import Verdict
 from dynacache.harness.workload import Counts
@@ -16,7 +17,7 @@ STRETCHES = [Stretch("before", 5, 1000, 0, 0, 0.5, 2.0, 0), Stretch("3 to 4", 2,
 
 def test_what_is_kept_is_exit_code_0() -> None:
     counts = Counts(requests=1400)
-    answer = trial_answer("t", {"keys": 5}, STRETCHES, kept_promises(counts, VERDICT), VERDICT, counts)
+    answer = trial_report("t", {"keys": 5}, STRETCHES, common_targets(counts, VERDICT), VERDICT, counts)
     assert (answer.exit_code, answer.error) == (0, "")
     said = io.StringIO()
     show(answer, "table", said)
@@ -29,13 +30,13 @@ def test_what_is_broken_is_spelled_out() -> None:
     counts = Counts(requests=1400, failed=1, unknown=2)
     counts.errors["TimedOut: x"] = 3
     lost = attrs.evolve(VERDICT, lost_acknowledged_writes=1, examples=("b'k': 1 lost",))
-    promises = [*kept_promises(counts, lost), Promise("moved", 1.6, 1.5), Promise("p99", 3.0, 3.0)]
-    answer = trial_answer("t", {}, STRETCHES, promises, lost, counts)
+    targets = [*common_targets(counts, lost), Target("moved", 1.6, 1.5), Target("p99", 3.0, 3.0)]
+    answer = trial_report("t", {}, STRETCHES, targets, lost, counts)
     assert answer.exit_code == 1
     assert answer.error.split("\n") == [
-        "failed requests: 3, promised at most 0",
-        "lost acknowledged writes: 1, promised at most 0",
-        "moved: 1.6, promised at most 1.5",
+        "failed requests: 3, target at most 0",
+        "lost acknowledged writes: 1, target at most 0",
+        "moved: 1.6, target at most 1.5",
         "3 times TimedOut: x",
         "b'k': 1 lost",
     ]

@@ -52,10 +52,10 @@ def test_two_join_and_two_leave(started: Started) -> None:
     assert [each["name"] for each in answer.record["stretches"]] == [
         *("before", "3 to 4 nodes", "4 to 5 nodes", "5 to 4 nodes", "4 to 3 nodes", "after")
     ]
-    promises = promises_of(answer.record)
-    assert promises["failed requests"]
-    assert promises["lost acknowledged writes"]
-    assert {"moved bytes, times the ideal", "p99 while data move, times before"} < set(promises)
+    targets = promises_of(answer.record)
+    assert targets["failed requests"]
+    assert targets["lost acknowledged writes"]
+    assert {"moved bytes, times the ideal", "p99 while data move, times before"} < set(targets)
 
 
 def test_a_leaver_that_fails_is_told(started: Started) -> None:
@@ -69,7 +69,7 @@ def test_a_leaver_that_nobody_heard_of_is_told(started: Started, monkeypatch: py
     trial, cluster = started(3)
     monkeypatch.setattr(PretendedCluster, "forget", lambda self, position: self.left.clear())
     monkeypatch.setattr(trials, "_CHANGE_TIMEOUT_S", 0.05)
-    with pytest.raises(StartFailed, match="not everybody knows"):
+    with pytest.raises(StartFailed, match="not all nodes have seen"):
         scale(trial, 0.1)
     assert cluster.left == []
 
@@ -87,9 +87,9 @@ def test_one_that_is_not_filled_is_told(started: Started, monkeypatch: pytest.Mo
     monkeypatch.setattr(PretendedCluster, "restart", lambda self, position: setattr(self, "entries", 7))
     monkeypatch.setattr(PretendedCluster, "kill", lambda self, position: None)
     answer = restart_empty(trial, 0.1)
-    assert "entries that the filled node still lacks: 3" in answer.error
+    assert "entries missing after state transfer: 3" in answer.error
     cluster.entries = 0
-    with pytest.raises(StartFailed, match="does not tell"):
+    with pytest.raises(StartFailed, match="did not report"):
         rolling(trial, 0.1)
 
 

@@ -83,7 +83,7 @@ def test_bytes_of_a_node_that_has_ended_still_count(trial: Trial, cluster: Prete
 
 def test_waiting_has_an_end(trial: Trial) -> None:
     trial.start()
-    with pytest.raises(StartFailed, match="the moon: not within"):
+    with pytest.raises(StartFailed, match="the moon: not finished within"):
         trial.until(lambda: False, 0.05, "the moon")
 
 
@@ -98,5 +98,5 @@ def test_a_user_that_comes_to_grief_is_told(trial: Trial) -> None:
 def test_nobody_tells_how_large_records_are(trial: Trial, fake_client: FakeClient) -> None:
     trial.start()
     fake_client.reports["explain"] = {"copy": {"held": False}}
-    with pytest.raises(StartFailed, match="how large"):
+    with pytest.raises(StartFailed, match="record sizes"):
         trial.data_bytes()

@@ -3,7 +3,7 @@
 import attrs
 
 from dynacache.bench.eviction.hit_ratio import POLICIES, HitRatio
-from dynacache.bench.eviction.report import hit_ratio_answer
+from dynacache.bench.eviction.report import hit_ratio_report
 
 
 def found(**ratios: float) -> list[HitRatio]:
@@ -13,7 +13,7 @@ def found(**ratios: float) -> list[HitRatio]:
 
 def test_all_is_well() -> None:
     measured = found(s3fifo=0.54, lru=0.491)
-    answer = hit_ratio_answer(measured)
+    answer = hit_ratio_report(measured)
     assert (answer.exit_code, answer.error) == (0, "")
     (row,) = answer.tables[0].rows
     assert row[:4] == ("web", "entries", "5%", "50")
@@ -24,12 +24,12 @@ def test_all_is_well() -> None:
 
 
 def test_what_is_behind_is_said() -> None:
-    answer = hit_ratio_answer(found(s3fifo=0.52, lru=0.48))
+    answer = hit_ratio_report(found(s3fifo=0.52, lru=0.48))
     assert answer.exit_code == 1
-    assert "lru is 2.00 points behind the exact one" in answer.error
-    assert "our best is 3.00 points behind the best library" in answer.error
+    assert "lru is 2.00 points behind exact LRU" in answer.error
+    assert "the best policy is 3.00 points behind the best library" in answer.error
 
 
 def test_without_a_library_there_is_nothing_to_be_behind() -> None:
-    answer = hit_ratio_answer([each for each in found() if each.system != "theine"])
+    answer = hit_ratio_report([each for each in found() if each.system != "theine"])
     assert (answer.exit_code, answer.tables[0].rows[0][-2]) == (0, "-")

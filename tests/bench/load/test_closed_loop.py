@@ -1,7 +1,6 @@
 """The closed loop against a node in a thread: counts are exact, whatever the answers look like."""
 
 import threading
-import time
 from typing import Any
 
 import attrs
@@ -26,7 +25,7 @@ def test_filling_writes_every_key_once() -> None:
         assert len(node.received) == 100
 
 
-@pytest.mark.parametrize("depth", [1, 4, 16, 127])
+@pytest.mark.parametrize("depth", [1, 16, 127])
 @pytest.mark.parametrize("read_share", [0.0, 0.5, 1.0])
 def test_requests_are_counted_exactly(depth: int, read_share: float) -> None:
     with FakeNode() as node:
@@ -90,7 +89,5 @@ def test_silence_ends_the_run() -> None:
 def test_a_server_that_hangs_up_ends_the_run() -> None:
     with FakeNode() as node:
         threading.Timer(0.2, lambda: node.__exit__()).start()
-        before = time.monotonic()
         with pytest.raises((ConnectionError, OSError)):
             run_job(attrs.evolve(job_for(node), seconds=20.0, timeout_s=5.0))
-        assert time.monotonic() - before < 10

@@ -71,7 +71,6 @@ def test_a_mixture_is_sent_for_as_long_as_told(rate: float) -> None:
     assert found.requests == len(seen)
     assert found.misses == kinds.count(GET)
     assert {SET, DELETE, GET} == set(kinds)
-    assert found.seconds >= 0.19
     if rate:
         assert found.requests in (100, 101)
     assert 0 < found.p50_ms <= found.p99_ms

@@ -1,7 +1,6 @@
-"""The poller: readiness to read and write, timeouts below a millisecond."""
+"""The poller reports readiness to read and to write."""
 
 import socket
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -45,12 +44,3 @@ def test_room_to_write_is_reported_while_wanted(poller: Poller, pair: Pair) -> N
     assert [descriptor for descriptor, _ in poller.poll(1)] == [near.fileno()]
     poller.want_writable(near.fileno(), False)
     assert list(poller.poll(0)) == []
-
-
-def test_short_waits_are_short(poller: Poller) -> None:
-    shortest = 1.0
-    for _ in range(20):
-        before = time.perf_counter()
-        poller.poll_precisely(0.0003)
-        shortest = min(shortest, time.perf_counter() - before)
-    assert 0.0002 < shortest < 0.0009

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.load.batch import Batch
+from dynacache.bench.load.job import Batch
 from dynacache.bench.load.resp import RespReader
 
 REPLIES = {"r": [b"$3\r\nabc\r\n", b"$0\r\n\r\n", b"$-1\r\n", b"-ERR no\r\n"], "w": [b"+OK\r\n", b"-ERR full\r\n"]}

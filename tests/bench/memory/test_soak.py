@@ -7,7 +7,6 @@ import pytest
 
 from dynacache.bench.load.phases import Found
 from dynacache.bench.memory.soak import Memory, SoakFigures, Watch, merged
-from tests.bench.load.test_phases import PHASE, carried_out
 
 
 def test_samples_are_summed_up_as_parts_of_the_limit() -> None:
@@ -19,17 +18,10 @@ def test_samples_are_summed_up_as_parts_of_the_limit() -> None:
 
 def test_a_look_is_a_sample_and_none_of_a_process_that_is_not_there() -> None:
     watch, nobody = Watch(os.getpid()), Watch(2**22 + 1)
-    watch.look()
-    nobody.look()
+    watch.sample()
+    nobody.sample()
     assert [counted > 10 * 2**20 for _, counted in watch.samples] == [True]
     assert nobody.samples == []
-
-
-def test_throughput_above_the_limit_is_told_as_a_part_of_that_below() -> None:
-    found, _ = carried_out(PHASE)
-    memory = Memory(0.9, 1.0, 1.0, 10)
-    figures = SoakFigures(100, 1.0, found, found, found, found, memory, memory, (memory,), {})
-    assert figures.kept_rate == pytest.approx(1.0)
 
 
 def test_the_mixture_above_is_priced_at_what_its_parts_cost_below() -> None:

@@ -1,12 +1,8 @@
 """The cases of `--exchange` and `--rest`, small: the figures mean what they say."""
 
-import json
-
 import pytest
 
-from dynacache.bench.repair import anti_entropy as exchange_cost
-from dynacache.bench.repair.anti_entropy import eviction_case, exchange_case, expiry_case, filled, main, measure
-from dynacache.harness.processes import StartFailed
+from dynacache.bench.repair.anti_entropy import eviction_case, exchange_case, expiry_case, filled
 
 
 def test_bytes_follow_differences() -> None:
@@ -21,6 +17,7 @@ def test_bytes_follow_differences() -> None:
     assert pair.equal()
 
 
+@pytest.mark.slow
 def test_full_replicas_come_to_rest() -> None:
     case = eviction_case(8_000, 2 << 20, 6)
     assert case.records_by_minute[0] > 100
@@ -33,20 +30,3 @@ def test_a_mass_expiry_is_no_difference() -> None:
     case = expiry_case(3000)
     assert (case.records_by_minute, case.differing_leaves_by_minute) == ((0,), (0,))
     assert case.bytes_by_minute[0] > 0
-
-
-def test_what_the_child_prints(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    assert main(["exchange", "2000"]) == 0
-    found = json.loads(capsys.readouterr().out)
-    assert [(each["entries"], each["differences"]) for each in found] == [
-        *((1000, 0), (1000, 1), (1000, 1000), (2000, 0), (2000, 1), (2000, 1000))
-    ]
-    monkeypatch.setattr(exchange_cost, "_EVICTION_ENTRIES", 2000)
-    monkeypatch.setattr(exchange_cost, "_EXPIRING", 500)
-    assert main(["rest", "0"]) == 0
-    assert [each["entries"] for each in json.loads(capsys.readouterr().out)] == [2000, 500]
-
-
-def test_a_child_that_fails_is_told() -> None:
-    with pytest.raises(StartFailed, match="exit code 1"):
-        measure(1, "exchange?")

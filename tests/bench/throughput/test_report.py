@@ -7,8 +7,7 @@ from typing import Any
 import attrs
 
 from dynacache.bench.load.job import Latencies, Outcome
-from dynacache.bench.memory.overhead import MemoryFigures
-from dynacache.bench.throughput.report import memory_answer, report_answer
+from dynacache.bench.throughput.report import throughput_report
 from dynacache.cli.output import show
 
 LATENCIES = Latencies(1000, 1.0, 2.0, 3.0, 4.0, 5.0)
@@ -22,7 +21,7 @@ def cells(answer: Any) -> str:
 
 
 def test_throughput_ratios() -> None:
-    answer = report_answer({"nodes": 3, "redis": "7.0"}, FOUND, False)
+    answer = throughput_report({"nodes": 3, "redis": "7.0"}, FOUND, False)
     assert answer.exit_code == 0
     assert [row[1:] for row in answer.tables[1].rows] == [
         ("dynacache / redis", "requests/s", "2.00", "2.00-2.00"),
@@ -40,31 +39,22 @@ def test_throughput_ratios() -> None:
 
 
 def test_latency_ratios_of_an_open_loop() -> None:
-    answer = report_answer({}, FOUND, True)
+    answer = throughput_report({}, FOUND, True)
     assert [row[2:4] for row in answer.tables[1].rows[:2]] == [("p50", "1.00"), ("p99", "2.00")]
     assert answer.tables[0].columns[-1] == "sent late ms"
 
 
 def test_alone_there_is_no_ratio() -> None:
-    answer = report_answer({}, {"GET, depth 1": {"dynacache": [OURS]}}, False)
+    answer = throughput_report({}, {"GET, depth 1": {"dynacache": [OURS]}}, False)
     assert len(answer.tables) == 1
 
 
 def test_what_went_wrong_is_spelled_out() -> None:
     bad = attrs.evolve(OURS, failures=3, misses=2, unanswered=1)
-    answer = report_answer({}, {"GET, depth 1": {"dynacache": [bad]}}, False)
+    answer = throughput_report({}, {"GET, depth 1": {"dynacache": [bad]}}, False)
     assert answer.exit_code == 1
     assert answer.error.splitlines() == [
         "GET, depth 1, dynacache: 3 requests failed",
         "GET, depth 1, dynacache: 2 requests missed",
         "GET, depth 1, dynacache: 1 requests were not answered",
     ]
-
-
-def test_memory() -> None:
-    figures = MemoryFigures(1000, 39, 64, 3600.0, 190.5, 188.0, 1.5, 1.0, 0.7, 0.6, 0)
-    answer = memory_answer([attrs.evolve(figures, ttl_s=0.0), figures])
-    shown = cells(answer)
-    for text in ("never", "3600 s", "190.5", "188.0", "1.50 ms", "0.70 ms"):
-        assert text in shown
-    assert answer.record["fills"][1]["resident_overhead_bytes"] == 190.5

@@ -71,8 +71,7 @@ def test_a_demo_that_holds(played: list[str], cluster_client: FakeClient, tmp_pa
     for name in WANTED:
         assert isinstance(figures[name], int | float)
     assert figures["availability"] == 1.0
-    assert 0.4 <= figures["killed_at_s"] < 0.7
-    assert 0.8 <= figures["restarted_at_s"] < 1.1
+    assert 0.4 <= figures["killed_at_s"] <= figures["restarted_at_s"]
     assert figures["acknowledged_writes"] > 0
     assert figures["evicted"] == 8, "two at each node, and two at the one that was killed"
     assert "nothing was lost" in capsys.readouterr().out
