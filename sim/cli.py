@@ -1,12 +1,6 @@
-"""The simulator's commands: `python -m sim` and `dynacache sim` are the same.
+"""The simulator's command line: `python -m sim` or `dynacache sim`.
 
-What: without a command one seed is run (``--seed``); ``run`` runs many. Every option of ``sim.options`` can be fixed by
-``--set name=value``, and the common ones by flags of their own.
-
-Invariant: the last line of one seed is ``seed K trace HEX held|violated|unknown``; exit codes are 0 held, 1 violated, 2
-unknown. With ``--output json`` one object is printed and nothing else.
-
-Why the world of terminals is only here: a run itself is pure.
+The last line of a single run is ``seed K trace HEX held|violated|unknown``.
 """
 
 import json
@@ -43,7 +37,7 @@ _SHOWN_LIMIT = 20
 
 app = cyclopts.App(
     name="sim",
-    help="Whole clusters of the real node core under virtual time, with faults, judged from outside.",
+    help="Run deterministic cluster simulations with injected faults.",
     version_flags=[],
 )
 register(app)
@@ -58,14 +52,14 @@ register_speed(app)
 class Fixed:
     """Options that are fixed instead of drawn from the seed."""
 
-    nodes: Annotated[int | None, cyclopts.Parameter(help="Founders, 3 to 9.")] = None
+    nodes: Annotated[int | None, cyclopts.Parameter(help="Number of nodes, 3 to 9.")] = None
     duration_s: Annotated[float | None, cyclopts.Parameter(help="Virtual seconds of workload and faults.")] = None
-    operations_per_s: Annotated[float | None, cyclopts.Parameter(help="Operations a virtual second.")] = None
-    replication_factor: Annotated[int | None, cyclopts.Parameter(help="Copies of each key.")] = None
+    operations_per_s: Annotated[float | None, cyclopts.Parameter(help="Operations per virtual second.")] = None
+    replication_factor: Annotated[int | None, cyclopts.Parameter(help="Replicas per key.")] = None
     write_level: Annotated[int | None, cyclopts.Parameter(help="1 one, 2 quorum, 3 strict quorum, 4 all.")] = None
-    read_level: Annotated[int | None, cyclopts.Parameter(help="As the write level.")] = None
-    faults: Annotated[bool, cyclopts.Parameter(help="--no-faults: fair weather.")] = True
-    set: Annotated[tuple[str, ...], cyclopts.Parameter(help="name=value, for any other option of a run.")] = ()
+    read_level: Annotated[int | None, cyclopts.Parameter(help="Same values as --write-level.")] = None
+    faults: Annotated[bool, cyclopts.Parameter(help="Inject faults.")] = True
+    set: Annotated[tuple[str, ...], cyclopts.Parameter(help="Set any option, as name=value; repeatable.")] = ()
 
     def values(self) -> dict[str, Any]:
         """Return what is fixed, by name; raises InvalidOption for a name or value that is none."""
@@ -98,12 +92,16 @@ def _parsed(name: str, text: str) -> Any:
 @app.default
 def one(
     *,
-    seed: Annotated[int, cyclopts.Parameter(help="Decides everything.")],
+    seed: Annotated[int, cyclopts.Parameter(help="The seed, which determines the whole run.")],
     output: Output = "table",
-    faults_shown: Annotated[bool, cyclopts.Parameter(name="--schedule", help="Print the schedule of faults.")] = False,
+    faults_shown: Annotated[bool, cyclopts.Parameter(name="--schedule", help="Print the fault schedule.")] = False,
     fixed: Fixed | None = None,
 ) -> int:
-    """Run one seed."""
+    """Run one seed.
+
+    Options that are not given are drawn from the seed. Exits with 0 if all invariants held, 1 if one was violated, and
+    2 if the outcome is unknown.
+    """
     values = (fixed or Fixed()).values()
     if faults_shown:
         _say(to_json(draw_scenario(seed, **values).faults))
@@ -119,14 +117,17 @@ def one(
 @app.command(name="run")
 def many(
     *,
-    seeds: Annotated[int, cyclopts.Parameter(help="How many.")],
-    first: Annotated[int, cyclopts.Parameter(help="The first of them.")] = 1,
-    jobs: Annotated[int, cyclopts.Parameter(help="Processes; 0 is one for each core.")] = 0,
+    seeds: Annotated[int, cyclopts.Parameter(help="Number of seeds.")],
+    first: Annotated[int, cyclopts.Parameter(help="First seed.")] = 1,
+    jobs: Annotated[int, cyclopts.Parameter(help="Processes; 0 for one per core.")] = 0,
     output: Output = "table",
     coverage: Annotated[bool, cyclopts.Parameter(help="Print how often each rare branch was reached.")] = False,
     fixed: Fixed | None = None,
 ) -> int:
-    """Run many seeds; one summary line at the end. With 300 or more, no option fixed, all that is rare must occur."""
+    """Run many seeds and print a summary.
+
+    With 300 or more seeds and no fixed options, it also fails if a rare branch was never reached.
+    """
     values = (fixed or Fixed()).values()
     count = jobs or _cores()
     console = Console(stderr=True)

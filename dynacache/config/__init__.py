@@ -1,12 +1,7 @@
-"""Configuration: one frozen tree of attrs classes, one paragraph a field.
+"""A node's configuration, as frozen classes that validate their fields.
 
-What: each section belongs to one part of the node and that part receives only its section. ``Config`` joins them and
-checks what concerns more than one section.
-
-Invariant: a ``Config`` that exists is valid; nothing changes it afterwards.
-
-Why: a core that is handed five numbers can be tested with five numbers. Loading from files, environment and flags
-lives in ``server/settings.py``, because a core reads no files.
+Each component receives only its own section. `dynacache.server.settings` loads a `Config` from a file, the environment
+and flags.
 """
 
 from dynacache.config.cluster import ClusterConfig

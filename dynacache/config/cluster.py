@@ -1,12 +1,4 @@
-"""How the cluster is born and how keys are placed.
-
-What: founders, seeds, the two numbers that are fixed for the life of a cluster, and when members come and go.
-
-Invariant: ``partition_count`` is a power of two; a seed is a ``host:port``.
-
-Why: the birth record carries partition count and replication factor, so that two founders who were started with
-different numbers refuse each other instead of placing keys differently.
-"""
+"""The ``cluster`` section."""
 
 from collections.abc import Iterable
 from typing import Any
@@ -35,10 +27,12 @@ def _seeds(value: str | Iterable[str]) -> tuple[str, ...]:
 
 @attrs.frozen
 class ClusterConfig:
-    """Birth and placement."""
+    """Bootstrap, data placement and membership changes."""
 
     founders: int | None = attrs.field(default=None)
-    """How many nodes found the cluster together (1 for a single node). None: this node only joins through seeds."""
+    """Number of nodes that bootstrap a new cluster together; 1 for a single node. If unset, the node can only join an
+    existing cluster through its seeds.
+    """
 
     @founders.validator
     def _check_founders(self, _: Any, value: int | None) -> None:
@@ -46,15 +40,17 @@ class ClusterConfig:
             raise InvalidOption(f"cluster.founders: got {value}, expected a number between 1 and 1024")
 
     seeds: tuple[str, ...] = attrs.field(default=(), converter=_seeds)
-    """Addresses ``host[:port]`` of nodes that may know the cluster; any one is enough to join it. A founder waits
-    for an answer of each, since one that is silent may know a cluster already."""
+    """Addresses (``host[:port]``) of other nodes. Any one is enough to join a cluster. A founder waits for all of them,
+    because one that does not respond may already belong to a cluster.
+    """
 
     partition_count: int = attrs.field(default=1024, validator=_power_of_two)
-    """Partitions of the key space, fixed at birth. 1,024 suits up to 20 nodes, 4,096 more. More partitions balance
-    better and cost a little memory each."""
+    """Number of partitions, a power of two. Fixed at bootstrap, and all founders must agree. 1,024 suits up to 20
+    nodes; use 4,096 for more. More partitions balance better and use a little more memory.
+    """
 
     replication_factor: int = attrs.field(default=3)
-    """Copies of every key (N), fixed at birth. More copies survive more losses and cost as many times the memory."""
+    """Replicas of each key (N), 1 to 9. Fixed at bootstrap, and all founders must agree."""
 
     @replication_factor.validator
     def _check_replication_factor(self, _: Any, value: int) -> None:
@@ -62,32 +58,35 @@ class ClusterConfig:
             raise InvalidOption(f"cluster.replication_factor: got {value}, expected a number between 1 and 9")
 
     join_timeout_s: float = 10.0
-    """Seconds a start waits for any seed to answer before it gives up."""
+    """How long a starting node waits for any seed to respond before it exits."""
 
     cluster_id: str = attrs.field(default="")
-    """Hexadecimal id of the only cluster this node may join; empty means any. Nothing is founded where it is given, so
-    a node of a known cluster can never end up in another."""
+    """Join only the cluster with this id (32 hexadecimal digits), and never bootstrap a new one. Empty allows any
+    cluster.
+    """
 
     @cluster_id.validator
     def _check_cluster_id(self, _: Any, value: str) -> None:
         if value and (len(value) != 32 or any(letter not in "0123456789abcdef" for letter in value)):
-            raise InvalidOption(f"cluster.cluster_id: got {value!r}, expected 32 hexadecimal digits or nothing")
+            raise InvalidOption(f"cluster.cluster_id: got {value!r}, expected 32 lowercase hexadecimal digits")
 
     join: bool = False
-    """Whether this node, where it has no place, becomes an owner by itself once it has met the cluster. A founder is
-    one anyway; a node that was an owner when it stopped still is."""
+    """Join the ring automatically after reaching the cluster. Founders and restarted members are in the ring already.
+    """
 
     auto_remove_after_s: float = attrs.field(default=0.0)
-    """Seconds after which a member that is down is removed by itself, and its partitions are filled elsewhere; 0 never.
-    Sooner restores the number of copies sooner; but a node that comes back later has lost its place, and all that it
-    owned moves twice. Nothing is removed where more than half of the members cannot be reached."""
+    """Remove a node from the ring after it has been down this long; 0 for never. A short time restores the replication
+    factor sooner, but data moves twice if the node comes back. Nothing is removed while more than half of the members
+    are unreachable.
+    """
 
     join_undo_after_s: float = attrs.field(default=60.0)
-    """Seconds after which a member that went down while it was joining or leaving is removed by itself, as it holds up
-    every other change; 0 never."""
+    """Remove a node that went down while joining or leaving after this long, because it blocks other membership
+    changes; 0 for never.
+    """
 
     change_interval_s: float = attrs.field(default=10.0)
-    """Least seconds between two changes of this node's place, so that a flapping one does not move data to and fro."""
+    """Minimum time between two ring changes of this node, so that a flapping node does not keep moving data."""
 
     @auto_remove_after_s.validator
     @join_undo_after_s.validator

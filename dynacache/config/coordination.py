@@ -1,9 +1,4 @@
-"""Quorum reads and writes: timeouts, budgets and bounds.
-
-What: the coordinator's section.
-
-Invariant: every wait has an end and every table a limit.
-"""
+"""The ``coordination`` section."""
 
 import attrs
 
@@ -14,80 +9,83 @@ __all__ = ["CoordinationConfig"]
 
 @attrs.frozen
 class CoordinationConfig:
-    """Timeouts, hedging, read repair, operation ids."""
+    """Timeouts and limits of request coordination."""
 
     read_timeout_ms: int = 1_000
-    """Time a read may take when the client names none."""
+    """Default timeout of reads."""
 
     write_timeout_ms: int = 2_000
-    """Time a write may take when the client names none."""
+    """Default timeout of writes."""
 
     longest_timeout_ms: int = 60_000
-    """Longest timeout a client may ask for; a longer one is an error."""
+    """Maximum timeout that a client may request."""
 
     replica_timeout_ms: int = 500
-    """Silence of one replica after which a fallback is asked to stand in and the link is held against it."""
+    """How long to wait for a replica before counting a failure and trying a fallback node."""
 
     pending_limit: int = 100_000
-    """Requests in flight at one coordinator; one more is refused as overloaded."""
+    """Maximum requests in flight at one coordinator. Further requests fail with `Overloaded`."""
 
     turn_reply_limit_bytes: int = 64 * 1024 * 1024
-    """Bytes of values that the reads of one turn may ask for together; the next read in that turn is refused as
-    overloaded, so that one frame full of reads of large values cannot exhaust the memory."""
+    """Maximum bytes of values read in one turn of the event loop. Further reads in that turn fail with `Overloaded`."""
 
     hedge_floor_ms: int = 5
-    """Least delay before a second replica is asked while the first is silent. Four times the mean answer time of the
-    first is the delay where that is more."""
+    """Minimum delay before a read is also sent to another replica. The actual delay is four times the first replica's
+    mean response time, if that is longer.
+    """
 
     hedge_budget: float = 0.1
-    """Hedged reads allowed as a share of all reads, so that a slow cluster is not asked twice as much."""
+    """Maximum fraction of reads that are hedged, so that hedging cannot double the load on a slow cluster."""
 
     failure_threshold: int = 3
-    """Consecutive timeouts after which a peer is avoided without waiting for the membership protocol."""
+    """Consecutive timeouts after which a peer is avoided, without waiting for failure detection."""
 
     avoid_first_s: float = 1.0
-    """Seconds a failing peer is avoided at first; doubles at each repetition."""
+    """How long a failing peer is avoided at first. Doubles with each further failure."""
 
     avoid_longest_s: float = 10.0
-    """Longest time a failing peer is avoided before it is tried again."""
+    """Maximum time that a failing peer is avoided."""
 
     max_clock_skew_ms: int = 500
-    """A message whose hybrid clock is further ahead of this machine's clock than this is not merged."""
+    """Maximum clock skew. A message whose timestamp is further ahead of the local clock is not merged."""
 
     max_message_age_ms: int = 5_000
-    """A replication message older than this (by its hybrid clock) is dropped: its coordinator has hinted it by now. A
-    client's frame with writes that was sent longer ago is refused: its sender has given it up, or sent it elsewhere."""
+    """Maximum age of a write on arrival. An older replication message is dropped, since its coordinator has stored a
+    hint by then. An older client write is refused, since the client has given up or retried elsewhere.
+    """
 
     operation_id_limit: int = 100_000
-    """Operation ids remembered for retries, in two generations."""
+    """Maximum operation ids remembered to deduplicate retries."""
 
     operation_id_lifetime_s: float = 60.0
-    """Seconds an operation id is remembered at least, unless the limit is reached earlier."""
+    """Minimum time that an operation id is remembered, unless the limit is reached first."""
 
     forward_hops: int = 2
-    """Times a request may be forwarded; nodes that disagree about placement settle that instead of passing it on."""
+    """Maximum number of times that a request is forwarded between nodes."""
 
     fill_lifetime_ms: int = 600_000
-    """Longest time from a miss to the fill with its token; a later one is refused. At most as long as deletes are
-    remembered (``storage.gc_grace_min_ms``)."""
+    """How long the fill token of a miss stays valid. Capped at ``storage.gc_grace_min_ms``."""
 
     tag_epochs_limit: int = 50_000
-    """Invalidated tags that every node remembers one by one; beyond, the oldest quarter is folded into one date per
-    namespace, before which everything that has a tag there is invalid."""
+    """Maximum tag invalidations remembered individually. Beyond it, the oldest quarter is merged into one timestamp per
+    namespace, which invalidates every older tagged value.
+    """
 
     prefix_epochs_limit: int = 10_000
-    """Prefixes of a namespace whose invalidation is remembered (patterns that end in their only star); beyond, all that
-    is as old as their oldest quarter is invalid there."""
+    """Maximum prefix invalidations (patterns such as ``user:*``) remembered per namespace. Beyond it, every value as
+    old as the oldest quarter of them is invalidated.
+    """
 
     pattern_epochs_limit: int = 128
-    """Other patterns of a namespace whose invalidation is remembered; one more is refused until the oldest is
-    forgotten, after ``storage.gc_grace_max_ms``."""
+    """Maximum other pattern invalidations remembered per namespace. Further ones are refused until the oldest expires,
+    after ``storage.gc_grace_max_ms``.
+    """
 
     default_read_level: int = 1
-    """Level of reads that name none: one."""
+    """Default consistency level of reads: ``one`` (1), ``quorum`` (2), ``strict_quorum`` (3) or ``all`` (4)."""
 
     default_write_level: int = 2
-    """Level of writes that name none: quorum."""
+    """Default consistency level of writes."""
 
     def __attrs_post_init__(self) -> None:
         """Check that bounds are positive."""

@@ -1,9 +1,4 @@
-"""Hinted handoff: how much is kept for absent owners, for how long, and how fast it is replayed.
-
-What: the hint store's section.
-
-Invariant: at any budget a fallback refuses to stand in; it never acknowledges and drops.
-"""
+"""The ``hints`` section."""
 
 import attrs
 
@@ -14,29 +9,28 @@ __all__ = ["HintConfig"]
 
 @attrs.frozen
 class HintConfig:
-    """Budgets, lifetime and replay."""
+    """Hinted handoff: writes kept for unreachable replicas. At a limit, a fallback node refuses new writes."""
 
     target_limit_bytes: int = 64 * 1024 * 1024
-    """Bytes of hints kept for one absent owner."""
+    """Maximum size of the hints for one node."""
 
     target_limit_count: int = 200_000
-    """Hints kept for one absent owner."""
+    """Maximum number of hints for one node."""
 
     limit_bytes: int = 256 * 1024 * 1024
-    """Bytes of hints kept for all absent owners together."""
+    """Maximum size of all hints."""
 
     lifetime_ms: int = 30 * 60 * 1000
-    """Milliseconds a hint lives at most. In its last quarter it is offered to all owners that can be reached, so that
-    enough of them hold it when it ends."""
+    """Maximum age of a hint. In the last quarter of this time, the write is offered to all reachable replicas."""
 
     settle_s: float = 5.0
-    """Seconds a target must have been reachable before replay begins, so that a flapping node is left alone."""
+    """How long a node must be reachable before its hints are replayed, so that a flapping node is left alone."""
 
     replay_batch_count: int = 100
-    """Hints in one replay message."""
+    """Hints per replay message."""
 
     replay_bytes_per_s: int = 1024 * 1024
-    """Replay rate toward one target; faster would knock a recovering node over again."""
+    """Maximum replay rate to one node, to protect it while it recovers."""
 
     def __attrs_post_init__(self) -> None:
         """Check that bounds are positive."""

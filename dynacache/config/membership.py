@@ -1,11 +1,6 @@
-"""Every figure of the membership protocol, in one frozen value.
+"""The ``membership`` section.
 
-The defaults suit a local network and Python processes that may be held up for some hundred milliseconds by a
-collection or by other work on the machine. Figures that depend on each other are checked together when the value is
-made, so a core never meets an impossible combination. Sources: SWIM (Das et al. 2002), Lifeguard (Dadgar et al.
-2017).
-
-Invariant: a MembershipConfig that exists is consistent. Times are in seconds, sizes in bytes, as the names say.
+The defaults suit a local network and processes that may pause for a few hundred milliseconds.
 """
 
 from typing import Self
@@ -22,122 +17,126 @@ _PACKET_MAXIMUM_BYTES = 60_000
 
 @attrs.frozen(kw_only=True)
 class MembershipConfig:
-    """The settings of one SWIM core. Raises InvalidOption, naming the field, for an impossible value."""
+    """Failure detection and gossip: SWIM with the Lifeguard extensions. N is the number of members."""
 
     probe_period_s: float = 1.0
-    """One other member is probed each period, stretched by (local health + 1). Shorter finds a death sooner and costs
-    two packets a period and node; longer saves them."""
+    """Interval between probes, multiplied by (local health score + 1). A shorter one detects failures sooner and sends
+    more packets.
+    """
 
     probe_timeout_s: float = 0.5
-    """The most that a direct probe waits before others are asked to help, stretched by (local health + 1). The wait
-    itself adapts to three times the 99th percentile of measured round trips and stays between this and
-    `probe_timeout_minimum_s`."""
+    """Maximum wait for a direct probe before indirect probes start, multiplied by (local health score + 1). The actual
+    wait is three times the 99th percentile of the round-trip time.
+    """
 
     probe_timeout_minimum_s: float = 0.1
-    """The least that a direct probe waits. Lower asks for help too eagerly when a process is held up for a moment."""
+    """Minimum wait for a direct probe."""
 
     indirect_probes: int = 3
-    """How many other members are asked to probe a target that did not answer. More of them lowers the chance that
-    lost packets alone raise a suspicion."""
+    """Number of members asked to probe a node that did not respond. More of them reduce false suspicions from packet
+    loss.
+    """
 
     suspicion_minimum_factor: float = 4.0
-    """The shortest suspicion lasts this x max(1, log10 N) x probe period. Higher gives a slow node longer to
-    contradict, and the cluster longer to notice a death."""
+    """The minimum suspicion timeout is this × max(1, log10 N) × the probe period. A higher factor gives a slow node
+    more time to refute, and delays failure detection.
+    """
 
     suspicion_maximum_factor: float = 6.0
-    """The longest suspicion is this x the shortest. A suspicion that nobody confirms lasts that long."""
+    """The timeout of an unconfirmed suspicion is this × the minimum."""
 
     suspicion_confirmations: int = 2
-    """After so many independent confirmations a suspicion has shrunk to its minimum. Taken as 0 in clusters too small
-    to have so many other witnesses."""
+    """Independent confirmations that reduce the suspicion timeout to its minimum. Treated as 0 in clusters too small to
+    provide them.
+    """
 
     gossip_interval_s: float = 0.2
-    """While there are rumours to spread, they are sent to `gossip_fanout` members this often. Nothing is sent
-    otherwise."""
+    """Interval between gossip rounds while there are updates to spread."""
 
     gossip_fanout: int = 3
-    """Members that one round of gossip goes to. Higher spreads faster for more packets."""
+    """Members contacted per gossip round."""
 
     gossip_to_dead_s: float = 30.0
-    """For so long after its death a member still receives gossip, so that a wrongly buried one hears of it and
-    contradicts."""
+    """How long a dead member still receives gossip, so that it can refute a false verdict."""
 
     rumour_sends_minimum: int = 8
-    """The least number of times that each node sends one rumour. With 4, a rumour among five nodes stayed incomplete
-    in 0.6 to 10.8 % of measured cases."""
+    """Minimum number of times that each node retransmits an update."""
 
     rumour_sends_factor: int = 4
-    """A rumour is sent at most max(`rumour_sends_minimum`, this x ceil(log10(N + 1))) times by each node."""
+    """Each node retransmits an update this × ceil(log10(N + 1)) times, or ``rumour_sends_minimum`` if that is more."""
 
     rumours_limit: int = 4_096
-    """Rumours that wait to be sent. At the limit the most sent one is dropped and counted; a full exchange heals what
-    it misses."""
+    """Maximum queued updates. At the limit the most-sent one is dropped; the next full sync makes up for it."""
 
     push_pull_interval_s: float = 30.0
-    """How often the whole member table is exchanged with one random live member over a stream. Above 32 members the
-    interval is multiplied by ceil(log2 N - 5) + 1, so that the load stays flat."""
+    """Interval between full state syncs with a random live member. Above 32 members it is multiplied by ceil(log2 N -
+    5) + 1.
+    """
 
     reconnect_interval_s: float = 10.0
-    """How often, give or take a fifth, one member of the ring or seed that is not alive is contacted over a stream,
-    for ever. This is what lets the halves of a split find each other; a longer interval heals later."""
+    """Interval (±20 %) between attempts to contact a ring member or seed that is not alive. This heals network
+    partitions.
+    """
 
     join_retry_s: float = 1.0
-    """The first wait before seeds are contacted again while no other member is known; it doubles up to
-    `reconnect_interval_s`."""
+    """Initial delay before retrying the seeds while no other member is known. Doubles up to ``reconnect_interval_s``.
+    """
 
     forget_after_s: float = 86_400.0
-    """A member that is DEAD or LEFT, and that is no member of the ring, is forgotten after so long."""
+    """Time after which a dead or departed node that is not in the ring is forgotten."""
 
     health_limit: int = 8
-    """Local health counts from 0 (fine) to this - 1. A higher limit lets a starved node slow its own accusations
-    further."""
+    """The local health score runs from 0 (healthy) to this - 1. A higher limit lets an overloaded node delay its
+    accusations longer.
+    """
 
     lag_warning_s: float = 0.1
-    """A delay of our own event loop above this counts as one bad sign for local health."""
+    """An event loop delay above this adds one to the local health score."""
 
     lag_alarm_s: float = 0.5
-    """A delay of our own event loop above this counts as two, and holds back every verdict for one probe period: what
-    we did not hear may lie unread in our own socket."""
+    """An event loop delay above this adds two, and postpones all verdicts for one probe period because replies may be
+    waiting unread.
+    """
 
     packet_limit_bytes: int = 1_400
-    """The most bytes of one datagram, below the usual MTU so that none is fragmented. Must be the same or lower on
-    senders than on receivers."""
+    """Maximum datagram size; keep it below the MTU. A sender's limit must not exceed the receiver's."""
 
     clock_skew_limit_ms: int = 30_000
-    """A datagram stamped further from our wall clock than this is refused: it is the window in which replays are
-    remembered."""
+    """Datagrams whose timestamp differs from the local clock by more than this are rejected. This is the replay
+    protection window.
+    """
 
     replay_limit: int = 1_024
-    """Stamps remembered for each sender to refuse replays. At the limit the oldest goes and everything not newer is
-    refused."""
+    """Timestamps remembered per sender for replay protection. Datagrams older than all of them are rejected once the
+    limit is reached.
+    """
 
     members_limit: int = 4_096
-    """Members in the table. At the limit a new one is not taken in, which is noted."""
+    """Maximum number of members. Further ones are ignored and logged."""
 
     pending_limit: int = 256
-    """Accusations kept about members not yet known. At the limit the oldest is dropped."""
+    """Maximum suspicions kept about members that are not known yet. The oldest is dropped at the limit."""
 
     relay_limit: int = 256
-    """Indirect probes carried out for others at once. At the limit a request is answered with a NACK at once."""
+    """Maximum concurrent indirect probes for other nodes. Further requests get an immediate NACK."""
 
     answers_limit: int = 5
-    """Stale claims answered in one gossip interval; the rest wait for a later claim or a full exchange."""
+    """Maximum outdated updates corrected per gossip interval."""
 
     last_calls_limit: int = 5
-    """Members about whom is asked once more before they are held dead, in one gossip interval; more of them, as after
-    a split, are held dead without. At 0 nobody is asked."""
+    """Maximum members per gossip interval that get a final check before they are declared dead; 0 for none."""
 
     announce_limit: int = 16
-    """Members that are told of our stop or leave at once; the others hear it as a rumour."""
+    """Members notified directly when this node stops or leaves. The others learn of it by gossip."""
 
     seeds_limit: int = 64
-    """Seed addresses kept; `join` refuses more."""
+    """Maximum number of seed addresses."""
 
     protocol_minimum: int = 1
-    """The oldest datagram version that we understand. Packets whose range does not meet ours are refused, and noted."""
+    """Oldest supported gossip protocol version. Packets with no version in common are rejected and logged."""
 
     protocol_maximum: int = 1
-    """The newest datagram version that we understand."""
+    """Newest supported gossip protocol version."""
 
     def __attrs_post_init__(self) -> None:
         for field in attrs.fields(type(self)):
@@ -161,12 +160,12 @@ class MembershipConfig:
 
     @classmethod
     def lan(cls) -> Self:
-        """The defaults: real processes on a local network."""
+        """Return the defaults, which suit a local network."""
         return cls()
 
     @classmethod
     def simulated(cls) -> Self:
-        """For virtual time: healing after long splits is exercised in minutes instead of an hour."""
+        """Return settings for the simulator, which heal network partitions sooner."""
         return cls(reconnect_interval_s=3.0, push_pull_interval_s=10.0)
 
 

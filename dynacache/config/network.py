@@ -1,11 +1,4 @@
-"""Sockets: where a node listens, who may talk to it, and every bound on what a connection may hold.
-
-What: the runtime's section.
-
-Invariant: an address other than loopback needs a cluster secret.
-
-Why: safe by default; a cache that answers anyone on the network by accident is the commonest way caches leak.
-"""
+"""The ``network`` section."""
 
 import ipaddress
 
@@ -18,7 +11,7 @@ __all__ = ["NetworkConfig", "is_loopback"]
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether ``host`` is reachable from this machine only."""
+    """Return whether `host` is a loopback address."""
     if host.lower() == "localhost":
         return True
     try:
@@ -37,55 +30,57 @@ def _advertise_host(text: str) -> str:
 
 @attrs.frozen
 class NetworkConfig:
-    """Addresses, the secret, and the limits of connections."""
+    """Node identity, addresses, authentication and connection limits."""
 
     name: str = ""
-    """The node's stable name; empty means ``host:port``. It decides placement, so a replaced machine keeps it."""
+    """Stable node name; ``host:port`` if empty. It determines data placement, so give a replacement machine the same
+    name.
+    """
 
     host: str = attrs.field(default="127.0.0.1", converter=_host)
-    """Address to listen on, for TCP and UDP alike."""
+    """Address to listen on, for TCP and UDP."""
 
     port: int = DEFAULT_PORT
-    """Port to listen on; 0 takes a free one."""
+    """Port to listen on; 0 picks a free one."""
 
     advertise_host: str = attrs.field(default="", converter=_advertise_host)
-    """Address that others are told; empty means ``host``."""
+    """Address at which clients and other nodes reach this node; ``host`` if empty."""
 
     zone: str = ""
-    """Failure domain; copies of a key go to different zones while there are enough."""
+    """Failure domain. A key's replicas are placed in different zones where possible."""
 
     weight: int = 1
     """Share of the partitions relative to other nodes."""
 
     secret: str = attrs.field(default="", repr=False)
-    """Cluster secret that peers and clients prove in the hello. Required unless ``host`` is loopback."""
+    """Shared secret that authenticates nodes and clients. Required unless ``host`` is a loopback address."""
 
     hello_timeout_s: float = 5.0
-    """Seconds a new connection has to finish its hello."""
+    """Time allowed for the handshake of a new connection."""
 
     idle_timeout_s: float = 300.0
-    """Seconds without a byte after which a client connection is closed."""
+    """Close a client connection after it has been idle this long."""
 
     frame_timeout_s: float = 30.0
-    """Seconds within which a frame that has begun must be complete."""
+    """Time allowed to receive the rest of a frame."""
 
     client_limit: int = 10_000
-    """Client connections served at once; one more is closed at once with an error."""
+    """Maximum client connections. Further ones get an error and are closed."""
 
     turn_limit_bytes: int = 4 * 1024 * 1024
-    """Bytes taken from all sockets in one turn of the loop, so that gossip and timers are never starved."""
+    """Maximum bytes read from all sockets per turn of the event loop, so that gossip and timers are not starved."""
 
     receive_bytes: int = 262_144
-    """Bytes taken from one socket in one turn."""
+    """Maximum bytes read from one socket per turn."""
 
     client_high_water_bytes: int = 4 * 1024 * 1024
-    """Unsent output above which a client is not read until it has drained."""
+    """Stop reading from a client while more than this is waiting to be sent to it."""
 
     peer_high_water_bytes: int = 32 * 1024 * 1024
-    """Unsent output above which a peer counts as unreachable and its writes become hints."""
+    """Treat a peer as unreachable, and store hints for it, when more than this is waiting to be sent to it."""
 
     stop_timeout_s: float = 10.0
-    """Seconds a stopping node spends on requests in flight and on hints."""
+    """Time that a stopping node has to finish its requests and hand off its hints."""
 
     def __attrs_post_init__(self) -> None:
         """Check ranges and the rule about secrets."""
@@ -99,6 +94,6 @@ class NetworkConfig:
             raise InvalidOption(f"network.secret: got {type(self.secret).__name__}, expected a string")
         if not self.secret and not is_loopback(self.host):
             raise InvalidOption(
-                f"network.host: got {self.host!r}, expected a loopback address such as 127.0.0.1;"
-                " any other address needs network.secret"
+                f"network.host: got {self.host!r}, but only loopback addresses are allowed without a cluster secret;"
+                " set one with --secret-file, DYNACACHE_SECRET or network.secret"
             )

@@ -1,11 +1,4 @@
-"""What a node tells of itself and of its keys.
-
-What: the section for key events and for what is counted by key prefix.
-
-Invariant: nothing here changes what a read or a write does.
-
-Why so little: the limits of the tables are constants, since nobody can judge them before he has missed one.
-"""
+"""The ``observability`` section."""
 
 import attrs
 
@@ -18,14 +11,15 @@ _DELIMITER_LIMIT = 8
 
 @attrs.frozen
 class ObservabilityConfig:
-    """Key events and prefixes."""
+    """Key events and miss statistics."""
 
     key_events: bool = False
-    """Whether clients may subscribe to what happens to the keys of a namespace that has no settings of its own. Nothing
-    is done for it while nobody subscribes."""
+    """Allow subscriptions to key events in namespaces that have no settings of their own. Costs nothing without
+    subscribers.
+    """
 
     prefix_delimiter: str = ":"
-    """What ends the part of a key by which misses are counted: ``user:7`` counts as ``user``."""
+    """Delimiter of the key prefix by which misses are counted: ``user:7`` counts as ``user``."""
 
     def __attrs_post_init__(self) -> None:
         """Check the delimiter."""

@@ -1,12 +1,4 @@
-"""Anti-entropy between owners: how often, how fast, and how patient with what is under way.
-
-What: the section that ``repair.anti_entropy.core`` receives.
-
-Invariant: intervals and rates are positive; a leaf is confirmed no later than the next exchange is due.
-
-Why these numbers: ten seconds keep the gap short after a fault, and an exchange without
-differences costs one small message pair; ten minutes for the walk that trusts no bookkeeping.
-"""
+"""The ``repair`` section."""
 
 import attrs
 
@@ -17,38 +9,37 @@ __all__ = ["RepairConfig"]
 
 @attrs.frozen
 class RepairConfig:
-    """Intervals, rates and patience of the exchanges between owners."""
+    """Anti-entropy: the background comparison of replicas by Merkle trees."""
 
     exchange_interval_s: float = 10.0
-    """Seconds between two exchanges with one peer, drawn 10 % shorter or longer; peers take turns in asking. Less finds
-    a difference sooner, more costs less at rest."""
+    """Interval (±10 %) between comparisons with each peer. Without differences, a comparison is one small round trip.
+    """
 
     walk_interval_s: float = 600.0
-    """Seconds after which an exchange with differences looks at everything and not only at leaves known as changed, and
-    a node that has room looks again at what could not be repaired."""
+    """Interval between full comparisons, which cover all leaves rather than only those known to have changed. A node
+    with free memory then also retries what it could not repair.
+    """
 
     confirm_s: float = 1.0
-    """Seconds between the two comparisons that a leaf must fail before anything is sent for it."""
+    """A leaf is repaired only if it differs in two comparisons this far apart."""
 
     young_ms: int = 2_000
-    """Age below which an entry is left alone, and life left below which one is; writes need that long to arrive."""
+    """Entries written less than this long ago, or expiring within this time, are not repaired."""
 
     session_limit: int = 2
-    """Exchanges that a node drives at the same time."""
+    """Maximum concurrent comparisons started by one node."""
 
     repair_bytes_per_s: int = 4 * 1024 * 1024
-    """Bytes a second that a node sends and receives for repair, at least 65,536. Less heals more slowly and is felt
-    less by clients."""
+    """Maximum repair traffic per node, sent and received; at least 65,536."""
 
     pause_load: float = 0.5
-    """Load (0 to 1) from which repair waits for clients."""
+    """Client load (0 to 1) above which repair slows down."""
 
     busy_pause_s: float = 1.0
-    """Seconds between two steps of an exchange while clients keep the node that busy; never none at all, or replicas
-    of a busy cluster would drift apart for good."""
+    """Pause between repair steps while the load is above ``pause_load``. Repair never stops completely."""
 
     answer_timeout_ms: int = 10_000
-    """Milliseconds to wait for an answer before an exchange is given up until the next one."""
+    """How long to wait for a peer before abandoning a comparison."""
 
     def __attrs_post_init__(self) -> None:
         """Check that numbers are positive and the confirmation fits between two exchanges."""

@@ -1,11 +1,6 @@
-"""The whole configuration of one node.
+"""The complete configuration of a node.
 
-What: the sections together, and the checks that concern two of them.
-
-Invariant: hints die before tombstones may be reaped early, and a hint lives longer than any request, otherwise a late
-hint could bring back what a delete removed.
-
-Why here: a section cannot check a rule about its neighbour.
+Tombstones must outlive hints and requests. Otherwise a late hint could restore a deleted value.
 """
 
 import attrs
@@ -27,7 +22,7 @@ __all__ = ["Config"]
 
 @attrs.frozen
 class Config:
-    """Every section of a node's configuration; each has working defaults."""
+    """A node's configuration. Every section has working defaults."""
 
     network: NetworkConfig = attrs.field(factory=NetworkConfig)
     cluster: ClusterConfig = attrs.field(factory=ClusterConfig)

@@ -265,7 +265,7 @@ class Admission:
             self.transport.lose(flow.connection)
         if victims:
             self.disconnected += len(victims)
-            fields = {"clients": len(victims), "reason": "they held buffer memory without reading or sending"}
+            fields = {"clients": len(victims), "reason": "stalled while holding buffer memory"}
             self.transport.note(Note("client.disconnected", fields, "warning"))
 
 

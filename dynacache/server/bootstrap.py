@@ -75,14 +75,14 @@ class BirthCore:
     def _answer(self, now: Instant, connection: ConnectionId, message: Message, effects: Effects) -> None:
         if self._roles.get(connection, Role.CLIENT) is Role.CLIENT:
             request_id = message[1] if message[0] in CLIENT_REQUESTS and len(message) > 1 else 0
-            effects.send(connection, [ERROR, request_id, NotReady.code, "this node does not know the cluster yet"])
+            effects.send(connection, [ERROR, request_id, NotReady.code, "this node has not joined a cluster yet"])
         elif message[0] == BIRTH:
             reply = self.birth.handle_request(now.monotonic_s, message[1] if len(message) > 1 else None)
             self.changed()
             effects.send(connection, [BIRTH, reply])
         else:
             # A link of a node that was born before us; it comes again in a moment, and its requests fail at once.
-            effects.others.append(Close(connection, "this node does not know the cluster yet"))
+            effects.others.append(Close(connection, "this node has not joined a cluster yet"))
 
 
 @attrs.define(eq=False)
@@ -143,7 +143,7 @@ class BirthDriver:
             with trio.fail_after(ASK_TIMEOUT_S * 0.9):
                 reply = await ask(address, self.initiator(), [BIRTH, question.message], BIRTH)
         except trio.TooSlowError:
-            self._unreachable(address, "did not answer in time")
+            self._unreachable(address, "did not respond in time")
         except DynacacheError as error:
             if isinstance(error, _REFUSALS):
                 self._note_refusal(address, error)

@@ -121,7 +121,7 @@ def advance_hello(connection: Connection, data: bytes) -> list[Message]:
     while messages is not None:
         for message in messages:
             if hello.done:
-                raise ProtocolError("a frame of the hello holds one message")
+                raise ProtocolError("a handshake frame must contain exactly one message")
             replies += hello.receive(message)
         if hello.done:
             _check_name(connection, hello)
@@ -141,17 +141,17 @@ def _check_name(connection: Connection, hello: Acceptor | Initiator) -> None:
 def overdue(connection: Connection, now_s: float, network: NetworkConfig) -> str | None:
     """Say which deadline a connection has missed; None while it is in time. To be asked about once a second."""
     if connection.closing_s is not None:
-        return "the other end did not close in time" if now_s - connection.closing_s > LINGER_S else None
+        return "the peer did not close the connection in time" if now_s - connection.closing_s > LINGER_S else None
     if connection.hello is not None:
         late = now_s - connection.opened_s > network.hello_timeout_s
-        return f"no hello within {network.hello_timeout_s:g} s" if late else None
+        return f"no handshake within {network.hello_timeout_s:g} s" if late else None
     reader = connection.reader
     if not reader.pending_bytes or connection.paused:
         connection.frame_began_s = None
     elif connection.frame_began_s is None or connection.frames_seen != reader.frames:
         connection.frame_began_s, connection.frames_seen = now_s, reader.frames
     elif now_s - connection.frame_began_s > network.frame_timeout_s:
-        return f"a frame was not complete within {network.frame_timeout_s:g} s"
+        return f"incomplete frame after {network.frame_timeout_s:g} s"
     if connection.role is Role.CLIENT and now_s - connection.heard_s > network.idle_timeout_s:
-        return f"silent for {network.idle_timeout_s:g} s"
+        return f"idle for {network.idle_timeout_s:g} s"
     return None

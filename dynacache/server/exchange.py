@@ -51,7 +51,7 @@ async def _converse(stream: trio.SocketStream, hello: Initiator, question: Messa
     while True:
         data = await stream.receive_some(_RECEIVE_BYTES)
         if not data:
-            raise ConnectionLost("the other end closed the connection without an answer")
+            raise ConnectionLost("the peer closed the connection without a reply")
         for message in reader.feed(bytes(data)):
             if not hello.done:
                 await stream.send_all(frame_of_messages(hello.receive(message)) + frame_of_messages([question]))
@@ -63,7 +63,7 @@ async def _converse(stream: trio.SocketStream, hello: Initiator, question: Messa
 
 def _error_of(message: Message) -> DynacacheError:
     if len(message) < 4 or type(message[2]) is not int or type(message[3]) is not str:
-        return ProtocolError("a malformed ERROR: expected a request id, a code and a text")
+        return ProtocolError("malformed ERROR message: expected a request id, a code and a text")
     return error_from_code(message[2], message[3])
 
 

@@ -177,8 +177,7 @@ def config_within(config: Config, resident_bytes: int | None) -> Config:
         return config
     if resident_bytes is None:
         raise InvalidOption(
-            f"memory.limit_bytes: got {memory.limit_bytes}, expected 0, as this system does not tell resident memory;"
-            " set storage.limit_bytes instead"
+            "memory.limit_bytes: cannot measure resident memory on this system; set storage.limit_bytes instead"
         )
     hints = config.hints
     most_bytes = int(memory.limit_bytes * memory.hints_share)

@@ -129,7 +129,7 @@ class PeerLinks:
             link.connection = None
         if connection.node_id is not None:
             return None
-        return self._failed(link, reasons[0] or ConnectionLost("the other end closed the connection in the hello"))
+        return self._failed(link, reasons[0] or ConnectionLost("the peer closed the connection during the handshake"))
 
     def _failed(self, link: _Link, error: DynacacheError) -> DynacacheError:
         if link.role is Role.PEER:

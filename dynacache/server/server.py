@@ -133,8 +133,8 @@ class Server:
         network = config.network
         if network.host in _WILDCARDS and not network.advertise_host:
             raise InvalidOption(
-                f"network.advertise_host: got '', expected the address others reach this node at,"
-                f" as network.host is {network.host!r}"
+                f"network.advertise_host: required when network.host is {network.host!r};"
+                " set --advertise-host to the address at which this node can be reached"
             )
         if owns_process:
             _allow_many_descriptors()
@@ -215,7 +215,7 @@ class Server:
             self._scope.cancel()
             return
         self._discarded_writes = writes = self.node.counters.writes
-        text = "this node rejoins the cluster it belonged to before its restart; "
+        text = "this node is rejoining the cluster it belonged to before its restart; "
         text += f"the {writes} writes and any invalidations since then are lost"
         self.log.write(Note("node.rejoining", {"discarded_writes": writes, "text": text}, "error"))
         for peer in self.node.members.peers:

@@ -111,7 +111,7 @@ class Transport:
             return []
         if hello.role is Role.CLIENT and not connection.outbound:
             if self.clients >= self.network.client_limit:
-                raise Overloaded(f"{self.clients} clients are connected, at most {self.network.client_limit}")
+                raise Overloaded(f"too many clients: network.client_limit is {self.network.client_limit}")
             self.clients += 1
         connection.admit(self.network)
         self.inputs.append(

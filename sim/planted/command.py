@@ -1,11 +1,4 @@
-"""The command `planted`: every judge can see.
-
-What: ``planted`` runs each planted bug's directed scenario and hunts it in random seeds, on all cores, and prints a
-table; on the way it says on stderr what became of each bug.
-
-Invariant: exit code 0 when every bug was caught by its own scenario (a bug that no seed showed is marked rare, not
-failed), else 1. An interrupt ends the hunt and prints what was done.
-"""
+"""The `planted` command. An interrupt stops the search and prints the results so far."""
 
 import json
 import multiprocessing
@@ -37,13 +30,16 @@ def register(app: cyclopts.App) -> None:
 
 def planted(
     *,
-    seeds: Annotated[int, cyclopts.Parameter(help="Random seeds to hunt each bug in, at most; 0: none.")] = 200,
-    first: Annotated[int, cyclopts.Parameter(help="The first seed.")] = 1,
-    only: Annotated[tuple[str, ...], cyclopts.Parameter(help="Names of bugs; all by default.")] = (),
-    jobs: Annotated[int, cyclopts.Parameter(help="Processes; 0 is one for each core.")] = 0,
+    seeds: Annotated[int, cyclopts.Parameter(help="Maximum random seeds to try per bug; 0 for none.")] = 200,
+    first: Annotated[int, cyclopts.Parameter(help="First seed.")] = 1,
+    only: Annotated[tuple[str, ...], cyclopts.Parameter(help="Test only this bug; repeatable.")] = (),
+    jobs: Annotated[int, cyclopts.Parameter(help="Processes; 0 for one per core.")] = 0,
     output: Output = "table",
 ) -> int:
-    """Switch on every planted bug in turn, and tell how many seeds it took to catch it."""
+    """Check that the checkers catch deliberately planted bugs.
+
+    Runs each bug in its directed scenario and in random seeds. Exits with 1 if a directed scenario misses its bug.
+    """
     unknown = [name for name in only if name not in BUGS]
     if unknown:
         raise ValueError(f"--only: got {unknown[0]!r}, expected one of {', '.join(BUGS)}")
@@ -61,8 +57,8 @@ def planted(
     missed = sum(not caught.directed for caught in found)
     rare = sum(bool(caught.seeds) and caught.seed is None for caught in found)
     if output != "json":
-        end = "" if whole else "; interrupted, this is what was done"
-        _say(f"{len(found)} planted bugs: {len(found) - missed} caught as directed, {rare} rare in random seeds{end}")
+        end = "" if whole else "; interrupted, results are partial"
+        _say(f"{len(found)} planted bugs: {len(found) - missed} caught by scenario, {rare} rare in random seeds{end}")
     return 1 if missed else 0
 
 
@@ -119,14 +115,14 @@ def _ignore_interrupts() -> None:
 
 
 def _print_table(found: list[Caught]) -> None:
-    table = Table("planted bug", "invariant", "directed", "random seeds")
+    table = Table("planted bug", "invariant", "directed scenario", "random seeds")
     for caught in found:
         table.add_row(*caught.row)
     Console(width=_width()).print(table)
 
 
 def _print_markdown(found: list[Caught]) -> None:
-    _say("| planted bug | what is wrong | invariant | directed scenario | random seeds |\n|---|---|---|---|---|")
+    _say("| planted bug | description | invariant | directed scenario | random seeds |\n|---|---|---|---|---|")
     for caught in found:
         name, *rest = caught.row
         _say(f"| {name} | {BUGS[name].description} | {' | '.join(rest)} |")

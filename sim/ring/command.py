@@ -1,11 +1,6 @@
-"""The command `model`: run the ring model many times, with its rules or with one of them left out.
+"""The `model` command. Run it with all mutations before changing a rule of ring changes.
 
-What: one row for each choice of rules: runs, quorum reads, and the runs with a read that missed an acknowledged write,
-with a loss, or with a change that never ended; ``--output json`` prints the same as one object.
-
-Invariant: exit code 0 where the rules held in every run and each mutation asked for was caught in some run, else 1.
-
-Why a command: whoever changes a rule of ring changes runs this first, with all mutations, before writing any code.
+The exit code is 0 if the rules held in every run and every mutation was caught.
 """
 
 import json
@@ -84,14 +79,14 @@ def measure(mutation: str, runs: int, first: int = 1, *, until_found: bool = Fal
 
 def model(
     *,
-    runs: Annotated[int, Parameter(help="Seeds with all rules.")] = 1_000,
-    first: Annotated[int, Parameter(help="The first seed.")] = 1,
+    runs: Annotated[int, Parameter(help="Number of seeds.")] = 1_000,
+    first: Annotated[int, Parameter(help="First seed.")] = 1,
     mutation: Annotated[
-        tuple[str, ...], Parameter(help="A rule to leave out, until a run shows it; `all` for each in turn.")
+        tuple[str, ...], Parameter(help="Disable this rule and expect a violation; `all` tries each in turn.")
     ] = (),
     output: Literal["table", "json"] = "table",
 ) -> int:
-    """Model-check ring changes: joins, leaves and removals under crashes and cuts."""
+    """Model-check joins, leaves and removals under crashes and partitions."""
     unknown = [name for name in mutation if name not in (*MUTATIONS, _EVERY)]
     if unknown:
         raise InvalidOption(f"--mutation: got {unknown[0]!r}, expected {_EVERY} or one of {', '.join(MUTATIONS)}")
@@ -107,7 +102,7 @@ def model(
 
 def _table(rows: list[Figures]) -> Table:
     table = Table(box=SIMPLE_HEAD)
-    table.add_column("rule left out")
+    table.add_column("disabled rule")
     for name in ("runs", "writes", "quorum reads", "stale", "lost", "unfinished", "first seed", "seconds"):
         table.add_column(name, justify="right")
     for row in rows:

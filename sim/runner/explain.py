@@ -1,15 +1,4 @@
-"""The command `explain`: why a seed failed, and what is kept of it.
-
-What: runs a seed, shrinks what it shows, and prints the schedule that is left and the story of the key. With
-``--store`` the reduced scenario is written as one JSON file (``regressions``), into the folder whose files a test
-replays.
-
-Invariant: exits as one seed does: 0 where nothing was violated, else 1. Where the file would go is settled before the
-search begins, and an existing file is never written over.
-
-Why no default folder in an installed package: a wheel has no tests, and a file somewhere in it is lost with the next
-upgrade.
-"""
+"""The `explain` command. With ``--store`` it saves the minimised scenario as a regression, never overwriting a file."""
 
 import json
 import sys
@@ -34,7 +23,7 @@ _CHECKOUT = Path(__file__).resolve().parents[2]
 _STORE = cyclopts.Parameter(
     consume_multiple=(0, 1),
     negative=(),
-    help="Keep what is left as a file in this folder; without a path, in tests/sim/regressions of a checkout.",
+    help="Save the minimised scenario in this directory; without a path, in tests/sim/regressions of a checkout.",
 )
 
 
@@ -45,16 +34,16 @@ def register(app: cyclopts.App) -> None:
 
 def explain(
     *,
-    seed: Annotated[int, cyclopts.Parameter(help="A seed that was violated.")],
-    limit: Annotated[int, cyclopts.Parameter(help="Runs that shrinking may take.")] = RUN_LIMIT,
+    seed: Annotated[int, cyclopts.Parameter(help="A failing seed.")],
+    limit: Annotated[int, cyclopts.Parameter(help="Maximum runs to spend on minimising.")] = RUN_LIMIT,
     store: Annotated[tuple[Path, ...] | None, _STORE] = None,
     output: Output = "table",
 ) -> int:
-    """Shrink a seed's violation, tell the story of the key, and keep what is left where ``--store`` says."""
+    """Minimise a failing seed and print the history of the affected key."""
     folder = None if store is None else folder_of(store)
     shrunk = shrink(draw_scenario(seed), limit=limit)
     if shrunk is None:
-        _say("{}" if output == "json" else f"seed {seed} violates nothing")
+        _say("{}" if output == "json" else f"seed {seed} has no violation")
         return 0
     evidence = shrunk.result.evidence
     assert evidence is not None, "shrinking keeps the evidence"
@@ -79,7 +68,7 @@ def folder_of(given: tuple[Path, ...], checkout: Path = _CHECKOUT) -> Path:
     if len(given) > 1:
         raise InvalidOption(f"--store: got {len(given)} folders, expected one")
     if not given and not (checkout / "tests/sim").is_dir():
-        raise InvalidOption("--store: an installed package has no folder of regressions; name one: --store PATH")
+        raise InvalidOption("--store: an installed package has no regressions folder; use --store PATH")
     folder = given[0] if given else checkout / "tests/sim/regressions"
     if folder.exists() and not folder.is_dir():
         raise InvalidOption(f"--store: got {str(folder)!r}, which is a file, expected a folder")

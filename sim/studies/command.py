@@ -1,13 +1,4 @@
-"""The commands that measure and compute: `membership`, `capacity`, `staleness`.
-
-What: each gathers the figures of one module, and prints tables for people, or one JSON object with ``--output json``.
-``register`` puts them on the simulator's command line.
-
-Invariant: figures come from the modules; nothing is computed here but units.
-
-Why real time is read here: `membership` says how long it took, and `capacity` measures costs; the modules take the
-clock as an argument.
-"""
+"""The `membership`, `capacity` and `staleness` commands, which print the results of the studies."""
 
 import gc
 import json
@@ -58,13 +49,13 @@ def register(app: cyclopts.App) -> None:
 
 def membership(
     *,
-    nodes: Annotated[list[int] | None, Parameter(help="Cluster sizes; left out, 10, 100 and 1,000.")] = None,
-    seed: Annotated[int, Parameter(help="Of the first life; each further one has the next.")] = 1,
-    lives: Annotated[int, Parameter(help="Lives of each size; 0 takes more of them for small clusters.")] = 0,
-    plain: Annotated[bool, Parameter(help="Without Lifeguard and last calls, to compare.")] = False,
+    nodes: Annotated[list[int] | None, Parameter(help="Cluster size; repeatable. Default: 10, 100, 1,000.")] = None,
+    seed: Annotated[int, Parameter(help="Seed of the first run.")] = 1,
+    lives: Annotated[int, Parameter(help="Runs per size; 0 chooses more runs for smaller clusters.")] = 0,
+    plain: Annotated[bool, Parameter(help="Use plain SWIM, without Lifeguard or final checks.")] = False,
     output: _Output = "table",
 ) -> int:
-    """Measure the membership protocol alone: detection, false accusations, load, joining."""
+    """Measure failure detection time, false positives and gossip load."""
     rows: list[dict[str, Any]] = []
     errors = Console(stderr=True)
     gc.disable()  # a thousand cores are a million objects and no cycle; to look for one again and again takes minutes
@@ -91,27 +82,29 @@ def membership(
     _print_table(
         ["", *(f"{row['nodes']} nodes" for row in rows)], [[name, *cells] for name, *cells in _membership(rows)]
     )
-    _print_table(["", "the papers report", "where, and what differs"], [list(row) for row in PAPERS])
+    _print_table(["", "published result", "source and differences"], [list(row) for row in PAPERS])
     return 0
 
 
 def capacity(
     *,
-    nodes: Annotated[int, Parameter(help="Nodes of the first cluster.")] = 16,
-    memory_gigabytes: Annotated[int, Parameter(help="Memory of each node.")] = 64,
-    users: Annotated[int, Parameter(help="Users.")] = 50_000_000,
-    requests_per_user_day: Annotated[float, Parameter(help="Requests of each on a day.")] = 100.0,
-    peak_per_s: Annotated[float, Parameter(help="Requests a second at the peak.")] = 100_000.0,
-    read_share: Annotated[float, Parameter(help="Share of reads.")] = 0.8,
-    distinct_terabytes: Annotated[float, Parameter(help="Distinct data of the second cluster.")] = 1.0,
+    nodes: Annotated[int, Parameter(help="Number of nodes to evaluate.")] = 16,
+    memory_gigabytes: Annotated[int, Parameter(help="Memory per node.")] = 64,
+    users: Annotated[int, Parameter(help="Number of users.")] = 50_000_000,
+    requests_per_user_day: Annotated[float, Parameter(help="Requests per user per day.")] = 100.0,
+    peak_per_s: Annotated[float, Parameter(help="Peak requests per second.")] = 100_000.0,
+    read_share: Annotated[float, Parameter(help="Fraction of requests that are reads.")] = 0.8,
+    distinct_terabytes: Annotated[
+        float, Parameter(help="Data to size a second cluster for, before replication.")
+    ] = 1.0,
     key_bytes: Annotated[int, Parameter(help="Size of a key.")] = 39,
     value_bytes: Annotated[int, Parameter(help="Size of a value.")] = 1_000,
-    read_level: Annotated[_LevelName, Parameter(help="Level of reads.")] = "quorum",
-    write_level: Annotated[_LevelName, Parameter(help="Level of writes.")] = "quorum",
-    operations: Annotated[int, Parameter(help="Operations in each round of measuring.")] = 1_024,
+    read_level: Annotated[_LevelName, Parameter(help="Consistency level of reads.")] = "quorum",
+    write_level: Annotated[_LevelName, Parameter(help="Consistency level of writes.")] = "quorum",
+    operations: Annotated[int, Parameter(help="Operations per measurement round.")] = 1_024,
     output: _Output = "table",
 ) -> int:
-    """Compute clusters from the measured cost of operations and entries."""
+    """Estimate cluster size from the measured cost of operations and entries."""
     lone, batched = (
         operation_costs.measure(
             time.process_time,
@@ -152,31 +145,31 @@ def capacity(
         ["", f"{nodes} nodes", f"{distinct_terabytes:g} TB distinct"], _plans(plans, work, machine, lone, overhead)
     )
     _say(
-        f"{distinct_terabytes:g} TB of distinct data takes {by_memory} nodes by memory; the peak takes {by_core} by "
-        f"computing with 16 requests a turn, {by_core_lone} with one, one node lost."
+        f"{distinct_terabytes:g} TB of distinct data needs {by_memory} nodes for memory. With one node down, the peak "
+        f"needs {by_core} nodes for CPU at 16 requests per turn, or {by_core_lone} at one."
     )
     return 0
 
 
 def staleness(
     *,
-    n: Annotated[int, Parameter(help="Copies.")] = 3,
-    r: Annotated[list[int] | None, Parameter(help="Answers of a read; left out, every useful one.")] = None,
-    w: Annotated[list[int] | None, Parameter(help="Acknowledgements of a write; likewise.")] = None,
+    n: Annotated[int, Parameter(help="Replication factor.")] = 3,
+    r: Annotated[list[int] | None, Parameter(help="Replies per read. Default: 1 and a majority.")] = None,
+    w: Annotated[list[int] | None, Parameter(help="Acks per write. Default: 1, a majority and all.")] = None,
     way: Annotated[
-        Literal["owner", "outside"], Parameter(help="owner: through any owner, which counts itself; outside: ask all.")
+        Literal["owner", "outside"], Parameter(help="Whether the coordinator is a replica (owner) or not (outside).")
     ] = "owner",
-    latency_ms: Annotated[float, Parameter(help="Mean of one leg.")] = 0.6,
-    tail_share: Annotated[float, Parameter(help="Share of slow legs.")] = 0.05,
-    tail_ms: Annotated[float, Parameter(help="Mean of a slow leg.")] = 8.0,
-    writes_per_s: Annotated[float, Parameter(help="Writes of one key a second, for the share over time.")] = 1.0,
-    trials: Annotated[int, Parameter(help="Pairs of a write and a read.")] = 50_000,
-    seed: Annotated[int, Parameter(help="Decides every draw.")] = 1,
-    plot: Annotated[Path | None, Parameter(help="Also draw a PNG (needs the extra `sim`).")] = None,
-    check: Annotated[bool, Parameter(help="Also run real nodes with these delays (n = 3, way owner).")] = False,
+    latency_ms: Annotated[float, Parameter(help="Mean one-way latency.")] = 0.6,
+    tail_share: Annotated[float, Parameter(help="Fraction of messages that are slow.")] = 0.05,
+    tail_ms: Annotated[float, Parameter(help="Mean latency of a slow message.")] = 8.0,
+    writes_per_s: Annotated[float, Parameter(help="Writes per second to one key.")] = 1.0,
+    trials: Annotated[int, Parameter(help="Number of write-read pairs to simulate.")] = 50_000,
+    seed: Annotated[int, Parameter(help="Random seed.")] = 1,
+    plot: Annotated[Path | None, Parameter(help="Save a PNG plot here; needs the `sim` extra.")] = None,
+    check: Annotated[bool, Parameter(help="Verify against real node cores; needs --n 3 --way owner.")] = False,
     output: _Output = "table",
 ) -> int:
-    """Compute how often, and for how long, reads are stale at each level."""
+    """Estimate how often and how long reads are stale at each level."""
     majority = n // 2 + 1
     pairs = [(one, other) for one in r or sorted({1, majority}) for other in w or sorted({1, majority, n})]
     latency = staleness_model.Latency(latency_ms, tail_share, tail_ms)
@@ -185,7 +178,7 @@ def staleness(
     observed: dict[tuple[int, int], float] = {}
     if check:
         if n != 3 or way != "owner":
-            raise ValueError("--check: real nodes are run with --n 3 --way owner only")
+            raise ValueError("--check: requires --n 3 --way owner")
         observed = {pair: staleness_check.observe(*pair, latency, seed=seed) for pair in pairs}
     if plot is not None:
         until_ms = max(5.0, *(each.fresh_after_ms(0.999) for each in found))
@@ -205,38 +198,38 @@ def staleness(
     ]
     _print_table(header + (["real nodes at 0 ms"] if check else []), body)
     if plot is not None:
-        _say(f"drawn: {plot}")
+        _say(f"saved {plot}")
     return 0
 
 
 def _membership(rows: list[dict[str, Any]]) -> list[list[object]]:
     """Return the lines of the table, a cell for each size."""
     lines: list[tuple[str, Any]] = [
-        ("lives", lambda row: row["lives"]),
+        ("runs", lambda row: row["lives"]),
         ("nodes that joined", lambda row: row["joined"]),
-        ("join known to all, p50 / most", lambda row: f"{row['join_p50_s']:.1f} / {row['join_max_s']:.1f} s"),
+        ("join known to all, p50 / max", lambda row: f"{row['join_p50_s']:.1f} / {row['join_max_s']:.1f} s"),
         ("crashes", lambda row: row["crashes"]),
         ("first suspicion p50 / p99", lambda row: f"{row['suspected_p50_s']:.1f} / {row['suspected_p99_s']:.1f} s"),
-        ("dead in a first view p50 / p99", lambda row: f"{row['dead_p50_s']:.1f} / {row['dead_p99_s']:.1f} s"),
-        ("dead in all views p50 / p99", lambda row: f"{row['buried_p50_s']:.1f} / {row['buried_p99_s']:.1f} s"),
-        ("crashes not known to all in the end", lambda row: row["unburied"]),
+        ("first declared dead p50 / p99", lambda row: f"{row['dead_p50_s']:.1f} / {row['dead_p99_s']:.1f} s"),
+        ("declared dead by all p50 / p99", lambda row: f"{row['buried_p50_s']:.1f} / {row['buried_p99_s']:.1f} s"),
+        ("crashes not detected by all", lambda row: row["unburied"]),
     ]
     for name, field in (("at rest", "quiet"), ("while nodes crash", "crashing"), ("10 % slow, 1 % loss", "slow")):
         lines += [
-            (f"datagrams a node and second, {name}", lambda row, field=field: f"{row[field]['datagrams']:.1f}"),
-            (f"  probes and answers / rumours alone, {name}", lambda row, field=field: _datagrams(row[field])),
-            (f"bytes of probes / of rumours, {name}", lambda row, field=field: _bytes(row[field])),
-            (f"bytes of full exchanges, {name}", lambda row, field=field: f"{row[field]['exchange_bytes']:.0f}"),
+            (f"datagrams per node per second, {name}", lambda row, field=field: f"{row[field]['datagrams']:.1f}"),
+            (f"  probes and acks / gossip only, {name}", lambda row, field=field: _datagrams(row[field])),
+            (f"bytes of probes / of gossip, {name}", lambda row, field=field: _bytes(row[field])),
+            (f"bytes of full syncs, {name}", lambda row, field=field: f"{row[field]['exchange_bytes']:.0f}"),
         ]
     lines += [
-        ("datagrams a node for one crash, beyond rest", lambda row: f"{row['datagrams_per_crash']:.1f}"),
-        ("datagrams a node for one hold-up, beyond rest", lambda row: f"{row['datagrams_per_holdup']:.1f}"),
+        ("extra datagrams per node per crash", lambda row: f"{row['datagrams_per_crash']:.1f}"),
+        ("extra datagrams per node per pause", lambda row: f"{row['datagrams_per_holdup']:.1f}"),
         ("false deaths without faults", lambda row: row["false_deaths_fair"]),
         ("false deaths, healthy / slow nodes", lambda row: _pair(row, "false_deaths")),
         ("false suspicions, healthy / slow nodes", lambda row: _pair(row, "false_suspicions")),
         ("node-minutes with slow nodes and loss", lambda row: f"{row['slow_node_minutes']:.0f}"),
-        ("virtual s after joining, of each life", lambda row: f"{row['virtual_s'] / row['lives']:.0f}"),
-        ("real s, all lives", lambda row: f"{row['real_s']:.1f}"),
+        ("virtual s per run, after joining", lambda row: f"{row['virtual_s'] / row['lives']:.0f}"),
+        ("real s, all runs", lambda row: f"{row['real_s']:.1f}"),
     ]
     return [[name, *(cell(row) for row in rows)] for name, cell in lines]
 
@@ -277,27 +270,27 @@ def _plans(
 ) -> list[list[object]]:
     lines: list[tuple[str, Any]] = [
         ("nodes", lambda plan: plan.nodes),
-        ("memory in all", lambda plan: f"{plan.nodes * machine.memory_bytes / 1e12:.2f} TB"),
-        ("requests/s, mean of a day / peak", lambda _: f"{work.mean_per_s:,.0f} / {work.peak_per_s:,.0f}"),
-        ("requests/s a node at the peak", lambda plan: f"{plan.requests_per_node_s:,.0f}"),
-        ("use of a node's core, one request a turn", lambda plan: f"{plan.core_use:.0%}"),
+        ("total memory", lambda plan: f"{plan.nodes * machine.memory_bytes / 1e12:.2f} TB"),
+        ("requests/s, daily mean / peak", lambda _: f"{work.mean_per_s:,.0f} / {work.peak_per_s:,.0f}"),
+        ("peak requests/s per node", lambda plan: f"{plan.requests_per_node_s:,.0f}"),
+        ("CPU use per node, 1 request per turn", lambda plan: f"{plan.core_use:.0%}"),
         ("  of the busiest node", lambda plan: f"{plan.core_use_busiest:.0%}"),
-        ("use of a node's core, 16 requests a turn", lambda plan: f"{plan.core_use_batched:.0%}"),
-        ("client traffic a node", lambda plan: f"{plan.client_bits_per_node_s / 1e6:.0f} Mbit/s"),
-        ("traffic between nodes, in and out, a node", lambda plan: f"{plan.peer_bits_per_node_s / 1e6:.0f} Mbit/s"),
-        ("messages between nodes a node and second", lambda plan: f"{plan.messages_per_node_s:,.0f}"),
+        ("CPU use per node, 16 requests per turn", lambda plan: f"{plan.core_use_batched:.0%}"),
+        ("client traffic per node", lambda plan: f"{plan.client_bits_per_node_s / 1e6:.0f} Mbit/s"),
+        ("peer traffic per node, in and out", lambda plan: f"{plan.peer_bits_per_node_s / 1e6:.0f} Mbit/s"),
+        ("peer messages per node per second", lambda plan: f"{plan.messages_per_node_s:,.0f}"),
         (
             "memory of an entry, payload + overhead",
             lambda _: f"{costs.key_bytes + costs.value_bytes} + {overhead:.0f} B",
         ),
         ("distinct entries that fit", lambda plan: f"{plan.entries / 1e6:,.0f} million"),
         ("distinct keys and values that fit", lambda plan: f"{plan.payload_bytes / 1e9:,.0f} GB"),
-        ("one node lost: core of the busiest", lambda plan: f"{plan.loss.core_use_busiest:.0%}"),
-        ("one node lost: hints a second", lambda plan: f"{plan.loss.hints_per_s:,.0f}"),
-        ("one node lost: bytes of hints a second", lambda plan: f"{plan.loss.hint_bytes_per_s / 1e6:.1f} MB"),
-        ("one node lost: budget of hints full after", lambda plan: f"{plan.loss.hints_full_after_s:,.0f} s"),
-        ("one node back: replay of a full budget", lambda plan: f"{plan.loss.replay_s:,.0f} s"),
-        ("one node lost: data with two copies left", lambda plan: f"{plan.loss.copies_bytes / 1e9:,.0f} GB"),
+        ("one node lost: CPU use of the busiest", lambda plan: f"{plan.loss.core_use_busiest:.0%}"),
+        ("one node lost: hints per second", lambda plan: f"{plan.loss.hints_per_s:,.0f}"),
+        ("one node lost: bytes of hints per second", lambda plan: f"{plan.loss.hint_bytes_per_s / 1e6:.1f} MB"),
+        ("one node lost: hint limit reached after", lambda plan: f"{plan.loss.hints_full_after_s:,.0f} s"),
+        ("one node back: time to replay all hints", lambda plan: f"{plan.loss.replay_s:,.0f} s"),
+        ("one node lost: data with two replicas left", lambda plan: f"{plan.loss.copies_bytes / 1e9:,.0f} GB"),
     ]
     return [[name, *(cell(plan) for plan in plans)] for name, cell in lines]
 

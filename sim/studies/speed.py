@@ -50,7 +50,7 @@ class Speed:
     cpu_s: float
     events: int
     not_held: tuple[int, ...]
-    """Seeds that did not hold."""
+    """Seeds that failed."""
 
     @property
     def virtual_s_per_cpu_s(self) -> float:
@@ -65,13 +65,13 @@ def register(app: cyclopts.App) -> None:
 
 def speed(
     *,
-    nodes: Annotated[int, cyclopts.Parameter(help="Nodes.")] = 5,
-    operations_per_s: Annotated[float, cyclopts.Parameter(help="Operations a virtual second.")] = 20.0,
-    seeds: Annotated[int, cyclopts.Parameter(help="Seeds of each kind, from 1.")] = 5,
+    nodes: Annotated[int, cyclopts.Parameter(help="Number of nodes.")] = 5,
+    operations_per_s: Annotated[float, cyclopts.Parameter(help="Operations per virtual second.")] = 20.0,
+    seeds: Annotated[int, cyclopts.Parameter(help="Seeds to run with faults, and again without.")] = 5,
     duration_s: Annotated[float, cyclopts.Parameter(help="Virtual seconds of workload in each run.")] = 30.0,
     output: _Output = "table",
 ) -> int:
-    """Measure how fast virtual time passes, on one core."""
+    """Measure the simulator's speed in virtual seconds per CPU second."""
     fixed = {"nodes": nodes, "operations_per_s": operations_per_s, "duration_s": duration_s}
     run(1, **{**fixed, **FAIR, "duration_s": _WARM_UP_S})  # imports and caches
     found = {"fair": measure(seeds, fixed | FAIR), "drawn": measure(seeds, fixed)}
@@ -83,11 +83,11 @@ def speed(
     else:
         for each in found.values():
             for seed in each.not_held:
-                _say(f"seed {seed} did not hold")
+                _say(f"seed {seed} failed")
         fair, drawn = (f"{each.virtual_s_per_cpu_s:.0f}" for each in found.values())
         _say(
-            f"speed: {nodes} nodes at {operations_per_s:g} operations a virtual second: {fair} virtual s"
-            f" per CPU second of one core in fair weather, {drawn} as drawn, faults included"
+            f"speed: {nodes} nodes at {operations_per_s:g} operations per virtual second: {fair} virtual s"
+            f" per CPU second without faults, {drawn} with faults"
         )
     return 1 if any(each.not_held for each in found.values()) else 0
 

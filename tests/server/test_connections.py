@@ -80,14 +80,14 @@ def test_a_hello_with_company_in_its_frame(accepted: Connection) -> None:
 
 def test_deadline_of_the_hello(accepted: Connection) -> None:
     assert overdue(accepted, 105.0, NETWORK) is None
-    assert overdue(accepted, 105.1, NETWORK) == "no hello within 5 s"
+    assert overdue(accepted, 105.1, NETWORK) == "no handshake within 5 s"
 
 
 def test_deadline_of_a_silent_client(accepted: Connection) -> None:
     connection = admitted(accepted)
     connection.heard_s = 200.0
     assert overdue(connection, 500.0, NETWORK) is None
-    assert overdue(connection, 500.1, NETWORK) == "silent for 300 s"
+    assert overdue(connection, 500.1, NETWORK) == "idle for 300 s"
 
 
 @pytest.mark.parametrize("role", [Role.PEER, Role.BULK])
@@ -101,7 +101,7 @@ def test_deadline_of_a_frame_counts_from_the_first_look(accepted: Connection) ->
     connection.feed(frame[:5])
     assert overdue(connection, 1000.0, NETWORK) is None
     assert overdue(connection, 1030.0, NETWORK) is None
-    assert overdue(connection, 1030.1, NETWORK) == "a frame was not complete within 30 s"
+    assert overdue(connection, 1030.1, NETWORK) == "incomplete frame after 30 s"
 
 
 def test_every_completed_frame_starts_the_deadline_anew(accepted: Connection) -> None:

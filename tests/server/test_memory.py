@@ -145,5 +145,5 @@ def test_the_limit_is_divided_between_store_and_hints() -> None:
 
 
 def test_a_limit_that_cannot_be_watched_is_refused() -> None:
-    with pytest.raises(InvalidOption, match=r"memory\.limit_bytes: got 1048576000, expected 0"):
+    with pytest.raises(InvalidOption, match=r"memory\.limit_bytes: cannot measure"):
         config_within(config_of(1000 * MIB), None)

@@ -207,6 +207,7 @@ async def test_the_secret_is_in_no_log_and_no_repr() -> None:
         assert "hush-hush" not in repr(server)
 
 
+@pytest.mark.slow
 async def test_a_node_joins_and_when_it_leaves_its_process_ends() -> None:
     async with node(config(founders=1)) as (first, _):
         joiner = config(join=True, seeds=(seed_of(first),), change_interval_s=0.0)

@@ -65,7 +65,7 @@ def test_texts_are_converted(tmp_path: Path) -> None:
         ("network.advertise_host", "a:1", "network.advertise_host: got 'a:1', expected a host name"),
         ("network.prot", 1, "network.prot: unknown option; did you mean network.port?"),
         ("secret", "x", "secret: unknown option; did you mean network.secret?"),
-        ("network.host", "192.0.2.1", "network.host: got '192.0.2.1', expected a loopback address such as 127.0.0.1"),
+        ("network.host", "192.0.2.1", "network.host: got '192.0.2.1', but only loopback addresses are allowed"),
     ],
 )
 def test_mistakes_are_told_in_one_sentence(tmp_path: Path, name: str, value: object, sentence: str) -> None:

@@ -49,26 +49,26 @@ async def works(bench: Bench) -> bool:
 
 async def test_a_silent_stranger_is_cut() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
-        assert "no hello" in str(await refusal(caller))
+        assert "no handshake" in str(await refusal(caller))
         assert bench.core.inputs == []
 
 
 async def test_half_a_hello_is_cut() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
         await caller.stream.send_all(frame_of_messages([caller.hello.first()])[:20])
-        assert "no hello" in str(await refusal(caller))
+        assert "no handshake" in str(await refusal(caller))
 
 
 async def test_a_hello_without_proof_is_cut() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
         await caller.send(caller.hello.first())
         await caller.receive()
-        assert "no hello" in str(await refusal(caller))
+        assert "no handshake" in str(await refusal(caller))
 
 
 async def test_a_silent_client_is_cut() -> None:
     async with running_loop(QUICK) as bench, calling(bench) as caller:
-        assert "silent" in str(await refusal(caller))
+        assert "idle" in str(await refusal(caller))
         await bench.until(lambda: bench.core.inputs_of(Disconnected) == [Disconnected(1, None)])
 
 

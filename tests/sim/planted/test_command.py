@@ -15,7 +15,7 @@ def test_a_bug_is_hunted_and_reported(capsys: pytest.CaptureFixture[str]) -> Non
         "growth is not accounted", "I15", True, None,
     )  # fmt: skip
     assert planted(seeds=0, only=("growth is not accounted",), jobs=1) == 0
-    assert "1 planted bugs: 1 caught as directed, 0 rare" in capsys.readouterr().out
+    assert "1 planted bugs: 1 caught by scenario, 0 rare" in capsys.readouterr().out
 
 
 def test_a_name_that_is_none_is_refused() -> None:

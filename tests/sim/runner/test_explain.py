@@ -25,7 +25,7 @@ def planted(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 def test_a_seed_that_holds_needs_no_explanation(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert explain(seed=11, store=(tmp_path,)) == 0
-    assert "violates nothing" in capsys.readouterr().out
+    assert "has no violation" in capsys.readouterr().out
     assert list(tmp_path.iterdir()) == []
 
 
@@ -62,7 +62,7 @@ def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
 
 def test_the_folder_of_a_checkout_is_the_default(tmp_path: Path) -> None:
     assert folder_of(()) == Path(__file__).resolve().parents[1] / "regressions"
-    with pytest.raises(InvalidOption, match="no folder of regressions; name one: --store PATH"):
+    with pytest.raises(InvalidOption, match="no regressions folder; use --store PATH"):
         folder_of((), checkout=tmp_path)
     assert folder_of((tmp_path,), checkout=tmp_path) == tmp_path
 

@@ -29,7 +29,7 @@ def test_membership_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     run("membership --nodes 6 --lives 1")
     shown = capsys.readouterr().out
     assert "6 nodes" in shown
-    assert "dead in all views p50 / p99" in shown
+    assert "declared dead by all p50 / p99" in shown
     assert "probes and answers / rumours alone, at rest" in shown
     assert "datagrams a node for one crash, beyond rest" in shown
     assert "Lifeguard" in shown
@@ -51,7 +51,7 @@ def test_capacity_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     run("capacity --operations 32")
     shown = capsys.readouterr().out
     assert "measured, per operation" in shown
-    assert "one node lost: hints a second" in shown
+    assert "one node lost: hints per second" in shown
     assert "1 TB of distinct data takes" in shown
 
 
@@ -67,10 +67,10 @@ def test_staleness_as_a_table_with_a_plot(capsys: pytest.CaptureFixture[str], tm
     run(f"staleness --trials 500 --plot {tmp_path / 'stale.png'}")
     shown = capsys.readouterr().out
     assert "99.9 % fresh after" in shown
-    assert "drawn:" in shown
+    assert "saved " in shown
     assert (tmp_path / "stale.png").read_bytes().startswith(b"\x89PNG")
 
 
 def test_a_check_needs_three_owners() -> None:
-    with pytest.raises(ValueError, match="--check: real nodes are run with --n 3 --way owner only"):
+    with pytest.raises(ValueError, match="--check: requires --n 3 --way owner"):
         run("staleness --n 5 --check --trials 500")

@@ -23,8 +23,8 @@ def test_one_line_says_how_fast_time_passes(capsys: pytest.CaptureFixture[str]) 
     assert speed(nodes=3, seeds=1, duration_s=1.0) == 0
     (line,) = capsys.readouterr().out.splitlines()
     assert re.fullmatch(
-        r"speed: 3 nodes at 20 operations a virtual second: [1-9]\d* virtual s per CPU second of one core in fair"
-        r" weather, [1-9]\d* as drawn, faults included",
+        r"speed: 3 nodes at 20 operations per virtual second: [1-9]\d* virtual s per CPU second in fair"
+        r" weather, [1-9]\d* with faults",
         line,
     )
 
@@ -49,4 +49,4 @@ def test_a_run_that_does_not_hold_is_told(monkeypatch: pytest.MonkeyPatch, capsy
     found = measure(2, {})
     assert attrs.evolve(found, cpu_s=1.0) == Speed(2, 20.0, 1.0, 200, (2,))
     assert speed(seeds=2) == 1
-    assert "seed 2 did not hold" in capsys.readouterr().out
+    assert "seed 2 failed" in capsys.readouterr().out
