@@ -1,29 +1,23 @@
-"""Every test here starts real processes. What a test says aloud stands in the summary of the run, green or not.
-
-Most of them wait more than they compute, so `just test` runs some at the same time. Those that measure, or keep the
-machine busy, are marked ``alone``.
-"""
+"""Fixtures for tests with real node processes."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.processes.nodes import Nodes, nodes_in
+from tests.processes.nodes import HOST, Nodes, free_ports, nodes_in
 
 FOLDER = Path(__file__).parent
-LONGEST = FOLDER / "test_trials.py"
 LIMIT_S = 300
 """Real processes wait for each other, and each start takes seconds on a slow machine."""
 SAID = "said aloud"
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Give every test here more time than those have that only compute, and begin with what takes longest."""
+    """Give these tests a longer timeout."""
     for item in items:
         if FOLDER in item.path.parents:
             item.add_marker(pytest.mark.timeout(LIMIT_S))
-    items.sort(key=lambda item: item.path != LONGEST)
 
 
 @pytest.fixture
@@ -31,6 +25,13 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
     """A place to start nodes from; none outlives the test."""
     with nodes_in(tmp_path) as made:
         yield made
+
+
+@pytest.fixture(scope="package")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
+    """The addresses of a three-node cluster with key events, shared by the tests that leave its nodes alone."""
+    with nodes_in(tmp_path_factory.mktemp("shared")) as shared:
+        yield [f"{HOST}:{node.port}" for node in shared.found(free_ports(3), "--set", "observability.key_events=true")]
 
 
 @pytest.fixture

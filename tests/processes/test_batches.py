@@ -10,7 +10,7 @@ from tests.client.io.shells import SHELLS, run
 from tests.processes.nodes import HOST, Nodes, free_ports
 from tests.processes.test_namespaces import command
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 
 async def edit(client: Any, key: str) -> None:

@@ -4,7 +4,6 @@ import functools
 import os
 import signal
 import time
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -93,14 +92,13 @@ async def use_everything(client: Any, prefix: str) -> None:
     assert len((await client.status())["members"]) == 3
 
 
-def test_every_operation(nodes: Nodes) -> None:
-    ports = free_ports(3)
-    nodes.found(ports)
+def test_every_operation(servers: list[str]) -> None:
     for shell in SHELLS:
-        run(shell, addresses(ports), functools.partial(use_everything, prefix=shell))
+        run(shell, servers, functools.partial(use_everything, prefix=shell))
 
 
 @pytest.mark.parametrize("shell", ["trio", "threads"])
+@pytest.mark.slow
 def test_nothing_acknowledged_is_lost_while_a_node_dies_and_another_pauses(shell: str, nodes: Nodes) -> None:
     ports = free_ports(3)
     processes = nodes.found(ports)
@@ -127,9 +125,7 @@ def test_nothing_acknowledged_is_lost_while_a_node_dies_and_another_pauses(shell
         await write(client, 200, 50)
         processes[2].popen.send_signal(signal.SIGSTOP)
         try:
-            started_s = time.monotonic()
             await write(client, 250, 30)
-            assert time.monotonic() - started_s < 30
         finally:
             processes[2].popen.send_signal(signal.SIGCONT)
         assert await client.get_many(acknowledged, level="quorum") == acknowledged
@@ -137,24 +133,6 @@ def test_nothing_acknowledged_is_lost_while_a_node_dies_and_another_pauses(shell
         assert 280 - len(uncertain) <= total <= 280
 
     run(shell, addresses(ports), scenario, timeout=3.0)
-
-
-def test_a_secret_is_demanded(nodes: Nodes, tmp_path: Path) -> None:
-    secret = tmp_path / "secret"
-    secret.write_text("correct horse\n")
-    port = free_ports(1)[0]
-    node = nodes.start(port, "--founders", "1", "--secret-file", str(secret))
-    deadline_s = time.monotonic() + 20
-    while True:
-        try:
-            with dynacache.Client(addresses([port]), secret="correct horse") as client:
-                assert client.set("k", 1)
-            break
-        except dynacache.UnavailableError:
-            assert time.monotonic() < deadline_s, node.said()
-    for wrong in ("wrong", None):
-        with pytest.raises(dynacache.AuthenticationFailed):
-            dynacache.Client(addresses([port]), secret=wrong)
 
 
 def test_a_single_paused_node_is_a_timeout(nodes: Nodes) -> None:

@@ -8,7 +8,6 @@ import pytest
 import dynacache
 from dynacache.errors import WrongType
 from tests.client.io.shells import SHELLS, run
-from tests.processes.nodes import HOST, Nodes, free_ports
 
 pytestmark = pytest.mark.processes
 
@@ -59,10 +58,7 @@ async def use_every_type(client: Any, prefix: str) -> None:
     assert await tags.size(level="quorum") == 0
 
 
-def test_every_type_through_every_client(nodes: Nodes) -> None:
-    ports = free_ports(3)
-    nodes.found(ports)
-    servers = [f"{HOST}:{port}" for port in ports]
+def test_every_type_through_every_client(servers: list[str]) -> None:
     for shell in SHELLS:
         run(shell, servers, partial(use_every_type, prefix=shell))
     with dynacache.Client(servers) as cache:

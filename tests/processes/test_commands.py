@@ -1,36 +1,24 @@
 """Commands on a real cluster: written through one node, read through another."""
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from dynacache.cli import main
-from dynacache.harness.local_cluster import LocalCluster
-from dynacache.harness.processes import ProcessGroup
+from tests.processes.nodes import free_ports
 
-pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("commands")]  # they share a cluster
+pytestmark = pytest.mark.processes
 Command = Callable[..., tuple[int, str]]
 
 
-@pytest.fixture(scope="module")
-def cluster() -> Iterator[LocalCluster]:
-    """Three nodes that agree."""
-    with ProcessGroup() as group:
-        started = LocalCluster(group, 3, "128MiB")
-        started.start()
-        started.wait_until_agreed()
-        yield started
-        started.close()
-
-
 @pytest.fixture
-def through(cluster: LocalCluster, capsys: pytest.CaptureFixture[str]) -> Command:
+def through(servers: list[str], capsys: pytest.CaptureFixture[str]) -> Command:
     """Runs a command through the node at a position; returns exit code and output."""
 
     def run(position: int, *arguments: str) -> tuple[int, str]:
-        code = main((*arguments, "--server", cluster.addresses[position]))
+        code = main((*arguments, "--server", servers[position]))
         captured = capsys.readouterr()
         return code, captured.out or captured.err
 
@@ -39,9 +27,9 @@ def through(cluster: LocalCluster, capsys: pytest.CaptureFixture[str]) -> Comman
 
 def test_values_travel_between_nodes(through: Command, tmp_path: Path) -> None:
     assert through(0, "set", "greeting", "hello") == (0, "stored\n")
-    assert through(1, "get", "greeting") == (0, "hello\n")
+    assert through(1, "get", "greeting", "--level", "quorum") == (0, "hello\n")
     assert through(2, "delete", "greeting") == (0, "deleted\n")
-    code, said = through(0, "get", "greeting")
+    code, said = through(0, "get", "greeting", "--level", "quorum")
     assert (code, said) == (3, "key 'greeting' not found (deleted)\n")
     (tmp_path / "in").write_bytes(b"\x00\xff\r\n")
     assert through(1, "set", "raw", "--raw-file", str(tmp_path / "in"))[0] == 0
@@ -56,7 +44,9 @@ def test_conditions_and_counters(through: Command) -> None:
     assert through(1, "set", "once", "2", "--if-absent")[0] == 3
     assert through(2, "set", "never", "2", "--if-present")[0] == 3
     assert [through(position, "increment", "visits", "5")[1] for position in range(3)] == ["5\n", "10\n", "15\n"]
-    assert through(0, "increment", "once")[0] == 2
+    assert through(0, "increment", "once") == (0, "2\n")
+    through(0, "set", "word", "one")
+    assert through(0, "increment", "word")[0] == 2
 
 
 def test_expiry(through: Command) -> None:
@@ -82,19 +72,19 @@ def test_everything_about_a_value(through: Command) -> None:
     }
 
 
-def test_the_cluster_is_shown(through: Command, cluster: LocalCluster) -> None:
+def test_the_cluster_is_shown(through: Command, servers: list[str]) -> None:
     status = json.loads(through(1, "cluster", "status", "--output", "json")[1])
-    assert status["node"] == cluster.addresses[1]
+    assert status["node"] == servers[1]
     assert [member["state"] for member in status["members"]] == ["alive"] * 3
     code, shown = through(0, "cluster", "status")
     assert code == 0
-    assert all(address in shown for address in cluster.addresses)
+    assert all(address in shown for address in servers)
     owners = [json.loads(through(position, "cluster", "owners", "k", "--output", "json")[1]) for position in range(3)]
     assert owners[0] == owners[1] == owners[2]
-    assert sorted(owners[0]["owners"]) == sorted(cluster.addresses)
+    assert sorted(owners[0]["owners"]) == sorted(servers)
     assert through(2, "ready") == (0, "ready, 0 partitions warming\n")
 
 
-def test_nobody_there(through: Command, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(("get", "k", "--server", "127.0.0.1:1", "--timeout", "0.3")) == 4
+def test_an_unreachable_server_is_exit_code_4(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(("get", "k", "--server", f"127.0.0.1:{free_ports(1)[0]}", "--timeout", "0.3")) == 4
     assert capsys.readouterr().err.count("\n") == 1

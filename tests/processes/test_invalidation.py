@@ -8,7 +8,7 @@ import dynacache
 from dynacache.types import MissReason
 from tests.processes.nodes import HOST, Nodes, free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 WINDOW_S = 0.6
 
 

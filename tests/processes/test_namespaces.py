@@ -13,7 +13,7 @@ import dynacache
 from dynacache.errors import InvalidRequest
 from tests.processes.nodes import HOST, Nodes, free_ports, until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -26,7 +26,7 @@ from tests.processes.namespace_load import key_of
 from tests.processes.namespaces import Lab, NamespacesRefused, lab_of, opened_in
 from tests.processes.nodes import ROOT, Caller, until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 CUT_SECONDS = float(os.environ.get("DYNACACHE_TEST_CUT_SECONDS", "15"))
 PORT = 7400

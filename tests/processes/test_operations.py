@@ -13,7 +13,7 @@ from dynacache.cli import main
 from dynacache.errors import DynacacheError
 from tests.processes.nodes import HOST, Nodes, Process, free_ports, until
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 _QUICK = ("--set", "cluster.change_interval_s=0.5")
 
 

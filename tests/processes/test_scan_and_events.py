@@ -37,6 +37,7 @@ def collect(events: dynacache.Subscription, enough: Callable[[list[Any]], bool],
     return found
 
 
+@pytest.mark.slow
 def test_every_key_is_found_and_every_change_told_while_a_node_dies(nodes: Nodes) -> None:
     ports = free_ports(3)
     processes = nodes.found(ports, *SWITCHED_ON)
@@ -91,6 +92,7 @@ def pages(client: dynacache.Client, cursor: bytes | None) -> list[dynacache.Scan
     return found
 
 
+@pytest.mark.slow
 def test_a_slow_subscriber_is_told_how_much_it_lost(nodes: Nodes) -> None:
     ports = free_ports(1)
     nodes.agree(nodes.found(ports, *SWITCHED_ON))
@@ -106,6 +108,7 @@ def test_a_slow_subscriber_is_told_how_much_it_lost(nodes: Nodes) -> None:
         assert told + lost == total + 1
 
 
+@pytest.mark.slow
 def test_places_are_free_when_subscriptions_end_or_their_process_dies(nodes: Nodes) -> None:
     ports = free_ports(2)
     nodes.agree(nodes.found(ports, *SWITCHED_ON))
@@ -143,14 +146,19 @@ def test_events_must_be_switched_on(nodes: Nodes) -> None:
         assert 50 < (entry.ttl or 0) <= 60
         assert client.entry("none").miss_reason is dynacache.MissReason.NEVER_WRITTEN
 
-
-@pytest.mark.parametrize("backend", ["trio", "asyncio"])
-def test_the_asynchronous_client_scans_and_listens(nodes: Nodes, backend: str) -> None:
-    ports = free_ports(3)
-    nodes.agree(nodes.found(ports, *SWITCHED_ON))
-
     async def use() -> None:
         async with dynacache.connect(addresses(ports)) as client:
+            with pytest.raises(InvalidRequest, match="key events are off"):
+                async with client.subscribe():
+                    pass
+
+    anyio.run(use, backend="trio")
+
+
+@pytest.mark.parametrize("backend", ["trio", "asyncio"])
+def test_the_asynchronous_client_scans_and_listens(servers: list[str], backend: str) -> None:
+    async def use() -> None:
+        async with dynacache.connect(servers) as client:
             keys = {b"a:%d" % number for number in range(100)}
             async with client.subscribe("a:", changes=["set"]) as events:
                 await client.set_many(dict.fromkeys(keys, 1), level="all")
@@ -164,7 +172,7 @@ def test_the_asynchronous_client_scans_and_listens(nodes: Nodes, backend: str) -
                 assert told == keys
             for level in ("one", "quorum"):
                 assert {key async for key in client.scan("a:", level=level, count=7)} == keys
-            team = client.namespace("team")
+            team = client.namespace(backend)
             await team.set("a:other", 1)
             assert [key async for key in team.scan(level="quorum")] == [b"a:other"]
             async with team.subscribe() as events:
@@ -178,16 +186,3 @@ def test_the_asynchronous_client_scans_and_listens(nodes: Nodes, backend: str) -
                 client.scan(level="strong")
 
     anyio.run(use, backend=backend)
-
-
-def test_the_asynchronous_client_hears_that_events_are_off(nodes: Nodes) -> None:
-    ports = free_ports(1)
-    nodes.agree(nodes.found(ports))
-
-    async def use() -> None:
-        async with dynacache.connect(addresses(ports)) as client:
-            with pytest.raises(InvalidRequest, match="key events are off"):
-                async with client.subscribe():
-                    pass
-
-    anyio.run(use, backend="trio")

@@ -9,7 +9,7 @@ import pytest
 import dynacache
 from tests.processes.nodes import HOST, Nodes, free_ports
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 ELSEWHERE = """
 import sys, dynacache

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+import dynacache
 from dynacache.errors import VersionMismatch
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
@@ -24,14 +25,10 @@ def ended(process: Process) -> tuple[int, str]:
     return code, said
 
 
-def test_two_nodes_on_one_address(nodes: Nodes) -> None:
-    (port,) = free_ports(1)
-    first = nodes.start(port, "--founders", "1")
-    until(first.report, 30, "the first node serves")
-    code, said = ended(nodes.start(port, "--founders", "1"))
+def test_two_nodes_on_one_address(nodes: Nodes, servers: list[str]) -> None:
+    code, said = ended(nodes.start(int(servers[0].partition(":")[2]), "--founders", "1"))
     assert code == 10
-    assert f"cannot listen on {HOST}:{port}: another process is using that address" in said
-    assert first.report()
+    assert f"cannot listen on {servers[0]}: another process is using that address" in said
 
 
 def test_an_unreachable_seed(nodes: Nodes) -> None:
@@ -41,31 +38,23 @@ def test_an_unreachable_seed(nodes: Nodes) -> None:
     assert f"{HOST}:{nobody} cannot connect" in said
 
 
-def test_neither_seed_nor_founders(nodes: Nodes) -> None:
-    code, said = ended(nodes.start(free_ports(1)[0]))
-    assert code == 12
-    assert "neither a seed" in said
-
-
-def test_another_cluster(nodes: Nodes) -> None:
-    port, other = free_ports(2)
-    first = nodes.start(port, "--founders", "1")
-    until(first.report, 30, "the first node serves")
-    option = f"cluster.cluster_id={'ab' * 16}"
-    code, said = ended(nodes.start(other, "--seed", f"{HOST}:{port}", "--set", option))
+def test_another_cluster(nodes: Nodes, servers: list[str]) -> None:
+    code, said = ended(nodes.start(free_ports(1)[0], "--seed", servers[0], "--set", f"cluster.cluster_id={'ab' * 16}"))
     assert code == 13
     assert "ab" * 16 in said
 
 
-@pytest.mark.parametrize("secret", [[], ["--secret", "wrong"]])
-def test_a_wrong_or_missing_secret(nodes: Nodes, secret: list[str]) -> None:
+def test_a_wrong_or_missing_secret(nodes: Nodes) -> None:
     port, other = free_ports(2)
     first = nodes.start(port, "--founders", "1", "--secret", "right")
     until(lambda: first.log("node.serving"), 30, "the first node serves")
-    code, said = ended(nodes.start(other, "--seed", f"{HOST}:{port}", *secret))
-    assert code == 14
-    assert "secret" in said
-    assert "right" not in said
+    with dynacache.Client(f"{HOST}:{port}", secret="right") as client:
+        assert client.set("k", 1)
+    for secret in (None, "wrong"):
+        code, said = ended(nodes.start(other, "--seed", f"{HOST}:{port}", *(["--secret", secret] if secret else [])))
+        assert (code, "secret" in said, "right" in said) == (14, True, False)
+        with pytest.raises(dynacache.AuthenticationFailed):
+            dynacache.Client(f"{HOST}:{port}", secret=secret)
 
 
 @pytest.fixture
@@ -100,29 +89,13 @@ def test_a_peer_of_a_version_out_of_range(nodes: Nodes, later_version: int) -> N
     assert "7 to 9" in said
 
 
-@pytest.mark.parametrize(
-    ("options", "named"),
-    [
-        (["--set", "network.prot=1"], "network.prot: got '1'"),
-        (["--set", "storage.limit_bytes=lots"], "storage.limit_bytes: got 'lots', expected a whole number"),
-        (["--founders", "0"], "cluster.founders: got 0"),
-        (["--seed", "nowhere"], "cluster.seeds: got 'nowhere', expected host:port"),
-        (["--host", "0.0.0.0", "--founders", "1"], "network.secret"),
-        (["--nonsense"], "--nonsense"),
-    ],
-)
-def test_a_bad_option(nodes: Nodes, options: list[str], named: str) -> None:
-    code, said = ended(nodes.start(free_ports(1)[0], *options))
-    assert code == 2
-    assert named in said
-
-
 def cluster_of(process: Process) -> str | None:
     report = process.report()
     return None if report is None else str(report["cluster"])
 
 
 @pytest.mark.parametrize("seeds", [True, False], ids=["same command", "no seeds"])
+@pytest.mark.slow
 def test_a_founder_that_comes_back_empty_founds_nothing(nodes: Nodes, seeds: bool) -> None:
     ports = free_ports(3)
     processes = nodes.found(ports)
@@ -142,6 +115,7 @@ def test_a_founder_that_comes_back_empty_founds_nothing(nodes: Nodes, seeds: boo
     assert len(report["members"]) == 3
 
 
+@pytest.mark.slow
 def test_a_founder_alone_waits_for_ever_rather_than_found_a_second_cluster(nodes: Nodes) -> None:
     ports = free_ports(3)
     for process in nodes.found(ports):

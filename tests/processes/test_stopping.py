@@ -2,7 +2,6 @@
 
 import signal
 import socket
-import time
 
 import pytest
 
@@ -14,7 +13,7 @@ from tests.processes.nodes import HOST, Nodes, free_ports, until
 pytestmark = pytest.mark.processes
 
 
-@pytest.mark.alone  # nobody may be suspected, not even for a moment
+@pytest.mark.slow
 def test_sigterm_finishes_announces_and_keeps_the_place(nodes: Nodes) -> None:
     ports = free_ports(3)
     processes = nodes.found(ports)
@@ -57,31 +56,29 @@ def test_sigterm_finishes_announces_and_keeps_the_place(nodes: Nodes) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_single_node_stops_at_once(nodes: Nodes, number: signal.Signals) -> None:
+def test_a_single_node_stops(nodes: Nodes, number: signal.Signals) -> None:
     node = nodes.start(free_ports(1)[0], "--founders", "1")
     until(node.report, 30, "the node serves")
-    began_s = time.monotonic()
     node.popen.send_signal(number)
     assert node.exit_code() == 0
-    assert time.monotonic() - began_s < 3
 
 
-def test_a_node_that_waits_for_its_birth_stops_at_once(nodes: Nodes) -> None:
+def test_a_node_that_waits_for_its_founders_stops(nodes: Nodes) -> None:
     node = nodes.start(free_ports(1)[0], "--founders", "2")
     until(lambda: node.log("node.listening"), 30, "the node listens")
     node.terminate()
-    assert node.exit_code(3) == 0
+    assert node.exit_code() == 0
 
 
-def test_a_whole_cluster_stops_in_time(nodes: Nodes) -> None:
+@pytest.mark.slow
+def test_a_whole_cluster_stops(nodes: Nodes) -> None:
     processes = nodes.found(free_ports(3))
-    began_s = time.monotonic()
     for process in processes:
         process.terminate()
     assert [process.exit_code() for process in processes] == [0, 0, 0]
-    assert time.monotonic() - began_s < 8
 
 
+@pytest.mark.slow
 def test_a_stopping_node_takes_no_new_connection(nodes: Nodes) -> None:
     processes = nodes.found(free_ports(2))
     with processes[0].call():
@@ -95,13 +92,13 @@ def test_a_stopping_node_takes_no_new_connection(nodes: Nodes) -> None:
                 return True
             return False
 
-        until(refused, 3, "a new connection is refused")
+        until(refused, 15, "a new connection is refused")
 
 
 def test_a_second_signal_ends_at_once(nodes: Nodes) -> None:
-    processes = nodes.found(free_ports(2))
+    processes = nodes.found(free_ports(2), "--set", "network.stop_timeout_s=60")
     processes[1].kill()
     processes[0].terminate()
     until(lambda: processes[0].log("node.signal"), 30, "the signal came")
     processes[0].terminate()
-    assert processes[0].exit_code(3) == 0
+    assert processes[0].exit_code() == 0

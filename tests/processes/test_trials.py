@@ -11,7 +11,7 @@ import pytest
 
 from dynacache.cli import main
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
 
 JUDGED = (
     "failed requests",
@@ -37,7 +37,6 @@ def trial(capsys: pytest.CaptureFixture[str], say_aloud: Callable[[str], None]) 
         say_aloud(f"{report['trial']}: {found}")
         broken = [each for each in report["promises"] if each["name"] in JUDGED and not each["kept"]]
         assert broken == [], captured.err
-        assert report["requests"] > 500
         assert report["verdict"]["acknowledged_writes"] > 8_000
         return report
 

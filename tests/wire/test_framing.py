@@ -87,10 +87,10 @@ def test_a_malformed_frame_after_a_good_one() -> None:
 def test_a_large_frame_in_small_reads_costs_linear_time() -> None:
     frame = frame_of_messages([[7, bytes(16 * 1024 * 1024)]])
     reader = FrameReader()
-    started = time.perf_counter()
+    started = time.process_time()
     received = [message for start in range(0, len(frame), 4096) for message in reader.feed(frame[start : start + 4096])]
     # Quadratic copying would move 32 GiB here, which takes many times as long on any machine.
-    assert time.perf_counter() - started < 2
+    assert time.process_time() - started < 2
     assert len(received[0][1]) == 16 * 1024 * 1024
 
 

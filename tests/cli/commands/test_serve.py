@@ -60,6 +60,8 @@ def test_assignments_that_are_none(text: str):
     ("arguments", "code", "part"),
     [
         (("serve", "--set", "network.prot=1"), 2, "network.prot"),
+        (("serve", "--set", "storage.limit_bytes=lots"), 2, "storage.limit_bytes: got 'lots'"),
+        (("serve", "--seed", "localhost:x"), 2, "cluster.seeds"),
         (("serve", "--founders", "0"), 2, "founders"),
         (("serve", "--host", "0.0.0.0", "--founders", "1"), 2, "secret"),
         (("serve", "--config", "/does/not/exist.toml"), 2, "/does/not/exist.toml"),
