@@ -4,7 +4,7 @@ A node runs one connection's requests on a key in arrival order, so `route` send
 failure, `keep_order` applies two rules:
 
 - A call is not retried if a later write on its key may have been applied, because it would run after that write. The
-  exception is a plain set or delete whose later writes can all be repeated.
+  exception is a plain set or delete whose later writes can all be repeated, with no answered read before them.
 - When a write is retried, the calls after it on its key are sent again behind it, even those that succeeded.
 """
 
@@ -75,6 +75,8 @@ def _drop_overtaken(sequence: Sequence[Call[Any]], retries: set[Call[Any]], now_
         if call.changes and (call.error is None or call.uncertain is not None):
             repeats = call.repeatable and (call in retries or (call.error is None and now_s < call.deadline_s))
             changed, changed_for_good = True, changed_for_good or not repeats
+        elif changed and call.error is None:
+            changed_for_good = True  # a read that was answered: repeated, it could see the write that follows it
 
 
 def _overwrites(call: Call[Any]) -> bool:

@@ -30,7 +30,7 @@ from dynacache.errors import (
     Unconfirmed,
     WrongType,
 )
-from dynacache.wire.messages import DONE, ERROR
+from dynacache.wire.messages import DONE, ERROR, MISS
 
 REQUESTS = Requests(Options(), b"client-1")
 POLICY = RetryPolicy()
@@ -250,3 +250,12 @@ def test_laws_of_a_call_that_only_fails(make: Any, attempts: list[tuple[Any, flo
         assert not call.error.definite, "maybe applied is never reported as not applied"
     if not call.repeatable:
         assert all(error.definite for error in seen[:-1]), "an unknown fate is not repeated"
+
+
+def test_a_write_is_not_retried_if_an_answered_read_would_be_repeated_after_a_later_write() -> None:
+    refused, answered, applied = calls = [plain_set(), read(), plain_set()]
+    for call in calls:
+        call.deadline_s = 5.0
+    refused.error, answered.reply, applied.reply = NotEnoughReplicas("x"), [MISS, 1, 0], [DONE, 2, True]
+    assert settle_all(calls, POLICY, 0.0, random.Random(1))[0] == []
+    assert [type(call.error) for call in calls] == [NotEnoughReplicas, type(None), type(None)]

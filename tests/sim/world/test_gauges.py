@@ -62,6 +62,8 @@ def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> No
         held, _ = packed.write(held, issuer, now_ms << 16, now_ms + 1, packed.RAW, b"", now_ms)
         engine.put(number % 64, b"%d" % number, held)
     engine.collect(now_ms + 2_000, 1_000)
+    assert gauge(machine, machine.node, 0.0, recount=False).tombstone_bytes <= engine.store.tombstone_limit_bytes
+    engine.store.tombstone_limit_bytes = 1_000
     seen = gauge(machine, machine.node, 0.0, recount=False)
     assert engine.statistics().usage.tombstones_bytes > seen.tombstone_limit_bytes
     assert (seen.tombstone_bytes, seen.largest_entry_bytes) == (0, 0)
