@@ -30,7 +30,7 @@ def test_membership_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     shown = capsys.readouterr().out
     assert "6 nodes" in shown
     assert "declared dead by all p50 / p99" in shown
-    assert "probes and answers / rumours alone, at rest" in shown
+    assert "probes and acks / gossip only, at rest" in shown
     assert "datagrams a node for one crash, beyond rest" in shown
     assert "Lifeguard" in shown
 
@@ -52,7 +52,7 @@ def test_capacity_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     shown = capsys.readouterr().out
     assert "measured, per operation" in shown
     assert "one node lost: hints per second" in shown
-    assert "1 TB of distinct data takes" in shown
+    assert "1 TB of distinct data needs" in shown
 
 
 def test_staleness_as_json(capsys: pytest.CaptureFixture[str]) -> None:

@@ -23,8 +23,8 @@ def test_one_line_says_how_fast_time_passes(capsys: pytest.CaptureFixture[str]) 
     assert speed(nodes=3, seeds=1, duration_s=1.0) == 0
     (line,) = capsys.readouterr().out.splitlines()
     assert re.fullmatch(
-        r"speed: 3 nodes at 20 operations per virtual second: [1-9]\d* virtual s per CPU second in fair"
-        r" weather, [1-9]\d* with faults",
+        r"speed: 3 nodes at 20 operations per virtual second: [1-9]\d* virtual s per CPU second without"
+        r" faults, [1-9]\d* with faults",
         line,
     )
 
