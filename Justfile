@@ -1,4 +1,4 @@
-# Recipes for people and for CI. `just check` is everything that CI runs.
+# Recipes for people and for CI. CI runs `just check check-slow`.
 # A `just` installed in a virtual environment (from PyPI as rust-just) uses the Python beside it.
 
 beside := parent_directory(just_executable()) / "python"
@@ -29,28 +29,29 @@ lint:
 types:
     {{python}} -m mypy
 
-# What opens sockets and starts processes, and so waits more than it computes.
+# Tests that open sockets or start processes.
 outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/client/io"
 
-# Run the tests that the arguments name to pytest, one after the other; or all, see below.
+# Run the quick tests, or pass the arguments to pytest.
 test *arguments:
-    {{ if arguments == "" { just_executable() + " all-tests" } else { python + " -m pytest " + arguments } }}
+    {{ if arguments == "" { just_executable() + " tests-marked 'not slow'" } else { python + " -m pytest " + arguments } }}
 
-# First what only computes, a test for each core; then what mostly waits, four at a time; then what has to be alone.
+# Run the slow and service-backed tests.
+test-slow: (tests-marked "slow") acceptance
+
+# One worker per core for tests that compute, then four workers for tests that mostly wait.
 [private]
-all-tests: && acceptance
-    {{python}} -m pytest --numprocesses auto --dist worksteal --ignore tests/acceptance --ignore {{replace(outside, " ", " --ignore ")}}
-    {{python}} -m pytest --numprocesses 4 --dist loadgroup -m "not alone" {{outside}}
-    {{python}} -m pytest -m alone {{outside}}
+tests-marked marks:
+    {{python}} -m pytest -m '{{marks}}' --numprocesses auto --dist worksteal --ignore tests/acceptance --ignore {{replace(outside, " ", " --ignore ")}}
+    {{python}} -m pytest -m '{{marks}}' --numprocesses 4 --dist loadgroup {{outside}}
 
-# Real nodes against Redis, behind gunicorn and uvicorn, and with the previous release. Part of `just test`.
+# Test real nodes against Redis, behind gunicorn and uvicorn, and with the previous release.
 acceptance:
     {{python}} -m pytest --numprocesses 3 --dist loadgroup tests/acceptance
 
-# The simulator: 300 seeds over all cores, then its speed; other arguments go to `python -m sim` (`just sim --seed 17`).
+# Run 300 simulator seeds, or pass the arguments to `python -m sim` (`just sim --seed 17`).
 sim *arguments="run --seeds 300":
     {{python}} -m sim {{arguments}}
-    {{ if arguments == "run --seeds 300" { python + " -m sim speed" } else { "" } }}
 
 # A live cluster with a kill and a restart; arguments go to `dynacache demo`.
 demo *arguments:
@@ -68,12 +69,15 @@ docs:
 fuzz seconds="20":
     {{python}} tests/fuzz/run.py --seconds {{seconds}}
 
-# What keeps no more than one core busy each, at the same time.
 [parallel]
-side-by-side: types docs fuzz
+[private]
+docs-and-fuzz: docs fuzz
 
-# Everything CI runs, cheapest first.
-check: fmt-check lint side-by-side sim test
+# Format, lint, types and the quick tests. Needs only Python.
+check: fmt-check lint types test
+
+# Docs, fuzzing, the simulator, and the slow and service-backed tests.
+check-slow: docs-and-fuzz sim test-slow
 
 # Pin the versions installed here in .ci/constraints.txt: names and versions, no host, hash or path.
 constraints:

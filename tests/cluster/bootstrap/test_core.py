@@ -336,6 +336,7 @@ def surplus(seed: int) -> Network:
 
 
 @pytest.mark.parametrize("build", [exact, surplus])
+@pytest.mark.slow
 def test_at_most_one_cluster_is_born_and_everyone_ends_in_it(build: Callable[[int], Network]) -> None:
     """The network asserts it after every event; here the faults must have come where they hurt."""
     kills = after_choice = complete = 0

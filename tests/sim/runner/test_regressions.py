@@ -25,7 +25,7 @@ SEEDS += (3866, 4161, 4225, 4537, 4578, 4940, 4986, 5223, 5776, 7001, 7078, 7112
 SEEDS += (301, 328, 358, 468, 819, 857, 1139, 1247, 1461, 7310288, 7310400)
 """Seeds that were violated once, or broke a judge, under the draws of their day."""
 RUN_ANYWAY = 300
-"""`just sim`, which `just check` does before it comes to the tests, runs the seeds up to this one."""
+"""`just sim` runs the seeds up to this one."""
 
 
 def kept(path: Path) -> Regression:
@@ -61,6 +61,7 @@ def test_there_are_stored_ones() -> None:
 
 
 @pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed > RUN_ANYWAY])
+@pytest.mark.slow
 def test_seeds_that_were_once_violated_hold(seed: int) -> None:
     assert run(seed).verdict == "held"
 

@@ -33,6 +33,7 @@ by hand, with ``python -m sim speed``."""
 
 
 @pytest.mark.timeout(300)
+@pytest.mark.slow
 def test_twenty_whole_seeds_have_the_same_traces_in_other_processes_in_another_order() -> None:
     code = (
         "import sys\n"
