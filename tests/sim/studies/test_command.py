@@ -31,7 +31,7 @@ def test_membership_as_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     assert "6 nodes" in shown
     assert "declared dead by all p50 / p99" in shown
     assert "probes and acks / gossip only, at rest" in shown
-    assert "datagrams a node for one crash, beyond rest" in shown
+    assert "extra datagrams per node per crash" in shown
     assert "Lifeguard" in shown
 
 
