@@ -80,8 +80,16 @@ class ConfigSections(SphinxDirective):
         return f"{default:_}" if isinstance(default, int) and default >= 100_000 else repr(default).replace("'", '"')
 
 
-WRAPPED = (r"^(?:[~\w.]*\.)?Call\[(.*)\]$", r"^.*Generator\[.*Call\[.*?\]\], .*?list\[.*?\], (.*)\]$")
+WRAPPED = (
+    r"^(?:[~\w.]*\.)?Call\[(.*)\]$",
+    r"^.*Generator\[.*Call\[.*?\]\], .*?list\[.*?\], (.*)\]$",
+    r"^.*Call\[.*Callable\[\[int\], (.*)\]\]$",
+)
 """Internal return types that wrap an operation's result."""
+CONSTRUCTED = ("Client", "RetryPolicy")
+"""Classes that users construct themselves. The constructors of other client classes are internal."""
+RESULTS = ("EventsLost", "Fetched", "KeyEvent", "Receipt", "ScanPage", "Sibling", "Written")
+"""Classes whose signature shows their fields."""
 SHORTER = {
     r"\*\*options: \S*Unpack\[\S*Writing\]": "**options: ttl, tags, level, timeout",
     r"\*\*options: \S*Unpack\[\S*Reading\]": "**options: level, timeout",
@@ -92,6 +100,8 @@ SHORTER = {
 
 def plain_returns(app: Sphinx, what: str, name: str, thing: Any, options: Any, signature: str, returns: str) -> Any:
     """Show an operation's signature as the caller sees it."""
+    if what == "class" and thing.__name__ not in CONSTRUCTED + RESULTS:
+        return "", None
     for wrapped in WRAPPED:
         returns = re.sub(wrapped, r"\1", returns) if returns else returns
     for long, short in SHORTER.items():

@@ -56,6 +56,12 @@ def test_paths_and_links_exist(page: Path) -> None:
     assert [path for path in paths if not path.exists() and "_build" not in path.parts] == []
 
 
+def test_pages_named_in_the_source_exist() -> None:
+    files = [*source_files(), *(ROOT / "sim").rglob("*.py")]
+    named = {page for path in files for page in re.findall(r"\bdocs/[\w/-]+(?:\.md)?", read(path))}
+    assert [page for page in named if not (ROOT / page).exists()] == []
+
+
 @each_page
 def test_options_exist(page: Path) -> None:
     sections = {field.name: field.type for field in attrs.fields(attrs.resolve_types(Config))}

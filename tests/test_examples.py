@@ -28,8 +28,6 @@ PAGES = [
 ]
 LEFT = ["n1", "n2"]
 
-on_real_nodes = pytest.mark.xdist_group("manual")
-
 
 @pytest.fixture(scope="module")
 def addresses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
@@ -60,7 +58,6 @@ def run_console(transcript: str, capsys: pytest.CaptureFixture[str]) -> None:
         assert not expected or capsys.readouterr().out == expected, command
 
 
-@on_real_nodes
 @pytest.mark.processes
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_page(page, addresses, cache, monkeypatch, capsys) -> None:
@@ -81,7 +78,6 @@ def test_a_wrong_result_fails() -> None:
         run_python("if True:\n    1 + 1  # => 3\n", {}, "example")
 
 
-@on_real_nodes
 @pytest.mark.processes
 @pytest.mark.usefixtures("cache")
 @pytest.mark.parametrize("path", PROGRAMS, ids=lambda path: path.stem)

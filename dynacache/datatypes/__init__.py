@@ -10,5 +10,5 @@ operations, with ``arguments`` that are checked by it; ``collections`` carries o
 ``positions`` names the elements of lists.
 
 To add an operation: a function in the module of its type, and a row at the end of the type's part of ``operations``.
-What else wants to know of it is listed in docs/contributing.md, "Where a change goes".
+docs/contributing.md lists the other steps.
 """

@@ -8,7 +8,7 @@ Invariants: reading costs one system call and never fails once it has worked; tr
 time, a twentieth while they are urgent. Where the system does not tell resident memory, a configured limit is refused
 at the start, not ignored.
 
-Why these settings, all measured (docs/memory.md has the figures): one arena, since one thread allocates and memory in a
+Why these settings (see docs/internals/storage.md): one arena, since one thread allocates and memory in a
 second one is never trimmed together with the first. A fixed threshold for mapped memory: by default glibc raises it to
 the largest block ever freed, after which large values fragment the heap and are no longer given back. Trims: a heap
 gives back its top by itself, and nothing below it; after a change of the usual size of values 60 % of the account was

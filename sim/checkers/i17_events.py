@@ -10,7 +10,7 @@ When the last subscriber has closed and a node knows, it has nobody to tell.
 
 Invariant kept by: ``coordinator.key_events``, ``client.watching``.
 
-What the promise leaves out (docs/keys.md): events of one write that was tried again at another coordinator, and of one
+Exempt (docs/guides/inspecting.md): events of one write that was tried again at another coordinator, and of one
 expiry while nodes disagree on who can be reached, are several; what happens to a copy that is being filled is not told.
 
 How the telling is judged: by the set of places in the list of what happened at which the subscriber may stand. An event

@@ -6,7 +6,7 @@ down and returns its place. Leaving the block, or `run`, sends them as one, and 
 Invariant: a block that is left by an exception sends nothing. Whatever keeps the batch from being done is raised, once
 for all; where it is a condition, the error is a `ConditionFailed` that names the places.
 
-What is promised, and of what, stands in docs/atomic.md: keys of one hash tag, one coordinator, one step.
+docs/guides/atomic.md states the guarantees: keys of one hash tag, one coordinator, one step.
 """
 
 import functools

@@ -10,7 +10,7 @@ Why not whatever is free: a heap in which values of all sizes come and go needs 
 and the next writes take it again within a second: two pauses for nothing. So what is resident for nothing once a trim
 has settled is taken as needed: only what is added to it calls for the next trim at once, the rest is tried less and
 less often. What a trim is for is a change of the usual size of values, after which half of a heap may be holes that
-nothing fits in (docs/memory.md).
+nothing fits in (docs/internals/storage.md).
 """
 
 import attrs
