@@ -41,7 +41,7 @@ class Absence:
     def missing(self, partition: int, key: bytes) -> int | None:
         """Return the timestamp of a key's evicted version, 0 if an eviction may have been forgotten, or None if the key
         was deleted or never evicted."""
-        ghost = self._ghost_of(partition, key) if self._ghosts.count else None
+        ghost = self._ghost_of(partition, key)
         if ghost is None:
             return 0 if partition in self._watermarks.highest else None
         return None if ghost[2] & DELETED else ghost[1]

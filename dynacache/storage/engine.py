@@ -58,10 +58,19 @@ class Engine:
     place: tombstones are not reaped in the first two, and anti-entropy visits the third first.
     """
 
-    # The hot methods read these. The operations that the parts serve are in the instance dictionary.
+    # CPython stops caching method lookups on an object with more than 30 dictionary attributes, so all are slots. The
+    # empty ``__dict__`` lets the simulator wrap a method.
     __slots__ = (
-        "__dict__", "_deleted", "_groups", "_next_sample", "_tables", "admission", "hits", "invalidation", "misses",
-        "store",
+        "__dict__", "_deleted", "_ghosts", "_groups", "_listeners", "_next_sample", "_tables", "absence", "add_factor",
+        "admission", "admits", "at_once", "census", "check_trees", "cleanup", "clear", "collect", "dirty",
+        "discard_entries", "discard_older", "discarded", "doubts", "doubts_ghost", "due_count", "ended_until", "epochs",
+        "epochs_dropped", "epochs_risen", "evict", "evict_one", "evict_unlisted", "evictor", "expirer",
+        "has_just_ended", "has_swept", "hits", "inherit_watermark", "invalidation", "items", "keeps_newest",
+        "leaf_digests", "leaf_entries", "make_reserve", "may_evict", "may_have_held_until", "misses",
+        "next_deadline_ms", "partition_count", "recount", "remembers", "remove", "replica", "room", "root", "settings",
+        "snapshot", "stale", "store", "superseded_before", "sweep", "take_changed", "take_ghosts", "take_touched",
+        "take_turnovers", "tombstones", "touch", "tree_level", "usage", "warming", "watermark", "watermark_of",
+        "watermarks", "why_gone", "witness_many",
     )  # fmt: skip
 
     def __init__(self, settings: StorageSettings, partition_count: int, random: Random) -> None:
@@ -75,7 +84,8 @@ class Engine:
         self.cleanup = cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
         self.replica = replica = Replica(store, absence, admission, cleanup)
 
-        self._tables, self._deleted, self._groups = store.tables, store.tombstones.tables, store.groups
+        self._tables, self._deleted = store.tables, store.tombstones.tables
+        self._groups, self._ghosts = store.groups, store.ghosts
         self._listeners: dict[str, Listener] = {}
         self._next_sample = self.hits = self.misses = self.discarded = 0
         self.keeps_newest: Callable[[bytes], bool] | None = None
@@ -85,7 +95,7 @@ class Engine:
         self.epochs, self.watermarks = invalidation.epochs, store.ghosts.watermarks
         self.warming, self.stale, self.dirty = tombstones.warming, tombstones.stale, BitMap()
 
-        # Operations that one part serves alone. Binding them here saves a call each.
+        # Operations that one part serves alone. Binding them here saves a forwarding call.
         self.add_factor, self.may_evict = store.add_factor, store.may_evict
         self.items, self.remove = store.items, store.remove
         self.usage, self.recount = store.usage, store.recount
@@ -94,14 +104,14 @@ class Engine:
         self.take_touched, self.take_turnovers = store.groups.take_reads, store.groups.take_turnovers
         self.touch = store.groups.touch
 
-        self.missing, self.why_gone = absence.missing, absence.why_gone
+        self.why_gone = absence.why_gone
         self.superseded_before, self.may_have_held_until = absence.superseded_before, absence.may_have_held_until
         self.watermark, self.watermark_of = absence.watermark, absence.watermark_of
         self.doubts, self.doubts_ghost = absence.doubts, absence.doubts_ghost
         self.evict, self.inherit_watermark = absence.evict, absence.inherit_watermark
 
         self.epochs_risen, self.epochs_dropped = invalidation.epochs_risen, invalidation.epochs_dropped
-        self.left, self.has_swept = invalidation.left, invalidation.has_swept
+        self.has_swept = invalidation.has_swept
         self.has_just_ended, self.ended_until = invalidation.has_just_ended, invalidation.ended_until
 
         self.make_reserve, self.evict_one = evictor.make_reserve, evictor.evict_one
@@ -153,6 +163,16 @@ class Engine:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""
         record = self._tables[partition].entries.get(key)
         return self._deleted[partition].entries.get(key) if record is None else record
+
+    def missing(self, partition: int, key: bytes) -> int | None:
+        """As ``Absence.missing``. Every miss and every new key asks this."""
+        if self._ghosts.count:
+            return self.absence.missing(partition, key)
+        return 0 if partition in self.watermarks.highest else None
+
+    def left(self, key: bytes, record: bytes) -> bytes | None:
+        """As ``Invalidation.left``."""
+        return self.invalidation.left(key, record) if self.invalidation.active else record
 
     def keys_behind(
         self, partition: int, prefix: bytes, after: bytes, now_ms: int
