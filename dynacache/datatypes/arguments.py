@@ -69,11 +69,11 @@ class Parameter:
 def checked(operation: str, parameters: Sequence[Parameter], arguments: Sequence[Any]) -> list[Any]:
     """Return all arguments of a call, defaults filled in; raise InvalidRequest for the first that is wrong."""
     if len(arguments) > len(parameters):
-        raise InvalidRequest(f"{operation} takes {len(parameters)} arguments at most, got {len(arguments)}")
+        raise InvalidRequest(f"{operation} takes at most {len(parameters)} arguments, got {len(arguments)}")
     values = [parameter.check(parameter.name, value) for parameter, value in zip(parameters, arguments, strict=False)]
     for parameter in parameters[len(values) :]:
         if parameter.default is REQUIRED:
-            raise InvalidRequest(f"{operation} needs the argument {parameter.name}")
+            raise InvalidRequest(f"{operation} requires the argument {parameter.name}")
         values.append(parameter.default)
     return values
 
@@ -91,7 +91,7 @@ def member(name: str, value: Any) -> bytes:
     if type(value) is not bytes:
         raise refusal(name, value, "bytes")
     if len(value) > MEMBER_LIMIT_BYTES:
-        raise InvalidRequest(f"{name} has {len(value)} bytes, at most {MEMBER_LIMIT_BYTES}")
+        raise InvalidRequest(f"{name} has {len(value)} bytes, the limit is {MEMBER_LIMIT_BYTES}")
     return value
 
 
@@ -100,7 +100,7 @@ def payload(name: str, value: Any) -> bytes:
     if type(value) is not bytes:
         raise refusal(name, value, "bytes")
     if len(value) > PAYLOAD_LIMIT_BYTES:
-        raise InvalidRequest(f"{name} has {len(value)} bytes, at most {PAYLOAD_LIMIT_BYTES}")
+        raise InvalidRequest(f"{name} has {len(value)} bytes, the limit is {PAYLOAD_LIMIT_BYTES}")
     return value
 
 
@@ -117,7 +117,7 @@ def groups(*checks: Check) -> Check:
         if type(value) not in (list, tuple):
             raise refusal(name, value, "a list")
         if len(value) > ITEMS_LIMIT * width:
-            raise InvalidRequest(f"{name} has {len(value) // width} entries, at most {ITEMS_LIMIT} a call")
+            raise InvalidRequest(f"{name} has {len(value) // width} entries, the limit is {ITEMS_LIMIT} per call")
         if len(value) % width:
             raise InvalidRequest(f"{name} has {len(value)} elements, expected a multiple of {width}")
         try:
@@ -146,7 +146,7 @@ def flags(allowed: int) -> Check:
 
     def check(name: str, value: Any) -> int:
         if type(value) is not int or value & ~allowed:
-            raise refusal(name, value, f"a sum of bits of {allowed}")
+            raise refusal(name, value, f"flags within the mask {allowed}")
         return value
 
     return check
@@ -170,13 +170,13 @@ def number(name: str, value: Any) -> int | float:
         return value
     if type(value) is float and math.isfinite(value):
         return value
-    raise refusal(name, value, "an integer of 64 signed bits or a finite float")
+    raise refusal(name, value, "a signed 64-bit integer or a finite float")
 
 
 def score(name: str, value: Any) -> float:
     """A float, also infinite, but not NaN; an int becomes one, if it is one that can travel."""
     if type(value) not in (int, float) or value != value:
-        raise refusal(name, value, "a number, and not NaN")
+        raise refusal(name, value, "a number other than NaN")
     if type(value) is int and not -(2**63) <= value < 2**64:
-        raise refusal(name, value, "a float, or an integer that fits 64 bits")
+        raise refusal(name, value, "a float or a 64-bit integer")
     return float(value) + 0.0  # Of the two zeros the positive one.

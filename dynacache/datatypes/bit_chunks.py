@@ -110,7 +110,7 @@ def check_chunk(name: str, payload: Any) -> bytes:
             bits = BitMap()
         if bits and bits.max() < CHUNK_BITS and pack_bits(bits) == payload:
             return payload
-    raise InvalidRequest(f"{name} is no chunk of a bitmap")
+    raise InvalidRequest(f"{name} is not a valid bitmap chunk")
 
 
 def chunks_of(offsets: Iterable[int]) -> list[Any]:
@@ -127,7 +127,7 @@ def combined(how: str, chunk_lists: Sequence[Sequence[Any]]) -> list[Any]:
     """Return the chunk list of bitmaps taken together: by `and`, `or`, `xor`, or by `difference`, which is what the
     first has and none of the others."""
     if how not in _COMBINATIONS:
-        raise InvalidRequest(f"bitmaps are combined by one of {', '.join(_COMBINATIONS)}, got {how!r}")
+        raise InvalidRequest(f"bitmap operation is {how!r}, expected one of {', '.join(_COMBINATIONS)}")
     maps = [dict(zip(chunks[::2], chunks[1::2], strict=True)) for chunks in chunk_lists]
     result: list[Any] = []
     for number in sorted({number for chunks in maps for number in chunks}):

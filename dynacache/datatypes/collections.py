@@ -254,7 +254,7 @@ def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orde
         return collection, Held(key, code, NO_PAGES, orders)
     found = type_code_of(state, seen)
     if found != type_code and (not found or collection.pages.count):
-        raise WrongType(f"the key holds {_SHOWN.get(found, 'a plain value')}, expected {_SHOWN[type_code]} or nothing")
+        raise WrongType(f"the key holds {_SHOWN.get(found, 'a plain value')}, not {_SHOWN[type_code]}")
     types = {version.payload[-1] for version in state.dots.values() if version.kind == COLLECTION}
     return collection, Held(key, code, without_hidden(collection).pages, orders, len(types) > 1)
 
@@ -265,8 +265,8 @@ def _goes_on(state: State, type_code: int) -> bool:
     found = type_code_of(state, kernel.resolve(state.dots, None))
     if found and found != type_code:
         raise WrongType(
-            f"the key holds {_SHOWN.get(found, 'a collection')} whose members this node may have missed,"
-            f" expected {_SHOWN[type_code]} or nothing; delete it first"
+            f"the key holds {_SHOWN.get(found, 'a collection')}, not {_SHOWN[type_code]};"
+            " it is empty on this node but may have members on other replicas, so delete it first"
         )
     return found != 0
 

@@ -91,7 +91,7 @@ def increment(
     state = EMPTY if old is None else decode(old)
     seen = kernel.resolve(state.dots, now_ms)
     if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
-        raise WrongType("increment needs a number or an absent key; the key holds a collection")
+        raise WrongType("cannot increment: the key holds a collection")
     below = _base_number(state, seen, digits=protocol >= 2)
     dot = mint(old, state, None, issuer, time)
     parts = seen.parts
@@ -139,7 +139,7 @@ def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:
     base = state.dots[seen.base]
     number = number_of(base.flags, base.payload, digits)
     if number is None and seen.winner == seen.base:
-        raise WrongType("increment needs a number or an absent key, found another value")
+        raise WrongType("cannot increment: the value is not a number")
     return number
 
 

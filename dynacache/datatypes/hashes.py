@@ -110,7 +110,7 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     held = members.cells(field)
     cells = each_actor_once(held, INCREMENT)
     if cells and _addends([cell.payload for cell in cells]) is None:
-        raise WrongType("increment needs a number or an absent field, found another value")
+        raise WrongType("cannot increment: the field's value is not a number")
     own = own_increments(held, INCREMENT, call.actor)
     own_sum = bounded(sum([_unpack(cell.payload[1:]) for cell in own[:1]], by))
     written = bytes([INCREMENT]) + pack(own_sum)

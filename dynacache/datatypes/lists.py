@@ -77,7 +77,7 @@ def set_value(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     index, value = arguments
     names = members.elements()[_at(members, index)]
     if not names:
-        raise InvalidRequest(f"index is {index}, expected one within the list's length of {len(members)}")
+        raise InvalidRequest(f"index {index} is out of range for a list of length {len(members)}")
     return Outcome(None, [replaced(members, names[0], value)])
 
 

@@ -46,7 +46,7 @@ def inserted(beside: bytes, before: bool, time: int, incarnation: int) -> bytes:
     """Return the position directly before or after another; raise InvalidRequest if that one is as deep as may be."""
     if depth(beside) >= DEPTH_LIMIT:
         raise InvalidRequest(
-            f"no room at this place of the list: {DEPTH_LIMIT} inserts stand beside one another; push, or write it anew"
+            f"too many nested inserts at this list position, the limit is {DEPTH_LIMIT}; push, or rebuild the list"
         )
     return beside[:-1] + _unique(time if before else _SIDE | (_LATEST - time), incarnation) + _place(0) + _END
 

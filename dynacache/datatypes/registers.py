@@ -92,7 +92,7 @@ def check_block(name: str, payload: Any) -> bytes:
         registers = unpack_registers(payload)
         if max(registers) <= _RANK_LIMIT and pack_registers(registers) == payload:
             return payload
-    raise InvalidRequest(f"{name} is no block of a HyperLogLog")
+    raise InvalidRequest(f"{name} is not a valid HyperLogLog block")
 
 
 def union(payloads: Sequence[bytes]) -> bytes:

@@ -84,9 +84,9 @@ def check_flags(name: str, value: Any) -> int:
     """Return the flags of ``add``; raise InvalidRequest for ones that contradict each other."""
     checked: int = flags(ONLY_NEW | _ONLY_CHANGES | COUNT_CHANGED)(name, value)
     if checked & ONLY_NEW and checked & _ONLY_CHANGES:
-        raise InvalidRequest("only_new does not go with only_present, only_higher or only_lower")
+        raise InvalidRequest("only_new cannot be combined with only_present, only_higher or only_lower")
     if checked & ONLY_HIGHER and checked & ONLY_LOWER:
-        raise InvalidRequest("only_higher does not go with only_lower")
+        raise InvalidRequest("only_higher cannot be combined with only_lower")
     return checked
 
 
@@ -261,7 +261,7 @@ def _sum(addends: list[float]) -> float:
 
 def _check_sum(addends: list[float]) -> None:
     if math.inf in addends and -math.inf in addends:
-        raise InvalidRequest("the score would be the sum of opposite infinities, which is no number")
+        raise InvalidRequest("the resulting score would be NaN: the sum of opposite infinities")
 
 
 def _between(ordered: Ordered, minimum: float, maximum: float, exclusive: int) -> tuple[int, int]:

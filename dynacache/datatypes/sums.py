@@ -57,7 +57,7 @@ def bounded(number: Number) -> Number:
     """Return the number; raise InvalidRequest beyond 64 signed bits or a finite float."""
     fits = INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM if isinstance(number, int) else math.isfinite(number)
     if not fits:
-        raise InvalidRequest(f"the counter would reach {number}, beyond 64 signed bits or a finite float")
+        raise InvalidRequest(f"counter overflow: {number} is not a signed 64-bit integer or a finite float")
     return number
 
 
@@ -72,6 +72,6 @@ def check_increment(number: Number) -> None:
     """Raise InvalidRequest for what cannot be added."""
     if type(number) is int:
         if not INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM:
-            raise InvalidRequest(f"increment by {number}, expected an integer of 64 signed bits")
+            raise InvalidRequest(f"increment by {number}, expected a signed 64-bit integer")
     elif type(number) is not float or not math.isfinite(number):
         raise InvalidRequest(f"increment by {number!r}, expected an integer or a finite float")

@@ -20,7 +20,7 @@ __all__ = ["cut", "joined", "length_of"]
 def _sequence(flags: int, payload: bytes, what: str) -> bytes | str:
     """Return the value, which is bytes or text."""
     if flags & COMPRESSED:
-        raise WrongType(f"{what}: the value is stored compressed, so that no node can look into it")
+        raise WrongType(f"{what}: not supported for a compressed value")
     if flags & RAW:
         return payload
     try:
@@ -43,7 +43,7 @@ def joined(flags: int, payload: bytes, more_flags: int, more: bytes, *, is_first
     if isinstance(value, str) and isinstance(added, str):
         text = value + added
         return len(text), msgpack.packb(text)
-    raise WrongType(f"append: got {_kind(added)}, expected {_kind(value)}, which the value is")
+    raise WrongType(f"append: cannot append {_kind(added)} to {_kind(value)}")
 
 
 def length_of(flags: int, payload: bytes) -> int:

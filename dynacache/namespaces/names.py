@@ -65,7 +65,8 @@ def check_name(name: object) -> str:
         if not name or (len(encoded) <= NAME_LIMIT and encoded[0] in _FIRST and _OTHERS.issuperset(encoded)):
             return name
     raise InvalidRequest(
-        f"namespace: got {name!r:.80}, expected 1 to {NAME_LIMIT} of a-z 0-9 . _ - beginning with a letter or a digit"
+        f"namespace: got {name!r:.80}, expected 1 to {NAME_LIMIT} characters from a-z 0-9 . _ -"
+        " beginning with a letter or a digit"
     )
 
 
@@ -97,7 +98,7 @@ def prefix_of(qualified: bytes) -> bytes:
     else:
         is_sound = qualified[2:3] in _ESCAPED
     if not is_sound or qualified[0]:
-        raise InvalidRequest(f"key: got {qualified!r:.80}, expected a namespace's prefix and a key after byte 0")
+        raise InvalidRequest(f"key: got {qualified!r:.80}, expected a namespace prefix and a key after the zero byte")
     return qualified[: 2 + size]
 
 
@@ -118,7 +119,7 @@ def split(qualified: bytes) -> tuple[str, bytes]:
 def _clients(found: bytes) -> bytes:
     """Return a prefix; raises ``InvalidRequest`` for one with a factor in it, which no client makes."""
     if bare(found[2:]) != found[2:]:
-        raise InvalidRequest(f"key: got {found!r:.80}, expected a namespace's prefix without a factor")
+        raise InvalidRequest(f"key: got {found!r:.80}, expected a namespace prefix without a replication factor")
     return found
 
 

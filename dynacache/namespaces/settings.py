@@ -82,9 +82,7 @@ class NamespaceSettings:
     def __attrs_post_init__(self) -> None:
         """Check every field, and derive what requests ask for."""
         if self.mode == "strong":
-            raise InvalidRequest(
-                "mode: got 'strong', which this release does not have; expected causal or last_write_wins"
-            )
+            raise InvalidRequest("mode: 'strong' is not supported in this release, expected causal or last_write_wins")
         _one_of("mode", self.mode, _MODES)
         for level in ("default_read_level", "default_write_level"):
             _one_of(level, getattr(self, level), _LEVELS)
@@ -103,7 +101,7 @@ class NamespaceSettings:
             "replication_factor",
             factor,
             type(factor) is int and 0 <= factor <= FACTOR_LIMIT,
-            f"0, the cluster's, or a number of copies from 1 to {FACTOR_LIMIT}",
+            f"1 to {FACTOR_LIMIT} replicas, or 0 for the cluster's default",
         )
         if self.maximum_ttl_ms and self.default_ttl_ms > self.maximum_ttl_ms:
             raise InvalidRequest(

@@ -227,7 +227,11 @@ class Engine:
 
     def replace(self, partition: int, key: bytes, old: bytes, record: bytes) -> None:
         """As ``put``, for a caller whose ``peek`` has just returned ``old``."""
-        if record[1] == _VALUE == old[1] and not (self.invalidation.active and self.epochs.is_dead(key, record)):
+        if (
+            record[1] == _VALUE
+            and old[1] == _VALUE
+            and not (self.invalidation.active and self.epochs.is_dead(key, record))
+        ):
             self.store.replace(partition, key, old, record, _WRITE, self.admission)
         else:
             self.put(partition, key, record)

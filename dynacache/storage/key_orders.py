@@ -1,17 +1,11 @@
-"""The keys of a partition in sorted order, for scans, made in short steps.
+"""Sorted iteration over a partition's keys, for scans, in bounded steps.
 
-What: ``KeyOrders.behind`` yields the keys with a prefix behind a given one. Those of a small partition are sorted on
-the spot. Of a large one an *order* is kept while somebody scans it: sorted runs of its keys, made one run a call and
-merged as they are read.
+A small partition is sorted on demand. A large one gets an *order* while it is being scanned: sorted runs of its keys,
+built one run per call and merged as they are read. The store adds each new key to the order, so it serves any cursor.
+It may still contain keys that were removed.
 
-Invariants: an order holds every key of its table, as the store tells it of each that arrives; so it serves any cursor,
-whenever and wherever that scan began. It may hold keys that have gone. One call sorts ``RUN_COUNT`` keys at most. At
-most ``ORDERS_LIMIT_COUNT`` orders are kept, none is begun while another is being made, and none makes way while its
-scan waits for it, so scans that ask again within a second, as clients do, cannot keep each other from finishing.
-
-Why not an order of all keys, always: it would cost every insertion a search, for what is asked rarely. The one step
-that grows with the partition is the copy of its references with which an order begins, since a dictionary that changes
-cannot be read in pieces; that takes less than the table takes to grow once.
+Only one order is built at a time, and none is dropped while its scan is waiting for it, so concurrent scans cannot
+starve each other. A permanent sorted index would slow down every insert for the sake of a rare operation.
 """
 
 import heapq

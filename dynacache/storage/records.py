@@ -1,12 +1,4 @@
-"""What the store needs to know of a record, read from its bytes.
-
-What: whether it is a tombstone, when it was deleted, how large its value is, the second at which it goes, when a
-tombstone leaves.
-
-Invariant: nothing here decodes a record with a single version; the layout is that of ``versioning.layout``.
-
-Why apart: the rest of the store treats records as opaque bytes.
-"""
+"""Reads the few fields that storage needs straight from a packed record (see ``versioning.layout``)."""
 
 import struct
 

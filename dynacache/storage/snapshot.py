@@ -1,14 +1,9 @@
-"""A partition as it stood at one moment, read in pages while it changes: the source's side of a transfer.
+"""A partition as it was at one moment, read in pages by the source of a state transfer.
 
-What: ``Snapshot`` keeps the keys of that moment, live ones in the order of their arrival, then tombstones, and the
-ghosts; ``page`` returns the records that are still there, as they are now.
-
-Invariants: everything that was there at the moment and still is, is in exactly one page, and of what was evicted or
-reaped early meanwhile the ghost is, after the last key. A cursor returned once stays good, so that a lost page can be
-asked for again. What came later is not in it: whoever is being filled takes new writes
-itself. A page holds ``limit_bytes`` at most, or a single record.
-
-Why keys and not records: a copy of the records would keep in memory what has been overwritten or evicted since.
+The snapshot keeps the keys and ghosts of that moment and reads each record when its page is requested, so it does not
+keep overwritten values in memory. Every key that is still held appears in exactly one page. Ghosts follow the last key,
+including those of keys evicted meanwhile. New keys are left out, because the receiver gets new writes directly. Cursors
+stay valid, so a lost page can be requested again.
 """
 
 import struct

@@ -1,11 +1,4 @@
-"""What the store tells about itself: one frozen record.
-
-What: counts, bytes by share and outcomes so far, for metrics, the command line and the simulator's gauges.
-
-Invariant: a copy; taking it changes nothing and costs a few additions.
-
-Why a record: metrics, alerts and checkers read the same figures (STYLE 24).
-"""
+"""A snapshot of one engine's counters and memory use, for metrics, the command line and the simulator."""
 
 import attrs
 
@@ -19,7 +12,7 @@ class StorageStatistics:
     """Figures of one engine at one moment."""
 
     entries: int
-    """Live records, expired ones included until they are met."""
+    """Live records, including expired ones that have not been removed yet."""
 
     tombstones: int
     ghosts: int
@@ -38,20 +31,20 @@ class StorageStatistics:
     evicted: int
     expired: int
     invalidated: int
-    """Records that an invalidation has ended, wholly or in part."""
+    """Records that were invalidated, wholly or in part."""
 
     reaped: int
     reaped_early: int
     """Of those reaped, the tombstones that every owner was known to hold before the grace limit."""
 
     witnessed: int
-    """Entries from other replicas that a full node remembered instead of taking."""
+    """Versions from other replicas that were kept only as ghosts."""
 
     refused: int
-    """Writes refused for want of memory or for their size."""
+    """Writes refused for lack of memory or for their size."""
 
     discarded: int
-    """Concurrent values left out for a newer one, in namespaces where the last write wins."""
+    """Concurrent values discarded for a newer one in last-write-wins namespaces."""
 
     forgetful_partitions: int
     """Partitions that have a watermark."""

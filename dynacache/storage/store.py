@@ -257,8 +257,7 @@ class Store:
             self._reschedule(shard, key, due_of(old), due_of(record))
         if key not in self.index.pending:
             self.index.replace(shard, key, old, record)
-        groups = self.groups
-        policy = groups.default if not groups.routed or key[0] else groups.policy_of(shard, key)
+        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(shard, key)
         cells, slot = policy.cells, key_hash(key) & policy.mask
         cells[slot] = policy.steps[cells[slot]]
         if self.on_change is not None:

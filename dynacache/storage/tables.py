@@ -1,19 +1,11 @@
-"""Dictionaries that know their own size, and one of them for every partition.
+"""Dictionaries that track their own size, one per partition.
 
-What: ``Table`` is a plain ``dict`` with three numbers beside it: how many more insertions it takes before it grows,
-how many dead slots it carries, and what it occupies. ``TableSet`` is one table a shard, a shard being a
-partition, and the list of shards that hold anything.
+The garbage collector ignores a dictionary of ``bytes``, and many small dictionaries resize in microseconds where one
+large one would stall. CPython never shrinks a dictionary or reuses a deleted slot, and skips such slots one by one to
+find the first entry. A table therefore rebuilds its dictionary when deleted slots exceed ``HOLES_FREE`` plus an eighth
+of its entries, at about 0.2 microseconds per deletion.
 
-Invariants: ``size_bytes`` is exact at all times. An empty table has no ``room``: its first entry makes it grow. Dead
-slots stay below ``HOLES_FREE`` plus an eighth of the entries (as many as there are entries, after ``remove_many``), so
-that the first entry is found at once and a table that is written and deleted from for ever stays dense; a table in
-which a fifth of the slots are dead does not grow. Order in a table is the order of arrival; ``rotate`` makes an entry
-the latest.
-
-Why: a dictionary of ``bytes`` is invisible to the garbage collector, and many small ones grow and shrink in
-microseconds where one large one stalls. CPython never shrinks a dictionary and never reuses the
-slot of a deleted entry until it is rebuilt, and skips such slots one by one to find the first entry; copying it in
-good time costs some 0.2 microseconds a deletion.
+Entries are in insertion order, which the eviction policies rely on; ``rotate`` moves one to the end.
 """
 
 from collections.abc import Iterable
@@ -39,8 +31,8 @@ _V = TypeVar("_V")
 
 @attrs.define(eq=False, weakref_slot=False)
 class Table(Generic[_V]):
-    """One dictionary. Read ``entries`` directly, and replace values there. Who adds or deletes keys there as well, as
-    ``holdings`` and ``eviction.queues`` do where each call counts, keeps ``room`` and ``holes`` right."""
+    """One dictionary. Read ``entries`` directly, and replace values there. Code that adds or deletes keys directly must
+    update ``room`` (insertions left before a resize) and ``holes`` (deleted slots)."""
 
     entries: dict[bytes, _V] = attrs.field(factory=dict)
     room: int = 0

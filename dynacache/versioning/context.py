@@ -68,20 +68,22 @@ def make_context(record: bytes | None, fingerprint: int, found: bool = True) -> 
 def parse_context(token: bytes, fingerprint: int) -> Context:
     """Read a token back. Raises InvalidContext if it is malformed or was made for a key of another fingerprint."""
     if not isinstance(token, bytes):
-        raise InvalidContext(f"a version is bytes, not {type(token).__name__}")
+        raise InvalidContext(f"invalid version: got {type(token).__name__}, expected bytes")
     if not _PREFIX.size <= len(token) <= CONTEXT_LIMIT_BYTES:
-        raise InvalidContext(f"a version of {len(token)} bytes, expected {_PREFIX.size} to {CONTEXT_LIMIT_BYTES}")
+        raise InvalidContext(
+            f"invalid version: got {len(token)} bytes, expected {_PREFIX.size} to {CONTEXT_LIMIT_BYTES}"
+        )
     kind, made_for = _PREFIX.unpack_from(token)
     if kind not in (_OF_A_MISS, _OF_A_VALUE):
-        raise InvalidContext(f"a version of format {kind}, expected {_OF_A_MISS} or {_OF_A_VALUE}")
+        raise InvalidContext(f"invalid version: got format {kind}, expected {_OF_A_MISS} or {_OF_A_VALUE}")
     if made_for != fingerprint:
         raise InvalidContext("the version was read from another key")
     packed = token[_PREFIX.size :]
     if len(packed) % ENTRY_BYTES:
-        raise InvalidContext(f"a version whose clock has {len(packed)} bytes, not a multiple of {ENTRY_BYTES}")
+        raise InvalidContext(f"invalid version: its clock has {len(packed)} bytes, not a multiple of {ENTRY_BYTES}")
     clock = decode_clock(packed)
     if len(clock) != len(packed) // ENTRY_BYTES or list(clock) != sorted(clock) or 0 in clock.values():
-        raise InvalidContext("a version whose clock is not in canonical order, or counts from 0")
+        raise InvalidContext("invalid version: its clock is not in canonical order or has a zero counter")
     return Context(clock, packed, kind == _OF_A_VALUE)
 
 

@@ -47,12 +47,12 @@ def parse_fill_token(token: object, fingerprint: int) -> FillToken:
     """Read a token back. Raises InvalidContext if it is malformed or was made for a key of another fingerprint."""
     if not isinstance(token, bytes) or not _HEAD.size + _TIME.size <= len(token) <= FILL_TOKEN_LIMIT_BYTES:
         shown = f"{len(token)} bytes" if isinstance(token, bytes) else type(token).__name__
-        raise InvalidContext(f"fill: got {shown}, expected the token of a miss")
+        raise InvalidContext(f"fill: got {shown}, expected a fill token returned by a miss")
     if token[0] != FILL_TOKEN_VERSION:
         raise InvalidContext(f"fill: got a token of format {token[0]}, expected format {FILL_TOKEN_VERSION}")
     head = token[1 : _HEAD.size]
     if head != fingerprint.to_bytes(8, "big"):
-        raise InvalidContext("fill: got the token of a miss of another key")
+        raise InvalidContext("fill: the token was issued for another key")
     end = _HEAD.size + _TIME.size
     (time,) = _TIME.unpack_from(token, _HEAD.size)
     context = parse_context(b"\x01" + head + token[end:], fingerprint)

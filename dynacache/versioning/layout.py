@@ -104,7 +104,7 @@ def fitted(state: State, is_partial: bool = False) -> State:
     if len(state.context) > ENTRY_LIMIT and not is_partial:
         state = pruned(state, active_since(state.context))
     if len(state.context) > ENTRY_LIMIT:
-        raise Overloaded(f"the key's clock would hold {len(state.context)} actors, at most {ENTRY_LIMIT} fit")
+        raise Overloaded(f"the key's version vector needs {len(state.context)} actors, the limit is {ENTRY_LIMIT}")
     return state
 
 

@@ -79,7 +79,7 @@ def frame_of_packed(chunks: Sequence[bytes], count: int) -> bytes:
         if length <= FRAME_LIMIT_BYTES:
             return b"".join((_pack_length(length), header, body))
     if count == 1:
-        raise ValueError(f"a message of {len(chunks[0])} bytes, a frame holds at most {FRAME_LIMIT_BYTES}")
+        raise ValueError(f"message is too large: {len(chunks[0])} bytes, the limit is {FRAME_LIMIT_BYTES}")
     half = count // 2
     return frame_of_packed(chunks[:half], half) + frame_of_packed(chunks[half:], count - half)
 
@@ -100,12 +100,12 @@ def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_
             max_map_len=limit,
         )
     except _MALFORMED as error:
-        raise ProtocolError(f"a frame that is not one msgpack array of messages: {_shortened(error)}") from error
+        raise ProtocolError(f"malformed frame, expected one msgpack array of messages: {_shortened(error)}") from error
     if type(messages) is not list:
-        raise ProtocolError(f"a frame holds an array of messages, got {type(messages).__name__}")
+        raise ProtocolError(f"malformed frame, expected an array of messages, got {type(messages).__name__}")
     for message in messages:
         if type(message) is not list or not message or type(message[0]) is not int:
-            raise ProtocolError("a message is an array that starts with its kind, an integer")
+            raise ProtocolError("malformed message, expected an array that starts with an integer kind")
     return messages
 
 
@@ -143,24 +143,26 @@ class BodyDecoder:
                 self._missing_count = unpacker.read_array_header()
                 self._decoded_bytes = unpacker.tell()
             if self._missing_count > self._limit_count:
-                raise ValueError(f"{self._missing_count} messages, at most {self._limit_count}")
+                raise ValueError(f"{self._missing_count} messages, the limit is {self._limit_count}")
             for message in islice(unpacker, self._missing_count):
                 if type(message) is not list or not message or type(message[0]) is not int:
-                    raise ValueError("a message is an array that starts with its kind, an integer")
+                    raise ValueError("malformed message, expected an array that starts with an integer kind")
                 messages.append(message)
                 self._decoded_bytes = unpacker.tell()
             self._missing_count -= len(messages)
         except msgpack.OutOfData:
             pass
         except _MALFORMED as error:
-            raise ProtocolError(f"a frame that is not one msgpack array of messages: {_shortened(error)}") from error
+            raise ProtocolError(
+                f"malformed frame, expected one msgpack array of messages: {_shortened(error)}"
+            ) from error
         if self._decoded_bytes != self._length if self._missing_count == 0 else not self.missing_bytes:
-            raise ProtocolError("the length of a frame is not that of its messages")
+            raise ProtocolError("the frame's length does not match its messages")
         return messages
 
 
 def _refuse_extension(kind: int, _: bytes) -> NoReturn:
-    raise ValueError(f"extension type {kind} is not used")
+    raise ValueError(f"extension type {kind} is not supported")
 
 
 def _shortened(error: Exception) -> str:

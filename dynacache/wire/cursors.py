@@ -36,6 +36,6 @@ def unpack_cursor(cursor: bytes) -> tuple[int, bytes]:
     if cursor == b"":
         return 0, b""
     if type(cursor) is not bytes or not _HEAD.size <= len(cursor) <= CURSOR_LIMIT_BYTES or cursor[0] != _FORM:
-        raise InvalidRequest(f"cursor: got {cursor!r:.80}, expected one that a scan has returned, or none")
+        raise InvalidRequest(f"cursor: got {cursor!r:.80}, expected a cursor returned by a scan, or none")
     _, partition = _HEAD.unpack_from(cursor)
     return partition, cursor[_HEAD.size :]

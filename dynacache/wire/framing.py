@@ -107,7 +107,7 @@ class FrameReader:
         self._wanted_bytes = wanted_bytes
 
     def _too_large(self, length: int) -> FrameTooLarge:
-        return FrameTooLarge(f"a frame announces {length} bytes, at most {self.limit_bytes} are accepted")
+        return FrameTooLarge(f"frame is too large: {length} bytes, the limit is {self.limit_bytes}")
 
     def _feed_many(self, data: bytes | memoryview, end: int) -> list[Message]:
         messages: list[Message] = []

@@ -88,16 +88,16 @@ class _Transcript:
 
 def _check_proof(given: bytes, expected: bytes) -> None:
     if expected and not given:
-        raise AuthenticationFailed("this end demands the cluster secret, the other end has none")
+        raise AuthenticationFailed("this side requires the cluster secret, and the other side has none")
     if given and not expected:
-        raise AuthenticationFailed("the other end demands the cluster secret, this end has none")
+        raise AuthenticationFailed("the other side requires the cluster secret, and this side has none")
     if not hmac.compare_digest(given, expected):
-        raise AuthenticationFailed("the two ends have different cluster secrets")
+        raise AuthenticationFailed("the two sides have different cluster secrets")
 
 
 def _check_clusters(own: bytes, other: bytes) -> None:
     if own and other and own != other:
-        raise ClusterMismatch(f"this end belongs to cluster {own.hex()}, the other end to cluster {other.hex()}")
+        raise ClusterMismatch(f"this side belongs to cluster {own.hex()}, the other side to cluster {other.hex()}")
 
 
 def _take(message: Message, kind: int, name: str, types: tuple[type, ...]) -> list[Any]:
@@ -106,17 +106,17 @@ def _take(message: Message, kind: int, name: str, types: tuple[type, ...]) -> li
         raise ProtocolError(f"expected {name} ({kind}), got a message of kind {message[0]}")
     fields = list(message[1 : len(types) + 1])
     if len(fields) < len(types) or any(type(field) is not wanted for field, wanted in zip(fields, types, strict=True)):
-        raise ProtocolError(f"a malformed {name}: expected {', '.join(wanted.__name__ for wanted in types)}")
+        raise ProtocolError(f"malformed {name}: expected {', '.join(wanted.__name__ for wanted in types)}")
     return fields
 
 
 def _check_identity(cluster_id: bytes, node_id: NodeId, nonce: bytes) -> None:
     if len(cluster_id) > CLUSTER_ID_LIMIT_BYTES:
-        raise ProtocolError(f"a cluster id of {len(cluster_id)} bytes, at most {CLUSTER_ID_LIMIT_BYTES}")
+        raise ProtocolError(f"cluster id has {len(cluster_id)} bytes, the limit is {CLUSTER_ID_LIMIT_BYTES}")
     if len(node_id) > NODE_ID_LIMIT_CHARACTERS or not node_id.isprintable():
-        raise ProtocolError(f"a node id is at most {NODE_ID_LIMIT_CHARACTERS} printable characters")
+        raise ProtocolError(f"a node id must be at most {NODE_ID_LIMIT_CHARACTERS} printable characters")
     if len(nonce) != NONCE_BYTES:
-        raise ProtocolError(f"a nonce of {len(nonce)} bytes, expected {NONCE_BYTES}")
+        raise ProtocolError(f"nonce has {len(nonce)} bytes, expected {NONCE_BYTES}")
 
 
 @attrs.define(eq=False)
@@ -153,10 +153,10 @@ class Initiator:
         _check_identity(cluster_id, node_id, nonce)
         if not self.version_min <= version <= self.version_max:
             raise VersionMismatch(
-                f"the other end chose protocol version {version}, offered was {self.version_min} to {self.version_max}"
+                f"the other side chose protocol version {version}, expected {self.version_min} to {self.version_max}"
             )
         if nonce == self.nonce:
-            raise ProtocolError("the other end answered with our own nonce")
+            raise ProtocolError("the other side replied with this side's nonce")
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, self.version_min, self.version_max, int(self.role))
         said = _Transcript(*offer, self.cluster_id, self.node_id, self.nonce, cluster_id, node_id, nonce)
@@ -201,22 +201,22 @@ class Acceptor:
 
     def _welcome(self, message: Message) -> Message:
         if message[0] == HELLO and message[1:2] != [MAGIC] and message[1:2] != (MAGIC,):
-            raise ProtocolError(f"a HELLO of another protocol, expected {MAGIC!r}")
+            raise ProtocolError(f"unknown protocol in HELLO, expected {MAGIC!r}")
         types = (str, int, int, int, bytes, str, bytes)
         _, low, high, role, cluster_id, node_id, nonce = _take(message, HELLO, "HELLO", types)
         _check_identity(cluster_id, node_id, nonce)
         if role not in _ROLES:
-            raise ProtocolError(f"an unknown role {role}, expected one of {sorted(_ROLES)}")
+            raise ProtocolError(f"unknown role {role}, expected one of {sorted(_ROLES)}")
         if (role == Role.CLIENT) is not (node_id == ""):
-            raise ProtocolError("a peer names itself in the hello, a client does not")
+            raise ProtocolError("a HELLO must have a node id if it comes from a peer, and none from a client")
         version = min(high, self.version_max)
         if version < max(low, self.version_min):
             raise VersionMismatch(
-                f"this end speaks protocol versions {self.version_min} to {self.version_max}, "
-                f"the other end {low} to {high}"
+                f"this side supports protocol versions {self.version_min} to {self.version_max}, "
+                f"the other side {low} to {high}"
             )
         if nonce == self.nonce:
-            raise ProtocolError("the other end opened with our own nonce")
+            raise ProtocolError("the other side opened with this side's nonce")
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, low, high, role)
         said = _Transcript(*offer, cluster_id, node_id, nonce, self.cluster_id, self.node_id, self.nonce)

@@ -139,7 +139,7 @@ class Birth:
         self.seeds = tuple(seed for seed in dict.fromkeys(self.seeds) if seed != (self.host, self.port))
         if self.founders is None:
             if not self.seeds:
-                self._fail(NoSeedNorFounders("neither a seed other than this node nor a number of founders was given"))
+                self._fail(NoSeedNorFounders("give a seed other than this node, or the number of founders"))
             return
         integer(self.founders, "founders", 1, MAX_FOUNDERS)
         if self.expected_cluster_id is None:
@@ -174,7 +174,7 @@ class Birth:
                 self._listens_until_s = None
                 self._advance()
         if self.outcome is None and self.founders is None and now_s >= self._deadline_s:
-            self._fail(SeedsUnreachable(f"no seed led to a cluster: {self._seed_reasons()}"))
+            self._fail(SeedsUnreachable(f"could not join a cluster through any seed: {self._seed_reasons()}"))
         if isinstance(self.outcome, Failed):
             return []
         if self.outcome is not None:
@@ -328,7 +328,7 @@ class Birth:
                 self._founding.absorb(message)
                 self._advance()
         elif address is not None:
-            self._reasons[address] = "answered, but knows no cluster and founds none"
+            self._reasons[address] = "answered, but is neither in a cluster nor a founder"
             self._advance()
 
     def _advance(self) -> None:
@@ -351,7 +351,7 @@ class Birth:
         if expected is not None and known.record.cluster_id != expected:
             if address is not None:
                 found = known.record.cluster_id.hex()
-                self._fail(ClusterMismatch(f"{_shown(address)} is of cluster {found}, expected {expected.hex()}"))
+                self._fail(ClusterMismatch(f"{_shown(address)} belongs to cluster {found}, expected {expected.hex()}"))
         elif address is not None or self.node_id in known.table.entries:
             # A cluster that calls on us unasked is ours only if we have a place there.
             entry = known.table.entries.get(self.node_id)
@@ -432,14 +432,14 @@ class Birth:
     def _waiting_founder(self, founding: Founding) -> str:
         silent = [_shown(seed) for seed in self.seeds if seed not in self._answered_seeds]
         if silent:
-            return f"waiting for an answer of each seed, still silent: {', '.join(silent)}"
+            return f"waiting for all seeds to answer; no answer from: {', '.join(silent)}"
         unheard = [f"{other.node_id} at {_shown((other.host, other.port))}" for other in founding.unheard]
         if unheard:
-            return f"waiting for an answer of each candidate, still silent: {', '.join(unheard)}"
+            return f"waiting for all founders to answer; no answer from: {', '.join(unheard)}"
         if founding.round is None:
             names = ", ".join(candidate.node_id for candidate in founding.candidates)
-            return f"waiting for founders: {len(founding.candidates)} of {founding.numbers.founders} here ({names})"
-        return f"waiting for signatures of {', '.join(founding.unpromised) or 'the last founders'}"
+            return f"waiting for founders: {len(founding.candidates)} of {founding.numbers.founders} found ({names})"
+        return f"waiting for agreement from {', '.join(founding.unpromised) or 'the last founders'}"
 
 
 def _shown(address: Address) -> str:

@@ -129,11 +129,11 @@ def encode(message: BirthMessage) -> dict[str, object]:
 def decode(wire: object) -> BirthMessage:
     """Return the message for a map; raises ``WireValueError`` naming what is wrong."""
     if not isinstance(wire, dict):
-        raise WireValueError(f"birth message: got {shown(wire)}, expected a map")
+        raise WireValueError(f"bootstrap message: got {shown(wire)}, expected a map")
     kind = wire.get("kind")
     decoder = _DECODERS.get(kind) if isinstance(kind, str) else None
     if decoder is None:
-        raise WireValueError(f"kind of birth message: got {shown(kind)}, expected one of {', '.join(_DECODERS)}")
+        raise WireValueError(f"kind of bootstrap message: got {shown(kind)}, expected one of {', '.join(_DECODERS)}")
     return decoder(wire)
 
 
@@ -166,7 +166,7 @@ def _known(wire: Mapping[object, object]) -> Known:
     table = MemberTable.from_wire(wire.get("table"))
     numbers = (record.cluster_id, record.partition_count, record.replication_factor)
     if numbers != (table.cluster_id, table.partition_count, table.replication_factor):
-        raise WireValueError(f"member table: of cluster {table.cluster_id.hex()}, expected {record.cluster_id.hex()}")
+        raise WireValueError(f"member table: got cluster {table.cluster_id.hex()}, expected {record.cluster_id.hex()}")
     return Known(_node_id(wire), record, table)
 
 
@@ -185,7 +185,7 @@ _DECODERS: dict[str, Callable[[Mapping[object, object]], BirthMessage]] = {
 def _candidates(wire: object, limit: int) -> tuple[Candidate, ...]:
     found = [Candidate.from_wire(item) for item in sequence(wire, "candidates", 1, limit)]
     if len({candidate.node_id for candidate in found}) != len(found):
-        raise WireValueError("candidates: expected different node ids")
+        raise WireValueError("candidates: expected distinct node ids")
     return tuple(found)
 
 

@@ -64,7 +64,7 @@ def outcome_of(record: BirthRecord, table: MemberTable, me: Candidate) -> BirthO
         entry = _returning_entry(me, place)
         return Joined(record, table.with_entry(entry), entry)
     except WireValueError as error:
-        return Failed(StartupError(f"the cluster has no place for {me.node_id}: {error}"))
+        return Failed(StartupError(f"cannot add {me.node_id} to the cluster: {error}"))
 
 
 def _is_own(place: MemberEntry, me: Candidate) -> bool:

@@ -38,7 +38,7 @@ class NodeAcceptor(Acceptor):
             elif message[0] == TABLE and len(message) > 2:
                 self._birth.handle_foreign_table(self.peer_cluster_id, message[2])
             raise ClusterMismatch(
-                f"this end was started as a new cluster, the other end belongs to cluster {self.peer_cluster_id.hex()}"
+                f"this node was started as a new cluster, but its peer belongs to cluster {self.peer_cluster_id.hex()}"
             )
         match message:
             case [_, _, _, _, role, bytes(cluster_id), *_] if role != Role.CLIENT and self._birth.may_rejoin(

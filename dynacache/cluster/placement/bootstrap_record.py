@@ -54,7 +54,7 @@ def incarnations_from_wire(wire: object, name: str) -> Incarnations:
         node_id = text(pair[0], "node id", 1, NODE_ID_LIMIT_CHARACTERS)
         found.append((node_id, integer(pair[1], f"incarnation of {node_id}", 0, U64_MAX)))
     if any(first[0] >= second[0] for first, second in pairwise(found)):
-        raise WireValueError(f"{name}: expected different node ids in their order")
+        raise WireValueError(f"{name}: expected distinct node ids in ascending order")
     return tuple(found)
 
 

@@ -128,7 +128,7 @@ def _changed(table: MemberTable, change: Change) -> MemberEntry:
     is_member = known is not None and known.state is MemberState.NORMAL
     if change.kind is ChangeKind.JOIN:
         if is_member:
-            raise InvalidRequest(f"plan: {change.node_id} is a member already")
+            raise InvalidRequest(f"plan: {change.node_id} is already a member")
         if not 1 <= change.weight <= MAX_WEIGHT:
             raise InvalidRequest(f"plan: weight: got {change.weight}, expected 1 to {MAX_WEIGHT}")
         zone, weight = (change.zone, change.weight) if known is None else (known.zone, known.weight)

@@ -243,11 +243,13 @@ class MemberTable:
 
     def _require_same_cluster(self, other: "MemberTable") -> None:
         if other.cluster_id != self.cluster_id:
-            raise ClusterMismatch(f"member table of cluster {other.cluster_id.hex()}, ours is {self.cluster_id.hex()}")
+            raise ClusterMismatch(
+                f"member table is of cluster {other.cluster_id.hex()}, expected {self.cluster_id.hex()}"
+            )
         mine = (self.partition_count, self.replication_factor)
         theirs = (other.partition_count, other.replication_factor)
         if mine != theirs:
-            raise ClusterMismatch(f"member table with (partitions, copies) {theirs}, ours has {mine}")
+            raise ClusterMismatch(f"member table has (partitions, replicas) {theirs}, expected {mine}")
 
     def to_wire(self) -> list[object]:
         """Return the table as nested lists that msgpack can carry; equal tables give equal lists."""
@@ -268,7 +270,7 @@ class MemberTable:
         for item in sequence(fields[3], "members", 0, MAX_MEMBERS):
             entry = MemberEntry.from_wire(item)
             if entry.node_id in entries:
-                raise WireValueError(f"members: {entry.node_id} is there twice")
+                raise WireValueError(f"members: {entry.node_id} is listed twice")
             entries[entry.node_id] = entry
         factors = _factors(fields[4], replication_factor, fields[1]) if len(fields) > 4 else ()
         return cls(cluster_id, fields[1], replication_factor, entries, factors)
@@ -277,14 +279,14 @@ class MemberTable:
 def _factors(wire: object, cluster: int, partition_count: int) -> tuple[tuple[int, int], ...]:
     """Return the checked factors of a table."""
     if partition_count > FACTORS_PARTITION_LIMIT:
-        raise WireValueError(f"factors: got {partition_count} partitions, expected {FACTORS_PARTITION_LIMIT} at most")
+        raise WireValueError(f"factors: got {partition_count} partitions, expected at most {FACTORS_PARTITION_LIMIT}")
     factors = []
     for item in sequence(wire, "factors", 1, MAX_REPLICATION_FACTOR):
         factor, born_ms = sequence(item, "factor", 2, 2)
-        factors.append((integer(factor, "factor", 1, MAX_REPLICATION_FACTOR), integer(born_ms, "birth", 0, U64_MAX)))
+        factors.append((integer(factor, "factor", 1, MAX_REPLICATION_FACTOR), integer(born_ms, "created", 0, U64_MAX)))
     numbers = [factor for factor, _ in factors]
     if numbers != sorted(set(numbers)) or cluster in numbers:
-        raise WireValueError(f"factors: got {numbers}, expected different ones ascending, without {cluster}")
+        raise WireValueError(f"factors: got {numbers}, expected distinct ascending values other than {cluster}")
     return tuple(factors)
 
 

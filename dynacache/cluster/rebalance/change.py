@@ -97,7 +97,7 @@ class RingChange:
         """Become an owner. Raises ``InvalidRequest`` for a node that leaves; again for a member changes nothing."""
         state = self._own.state
         if state in (MemberState.LEAVING, MemberState.RETIRING, MemberState.LEFT):
-            raise InvalidRequest(f"join: {self.port.node_id} is {state.name}, expected a node without a place")
+            raise InvalidRequest(f"join: {self.port.node_id} cannot join the ring while it is {state.name}")
         if state is MemberState.OUTSIDE:
             self._wants = MemberState.JOINING
 
@@ -106,9 +106,9 @@ class RingChange:
         state = self._own.state
         if state is MemberState.OUTSIDE:
             self._wants = None
-            raise InvalidRequest(f"leave: {self.port.node_id} has no place to give up; stop it instead")
+            raise InvalidRequest(f"leave: {self.port.node_id} is not in the ring; stop it instead")
         if self._is_last():
-            raise InvalidRequest("leave: this is the last member; what it holds would be lost")
+            raise InvalidRequest("leave: this is the last member; its data would be lost")
         self._wants = MemberState.LEAVING
 
     def request_remove(self, node_id: NodeId) -> None:
@@ -190,15 +190,15 @@ class RingChange:
             return "nothing"
         others = blocking(self.ring.table, own.node_id)
         if others:
-            return "the change of " + ", ".join(f"{each.node_id} ({_shown(each)})" for each in others)
+            return "the ring change of " + ", ".join(f"{each.node_id} ({_shown(each)})" for each in others)
         if self.port.now_s < self._rest_until_s:
-            return "a rest between two changes"  # without its seconds: who watches is told each new sentence
+            return "the pause between ring changes"  # no countdown, because watchers print every new text
         return None
 
     def _why_not_settle(self, own: MemberEntry) -> str | None:
         left = self.copies.warming & self.port.placement.owned_by(own.node_id)
         if left:
-            return f"{len(left)} partitions to be filled"
+            return f"{len(left)} partitions to be transferred"
         return self._why_not_known(own)
 
     def _why_not_known(self, own: MemberEntry) -> str | None:
@@ -206,16 +206,16 @@ class RingChange:
         table = self.ring.table
         others = blocking(table, own.node_id)
         if others:
-            return f"the change of {others[0].node_id} ({_shown(others[0])})"
+            return f"the ring change of {others[0].node_id} ({_shown(others[0])})"
         voting = voters(table)
         if not has_majority(self.confirmations.claims, voting):
             missing = [name for name in voting if name not in self.confirmations.claims]
-            return f"more than half of the members to confirm; not yet: {', '.join(missing)}"
+            return f"a majority of members to confirm; missing: {', '.join(missing)}"
         return None
 
     def _why_not_normal(self, own: MemberEntry) -> str | None:
         left = self.copies.warming & self.port.placement.owned_by(own.node_id)
-        return f"{len(left)} partitions to be filled" if left else self._why_not_old(own)
+        return f"{len(left)} partitions to be transferred" if left else self._why_not_old(own)
 
     def _why_not_old(self, own: MemberEntry) -> str | None:
         """So many of Old must know that the rest of them can form no quorum."""
@@ -223,7 +223,7 @@ class RingChange:
         if enough_know(sets, self.confirmations.confirmed):
             return None
         missing = {name for old in sets for name in old} - self.confirmations.confirmed
-        return f"the owners before to confirm; not yet: {', '.join(sorted(missing))}"
+        return f"the previous owners to confirm; missing: {', '.join(sorted(missing))}"
 
     def _why_not_retire(self, own: MemberEntry) -> str | None:
         """Whoever gains a partition must have filled it; then a majority must know."""
@@ -238,7 +238,9 @@ class RingChange:
             for name in lacking:
                 waiting[name] = waiting.get(name, 0) + 1
         if waiting:
-            return "partitions to be filled: " + ", ".join(f"{name} {count}" for name, count in sorted(waiting.items()))
+            return "partitions to be transferred: " + ", ".join(
+                f"{name} {count}" for name, count in sorted(waiting.items())
+            )
         return self._why_not_known(own)
 
     def _makes_way(self, own: MemberEntry) -> bool:
@@ -292,7 +294,7 @@ class RingChange:
         if own.state in (MemberState.LEFT, MemberState.REMOVED):
             return f"{len(self.departing())} partitions to be handed over"
         if own.removal:
-            return "its own removal by others"
+            return "other members to remove it"
         return self._reason_to_wait(own) or ""
 
     def _serve_fence(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:

@@ -17,7 +17,7 @@ the ring have confirmed just that, and are therefore alive, the one whose remova
 back, by a new place, and decides on the others alone; who is removed so comes back as any member does.
 
 Why the time that this node stood still itself does not count: it heard of nobody then. All may have been suspended
-together, and whoever was removed at waking would drop what may be the last copy of a write (seed 2750).
+together, and whoever was removed at waking would drop what may be the last copy of a write.
 """
 
 from typing import Protocol
@@ -92,12 +92,12 @@ class Removals:
         if entry.removal:
             return
         if entry.state not in IN_RING:
-            raise InvalidRequest(f"remove: {node_id} has no place to lose, it is {entry.state.name}")
+            raise InvalidRequest(f"remove: {node_id} is not in the ring, it is {entry.state.name}")
         liveness = self.ring.liveness(node_id)
         if node_id == self.port.node_id or liveness not in ("dead", "stopped"):
             raise InvalidRequest(f"remove: {node_id} is {liveness}, only a dead or stopped member can be removed")
         if voters(self.ring.table) == [node_id]:
-            raise InvalidRequest(f"remove: {node_id} is the last member with a place, nobody could take over from it")
+            raise InvalidRequest(f"remove: {node_id} is the last member of the ring; no node could take over its data")
         self._condemn(entry, "asked for")
 
     def down_for_s(self, node_id: NodeId) -> float:

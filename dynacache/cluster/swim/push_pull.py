@@ -62,7 +62,7 @@ class TableExchange:
         merged = self.seeds | dict.fromkeys(seeds)
         merged.pop(self._roster.own.address, None)
         if len(merged) > self._config.seeds_limit:
-            raise ValueError(f"{len(merged)} seeds, at most {self._config.seeds_limit} are kept")
+            raise ValueError(f"{len(merged)} seeds, the limit is {self._config.seeds_limit}")
         self.seeds = merged
         self._join_wait_s = self._config.join_retry_s
         self._contact_seeds()

@@ -6,7 +6,7 @@ those that died lately); the members that are down, for reconnecting and forgett
 address. Records only ever grow in the order of `state`.
 
 Members of the ring are never forgotten, whatever their state, since a half of a split that forgot the other would
-never look for it again (memberlist issue 222 and its kin). Other members that are down go after a day.
+never look for it again. Other members that are down go after a day.
 
 Invariants: `put` takes no record that is not larger than the one it replaces; indexes agree with the records; at most
 `members_limit` records.

@@ -1,12 +1,9 @@
-"""Who goes when memory is full.
+"""Eviction: which entries go when memory is full, and what is remembered of them.
 
-What: ``policy`` is the port and what policies have in common, ``recency`` the policy ``lru``, ``queues`` the policies
-``s3fifo`` and ``lfu``, ``drawing`` the policies ``ttl`` and ``random``, ``lines`` the queues they stand on, and
-``groups`` decides whose entry has to make room, moves entries between policies and checks shares.
+``evictor`` removes victims. ``groups`` decides which namespace gives one up, and its ``policy`` picks the entry:
+``queues`` (s3fifo, lfu), ``recency`` (lru) or ``drawing`` (ttl, random), built on the queues in ``lines``. Victims
+depend only on the operations and the random seed. ``ghosts``, ``watermarks`` and ``gone`` remember what was removed.
 
-Invariant: victims depend on the operations and the random numbers alone, never on addresses or on Python's randomised
-hashes; nothing here touches a record.
-
-Why so many parts: a policy for everybody may use the order of the shards and costs 2 bytes an entry; one for a part of
-the keys needs queues of its own.
+A policy that covers the *whole* store can use the tables' insertion order and costs 2 bytes per entry. A policy for one
+namespace needs its own queues of keys.
 """

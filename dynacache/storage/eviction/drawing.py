@@ -1,16 +1,8 @@
-"""The policies ``ttl`` and ``random``: candidates are drawn, and the record or chance decides.
+"""The policies ``ttl`` and ``random``, which sample candidates and ignore use.
 
-What: ``Drawn`` keeps no account of use. For everybody, ``random`` takes any of the first ``RANDOM_SPAN`` entries of a
-shard drawn; ``ttl`` draws the first entries of ``TTL_DRAW_COUNT`` shards for each victim and keeps of all that it met
-the ``TTL_POOL_COUNT`` that expire soonest: the soonest goes, one without an expiry only if all are. For a part of the
-keys candidates are the first of a queue.
-
-Invariants: those of ``policy``. What ``ttl`` has looked at goes to the end of its shard or of the queue, so that
-everything is looked at in time. What was pooled is held against its record when its turn comes.
-
-Why ``ttl`` by drawing and not by the wheel: its buckets hold the keys of everybody and are seconds to days wide. Why a
-pool: an expiry does not change by waiting, so what was looked at for one victim serves for those after it; the victims
-are sooner ones than the soonest of sixteen drawn afresh, for a quarter of the looks.
+``random`` picks one of the first entries of a random shard. ``ttl`` samples the first entries of some shards, keeps
+those that expire soonest in a pool, and moves what it has examined to the end. It cannot use the expiry wheel, whose
+buckets mix all namespaces and may be days wide. For a single namespace, both sample from a queue of its keys.
 """
 
 from bisect import insort_right

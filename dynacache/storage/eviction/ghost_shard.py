@@ -1,15 +1,8 @@
-"""The ghosts of one shard, or of a part of a large one, in the order of their arrival.
+"""The ghosts of one shard, or of one part of a large shard, in two byte arrays.
 
-What: ``GhostShard`` holds a ghost's fingerprint in one array of bytes, ``numbers``, and its time, contribution and
-second in another, ``rows``, at the same place.
-
-Invariants: both have the same number of rows; ``deleted`` and ``earliest_s`` speak of all of them. Two
-different keys with one fingerprint may both have a ghost.
-
-Why in no order: the shard of a victim is any of a thousand, so all that is touched comes from main memory, and beyond
-the limit nearly every write leaves a ghost and looks for another. To append is to touch two places; to search a few
-hundred fingerprints for eight bytes is one call and takes no longer than to halve a sorted column, which would have to
-be kept sorted. ``ghosts`` divides shards that would grow larger.
+``numbers`` has the fingerprints and ``rows`` the other fields, both in arrival order. In a full cache nearly every
+write adds one ghost and looks for another. Appending touches two cache lines, and searching a few hundred fingerprints
+is one call, no slower than a binary search.
 """
 
 import struct

@@ -1,24 +1,14 @@
-"""Ghosts: what this node remembers of entries that it no longer holds.
+"""Ghosts: 30-byte records of entries that this node no longer holds.
 
-What: for each shard (``ghost_shard``) rows of four numbers: the fingerprint of a key, the hybrid time of the version
-that went, its contribution to the repair tree, and the second at which that contribution goes. A ghost is left by an
-eviction, by an entry that a full node witnessed but did not take, and, marked ``DELETED``, by a tombstone that was
-reaped early and by a value that was evicted between its expiry and its second.
+Ghosts let a read tell an eviction from a key that never existed, stop repair from restoring what was evicted, and let a
+late, older version be recognised. They are left by eviction and by versions that a full node declined. Those marked
+``DELETED`` stand for a tombstone that was reaped early, or a value that was evicted after its expiry.
 
-Invariants: a key that is stored has no ghost. A ghost's contribution is in its tree from the moment it is there until
-the moment it is not; ``Ghosts`` takes it out when it drops one. At its second a ghost goes, as the entry would have; if
-the entry would have left a tombstone, the ghost becomes one that is ``DELETED`` and goes with that. A shard holds at
-most ``shard_limit`` ghosts and all together ``limit_bytes``; one more makes its shard drop the quarter whose versions
-are oldest, expired ones first, tombstones last. A ghost that is dropped before its time raises the shard's watermark.
-``gone_keys`` remembers for longer why the key went. What the first ghost of a shard
-takes is counted from the beginning.
+A ghost keeps its entry's contribution in the Merkle tree, and leaves in the second in which the entry would have. When
+a shard is full, it discards the oldest quarter (expired first, ``DELETED`` last) and raises its watermark.
 
-Why: a reader must tell "was never here" from "was thrown out", repair must not pour back what
-memory pressure threw out (section 8), and an old version that arrives late must be recognised after its successor, even
-a delete, has gone. Rows take 28 bytes a ghost where a dictionary of numbers takes over 150. Why shards are paid for
-in advance: an eviction would cost more than it frees while most shards have no ghost yet, so that the first one would
-drag thousands after it. Why large shards have parts, by the first bits of fingerprints: a ghost is searched for among
-all of a part.
+Large shards are split into *parts* by fingerprint, because lookup is a linear search. The fixed cost of every part is
+charged in advance; otherwise early evictions would use more memory than they free.
 """
 
 from collections.abc import Iterable, Iterator

@@ -1,19 +1,8 @@
-"""Why keys went lately: what lets a miss say *expired* or *evicted* after everything else of the entry is gone.
+"""Remembers why keys were removed, so that a miss can say *expired*, *evicted* or *invalidated*.
 
-What: a fixed array of cells; a key has one cell, by the lowest bits of its hash. A cell is a number of four places of
-16 bits: 14 bits of the same hash and the reason. A key that goes takes the first place, those in it move on by one, and
-the fourth is forgotten.
-
-Invariants: whoever is found did go here for that reason, but for one look-up in 4,096 at most (four places of 14 bits).
-Whoever is not found, in a cell with a place left, never went: *never written*. In a full cell it may have gone before
-the others: *never or long ago*, which is all that anybody can know in constant memory.
-
-Why: a plain value that no older version can outlive leaves no tombstone, and most of what a cache holds is that. A
-ghost tells of evictions, but ghosts stand in the repair trees and cost 30 bytes, so there are few, and those that are
-dropped for newer ones go on here, for two bytes. The hash is that of ghosts' fingerprints, since that is all that a
-ghost knows of its key. Four places in one number cost a key that goes one load, one shift and one store. Of half as
-many keys as there are places 4 % are forgotten, of as many 20 %; with a slot for each hash it would be 21 and 37 %. A
-256th of the limit pays for it: half a million places for 256 MiB.
+It is a fixed array of 64-bit cells, indexed by key hash. A cell holds its four latest keys, each as 14 hash bits and a
+reason, so at most one lookup in 4,096 is a false match. A key that is missing from a cell with a free place was never
+written; if the cell is full, it may have been removed long ago. The array takes 1/256 of the memory limit.
 """
 
 from array import array

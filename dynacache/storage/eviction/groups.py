@@ -1,18 +1,11 @@
-"""Whose entry makes room: groups of keys, each with a policy, some with a share of the memory.
+"""Eviction groups: which namespace gives up an entry when room is needed.
 
-What: every key belongs to a group: one for all keys that have no settings of their own, and one for each qualified
-prefix (a namespace, ``00 length name``) that has. When room is needed, the group that is most above its fair part
-gives it, and the policy of that group says who goes. A group with a ``memory_share`` never takes more than that part
-of the bytes of entries: it evicts within itself (``over_share``).
+Each namespace with its own policy or ``memory_share`` is a group, identified by its key prefix. All other keys form the
+default group. The group that is furthest above its fair share gives the victim, so policies never need to be compared.
+A group with a ``memory_share`` evicts its own entries rather than exceed it.
 
-Invariants: ``count`` and ``entry_bytes`` of all policies add up to those of the store. A key is counted by exactly one
-policy: that of ``policy_of``. While settings change, shards below ``_moved`` are in order for the new ones and the
-others for the old; ``tend`` moves a shard at a time, so that a change takes effect without a pause and a policy begins
-with what it is given. A second change waits for the first.
-
-Why by prefix: only keys whose first byte is 0 can belong to a group of their own, so that everybody else pays one truth
-test. Why fair parts: a policy sees only its own entries; comparing how much each group has beyond its part needs no
-common measure of worth.
+Every key is counted by exactly one policy (``policy_of``). After a change of settings, ``tend`` moves entries to their
+new policies one shard at a time. A second change waits for the first.
 """
 
 from collections import deque
@@ -21,6 +14,7 @@ from random import Random
 
 import attrs
 
+from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.errors import InvalidOption
 from dynacache.namespaces.settings import GROUPS_LIMIT
 from dynacache.storage.eviction.drawing import Drawn
@@ -81,7 +75,7 @@ def make_policy(name: str, live: TableSet, random: Random, limit_bytes: int, who
         return Drawn(1, 1, live, random, name == "ttl", whole)
     if name == "noeviction":
         return NoEviction(1, 1)
-    raise InvalidOption(f"eviction: got {name!r}, expected the name of a policy")
+    raise InvalidOption(f"eviction: got {name!r}, expected one of {', '.join(EVICTION_POLICIES)}")
 
 
 @attrs.define(eq=False)
@@ -119,7 +113,7 @@ class Groups:
         return (self._now if before is None or shard < self._moved else before).of(key)
 
     def change(self, policy_name: str, groups: Iterable[GroupSettings]) -> None:
-        """Set everybody's policy and the groups with settings of their own, the first ``GROUPS_LIMIT`` by prefix.
+        """Set the default policy and the groups with settings of their own, the first ``GROUPS_LIMIT`` by prefix.
 
         Raises InvalidOption for an unknown policy. What is held moves in calls of ``tend``.
         """

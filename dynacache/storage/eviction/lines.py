@@ -1,17 +1,11 @@
-"""Queues of entries that cost little: one of shard numbers, one of keys.
+"""Compact FIFO queues for the eviction policies.
 
-What: ``ShardLine`` is a queue of 2-byte shard numbers. The entry meant by a number is the first of that shard's
-dictionary, which keeps the order of arrival, so the queue orders all entries without a pointer to any. ``KeyLine``
-holds the keys themselves, with shard and size.
+``ShardLine`` holds 2-byte shard numbers. A number stands for the first entry of that shard's table, which is in
+insertion order, so the queue orders all entries without referring to any. ``KeyLine`` holds keys with their shard and
+size. In both, removed entries are skipped and later swept out; a stale key could keep a megabyte of the heap alive.
 
-Invariants: ``size_bytes`` is what the blocks occupy, ``count`` the numbers or keys that have not been taken. In a
-``ShardLine`` a removed entry is marked by ``removed`` and its shard's next number skipped; more than an eighth of such
-numbers (half, where entries go in masses) are swept out, a block at a time. Who takes a key from a ``KeyLine`` looks
-whether it is there; keys of entries that are gone are swept out where they are noted (``note_gone``). One that stayed
-would keep alive, besides itself, the whole arena of the allocator in which it lies, a megabyte.
-
-Why blocks: a list that loses its head moves all the rest, and one block swept at a time is no pause. Full blocks of
-keys are tuples, which the garbage collector stops visiting.
+Both are lists of blocks, so neither popping nor sweeping causes a pause. Full blocks of keys are tuples, which the
+garbage collector stops visiting.
 """
 
 from array import array

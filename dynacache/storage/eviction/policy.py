@@ -1,16 +1,12 @@
-"""The port of the eviction policies, and what they share: cells, counts and the policy that evicts nothing.
+"""The interface of eviction policies, their common base, and ``noeviction``.
 
-What: a policy keeps a byte, a *cell*, for every slot of an array; an entry's slot is a hash of its key. Reading an
-entry is ``cells[slot] = steps[cells[slot]]``: one table of 256 bytes says what a use makes of a cell, so that the hot
-path is the same line for every policy. The rest is told by calls: inserted, removed, and who goes.
+A policy keeps an array of one-byte *cells*, indexed by key hash. Every use of an entry is ``cells[slot] =
+steps[cells[slot]]``, where ``steps`` is the policy's 256-byte table, so the hot path is the same for all policies. A
+policy never picks the key that is being written.
 
-Invariants: a policy names only entries that are there and never the key that is being written. ``count`` and
-``entry_bytes`` are those of its entries; ``size_bytes`` is what its own data occupy.
-
-Why a hash and no exact place: anything exact is a dictionary of its own, 50 bytes an entry and more. Two keys in one
-slot share its cell, which costs LRU up to two points of its hit ratio with few cells an entry and half a one with many,
-so the array is generous while it is small (``LEAST_CELLS``) and has four to eight
-cells an entry beyond. It doubles by copying itself: both halves of a slot begin with what the slot knew.
+Exact per-key state would cost 50 bytes or more per entry. Keys that share a cell cost LRU up to two points of hit ratio
+with few cells per entry and half a point with many, so the array has four to eight cells per entry, and more while it
+is small. It doubles by copying itself.
 """
 
 import sys

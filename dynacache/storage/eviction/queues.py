@@ -1,21 +1,15 @@
-"""The policies ``s3fifo`` and ``lfu``: newcomers prove themselves in a small queue before they may stay.
+"""The policies ``s3fifo`` and ``lfu``: S3-FIFO (Yang et al., SOSP 2023), measured in bytes.
 
-What: S3-FIFO (Yang et al., SOSP 2023) in bytes. A new entry goes to the end of the *small* queue; what leaves its
-front stays if it was used in the meantime and moves to the *main* queue, else it is the victim. What leaves the front
-of the main queue goes to its end again with one use less on its account, and is the victim when it has none. A key that
-returns while its ghost is there goes to the main queue at once. A cell holds the uses, up to a cap, and whether the
-entry is in the small queue. ``lfu`` is the same machine set for stable frequencies: 1 % of the bytes for newcomers
-instead of 10 %, and uses counted to 15 instead of 3.
+A new entry joins the *small* queue. At its front, an entry that was used moves to the *main* queue, and any other is
+evicted. At the front of the main queue, an entry is requeued with one use fewer, or evicted if it has none. A key that
+returns while its ghost exists goes straight to the main queue. A cell holds the use count and the ``SMALL`` bit. If
+keys that share a cell make the queues run dry, table order decides.
 
-Invariants: those of ``policy``. Every entry has one place, in the small or in the main queue, or was just named;
-where two keys in one slot have confused that, the queues run dry before the entries do, and the order of the shards
-decides. No victim takes more than ``LOOKS_COUNT`` looks.
+Until the store is full for the first time, and whenever the small queue overflows, entries enter the main queue without
+a use. A loop longer than the cache then keeps its first part instead of nothing.
 
-Why one machine: measured on the recorded traces, plain LFU with aging is nowhere better by more than a point; where
-frequencies never change, a smaller small queue is what counts. Why nobody needs to prove anything before the store was
-full for the first time, nor while the small queue overflows because nothing is evicted: there is room for everybody,
-and a loop longer than the cache keeps its first part instead of nothing. The ghosts are those that repair keeps: one
-memory for both uses.
+``lfu`` is the same algorithm with a 1 % small queue instead of 10 %, and up to 15 uses instead of 3. On the recorded
+traces, plain LFU with aging was never more than a point better.
 """
 
 from collections.abc import Sequence

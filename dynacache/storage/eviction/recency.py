@@ -1,19 +1,11 @@
-"""The policy ``lru``: the entry unused for longest goes.
+"""The policy ``lru``, approximated: an exact list would cost about 100 bytes per entry.
 
-What: a cell holds the 8-bit tick of the last use; a tick is a sixty-fourth of the entries inserted. ``SampledLru`` is
-for everybody: for a victim it draws ``DRAW_COUNT`` shards at random, adds their first entries to a pool of the
-``POOL_COUNT`` oldest seen so far, and takes the oldest of the pool that has not been used since; first entries that
-turn out younger than three quarters of its age go to the end of their shard, as in CLOCK. ``BucketLru`` is for a part
-of the keys: a queue for each tick, where an entry that was used since it was queued moves to the queue of that use.
+A cell holds the 8-bit *tick* of the last use. The tick advances each time a sixty-fourth of the entry count has been
+inserted. It wraps after four times the cache's size, when an unused entry has long been evicted if memory was short.
 
-Invariants: those of ``policy``. An entry of a ``BucketLru`` is in one bucket, or was just named.
-
-Why: exact LRU needs a doubly linked list, about 100 bytes an entry in Python, or moves within the dictionary, which
-doubles it under reads. Ticks count insertions, not time, since only insertions make room necessary. They wrap after
-256: an entry unused for so long, four times what the cache holds, has gone long ago if there was any pressure, and if
-there was none it is taken for young once. First entries of shards serve for a million entries in full shards, where
-they are nearly the oldest of all, and for two hundred spread over a thousand shards, where drawing a shard is drawing
-an entry. For a few keys among many others they do not serve; hence the buckets, 15 bytes an entry.
+``SampledLru`` covers the whole store. It samples the first entries of random shards, keeps the oldest in a pool, and
+moves recently used ones to the end of their shard, as CLOCK does. Sampling would miss a small namespace, so
+``BucketLru`` keeps a queue of its keys for each tick, at 15 bytes per entry.
 """
 
 from bisect import bisect_left

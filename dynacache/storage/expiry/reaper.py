@@ -1,16 +1,11 @@
-"""When tombstones go: early once every owner is known to hold them, else at the grace limit.
+"""Decides when tombstones are reaped.
 
-What: for every shard the reaper keeps the earliest second at which a tombstone leaves by the clock and the earliest
-instant at which one is worth looking at. ``sweep`` walks the shards that are due, a bounded number of tombstones at a
-time; ``examine`` sorts those of one shard into what stays, what leaves, and what may be reaped early.
+A tombstone is reaped at ``deleted_s + grace_s``, the same second on every replica. It may go earlier once it is older
+than ``grace_min_ms`` and every owner is confirmed to hold it. Nothing is reaped in a *held* (warming or stale)
+partition.
 
-Invariants: a tombstone leaves at ``deleted_s + grace_s``, the same second on every replica, and not while its partition
-is held (warming or stale). Early goes only what is older than ``grace_min_ms`` and confirmed, and never of a held
-partition. Sweeps start at most every ``interval_ms``; what is held or not confirmed is looked at again after
-``retry_ms``.
-
-Why a sweep and not the wheel: tombstones are few and live for long, so that half a minute more is nothing, while a
-place in the wheel would cost each as much again as its dictionary slot.
+The reaper keeps two times per shard and scans the shards that are due. Tombstones are long-lived, so a short delay does
+not matter, while an entry in the expiry wheel would cost each as much as its dictionary slot.
 """
 
 from array import array

@@ -1,23 +1,14 @@
-"""The wheel: which entries end when.
+"""A hierarchical timing wheel of the keys that have a TTL.
 
-What: buckets of one second for what is due within the next hour, and behind them wider and wider ones (``_LEVELS``).
-``take`` hands out what is due; ``divide`` moves the keys of a wide bucket that has come near into narrower ones. Both
-do a bounded number at a time. A bucket is a list of small dictionaries from key to shard.
+Keys due within about an hour are in one-second buckets, later ones in wider buckets (``_LEVELS``). ``take`` returns
+keys that are due, and ``divide`` moves keys from a wide bucket into narrower ones well before it is due. Both do a
+bounded amount of work. Adding and removing are O(1), and a key is moved at most three times.
 
-Invariants: every live record with an expiry is in exactly one bucket, no other key is in any, and the key object is
-the one in the store's dictionary. That bucket is the one of its second (``records.due_of``) at one of the levels, so
-where a key is follows from its second but for four places to look at. A wide bucket is divided long before its first
-second, even if that takes thousands of slices; of what is in one that has begun all the same, since the process slept
-or its clock jumped, ``due_count`` tells and ``divide`` does the ``late`` ones first. Nothing rests on when a key was
-added, so a clock may go back. Readers never rely on the wheel: they check the record, to the millisecond.
+Every live record with a TTL is in exactly one bucket, which follows from its due second (``records.due_of``), so the
+clock may jump in either direction. Reads never rely on the wheel: they check the record to the millisecond.
 
-Why buckets: adding and removing are O(1), where a heap costs log n and cannot remove. Why wide ones: seconds alone
-would be as many as there are in the longest life; so it is some 8,000 buckets and 120 for each year of lives, and an
-entry is moved up to three times. Its second is read from its record then, as an entry of the wheel has no room for it.
-Why dictionaries, and removal at once: a list of keys, or a log that is validated later, would keep the keys of every
-overwritten or evicted entry until its hour comes, which in a cache under pressure is most of them, and lists of a
-million keys are seen by the garbage collector where dictionaries of bytes and numbers are not. Chunks are filled to
-the point where a dictionary would grow, so an entry costs 27 to 34 bytes, and no insertion ever rebuilds a large one.
+A bucket is a list of small dictionaries from key to shard. Unlike lists, they allow removal and are ignored by the
+garbage collector. Each is filled to the point where it would resize, so an entry costs 27 to 34 bytes.
 """
 
 import sys

@@ -1,17 +1,9 @@
-"""What things cost in memory, by arithmetic on lengths.
+"""Computes the memory that CPython uses for ``bytes`` objects and dictionaries from their lengths.
 
-What: the bytes that CPython's allocators really hand out for a ``bytes`` object and for a dictionary, the shares into
-which the store divides its limit (``Usage``), and ``recount``, which finds the same figures the slow way.
-
-Invariant: for every object the store keeps, the figure added when it comes equals the figure taken away when it goes,
-and equals what ``sys.getsizeof`` says of it, rounded up as the allocator does. Checkers compare ``Usage`` with a
-recount.
-
-Why arithmetic: ``getsizeof`` and a call into the allocator cost more than the rest of a write. Small objects (up to
-512 bytes) come from pools in steps of 16 bytes; larger ones from ``malloc``, 8 bytes of its own and steps of 16. A
-dictionary has 2**k index slots and room for two thirds as many entries of 24 bytes; when that room is used up it
-grows to the next power of two above three times its live entries. The constants are measured once, at import, so that
-another interpreter version shifts them and not the code. A test compares the sum with resident memory.
+Calling ``sys.getsizeof`` would cost more than the rest of a write. Objects up to 512 bytes come from pools in steps of
+16 bytes, and larger ones from ``malloc``, which adds 8. A dictionary has 2**k index slots and room for two thirds as
+many 24-byte entries; when full, it grows to the next power of two above three times its live entries. Header sizes are
+measured at import, so they follow the interpreter version.
 """
 
 import sys
@@ -44,7 +36,6 @@ _SMALL = _POOL_LIMIT - _BYTES_HEADER
 _SMALL_SURPLUS = _BYTES_HEADER + _STEP - 1
 _LARGE_SURPLUS = _SMALL_SURPLUS + _MALLOC_HEADER
 
-_EMPTY_DICTIONARY_BYTES = sys.getsizeof({})
 _SLOT_BYTES = 24
 _LEAST_LOG = 3
 _MOST_LOG = 40
@@ -119,7 +110,7 @@ class Usage:
     """Bytes by share. Their sum is what the limit bounds."""
 
     base_bytes: int
-    """What is there before the first entry: empty dictionaries, the ticks of the eviction policy."""
+    """Memory used by an empty store: dictionaries and the eviction policy's cells."""
 
     entries_bytes: int
     """Keys and records of live entries, and their dictionaries."""
@@ -131,10 +122,10 @@ class Usage:
     """The wheel. The keys in it are those of the entries."""
 
     ghosts_bytes: int
-    """The memory of what was evicted."""
+    """Ghosts."""
 
     trees_bytes: int
-    """The leaves of the repair trees."""
+    """The leaves of the Merkle trees."""
 
     @property
     def total_bytes(self) -> int:

@@ -89,7 +89,7 @@ class Admission:
         largest = self._store.settings.largest_value_bytes
         if len(record) > largest and value_bytes(record) > largest:
             self.refused += 1
-            raise InvalidRequest(f"the value has {value_bytes(record)} bytes, at most {largest} are accepted")
+            raise InvalidRequest(f"value is too large: {value_bytes(record)} bytes, the limit is {largest}")
 
     def _keep_share(self, shard: int, key: bytes, growth: int) -> None:
         """Evict within a key's group until ``growth`` more bytes fit in its share."""
@@ -100,8 +100,8 @@ class Admission:
             if above(shard, key, growth - others, limit) or not self._evictor.evict(key, 0, 1, within=policy):
                 self.refused += 1
                 raise OutOfMemory(
-                    f"{growth} more bytes needed, {policy.entry_bytes} in use: the namespace would take more than its"
-                    " memory_share, and nothing of its own may be evicted for it, or not enough"
+                    f"the write would exceed the namespace's memory_share: {growth} more bytes needed,"
+                    f" {policy.entry_bytes} in use, and not enough of its entries can be evicted"
                 )
 
     def _make_room(self, growth: int, spared: bytes, writer: EvictionPolicy) -> None:
@@ -121,8 +121,8 @@ class Admission:
             if budget.used_bytes <= goal:
                 return
         self.refused += 1
-        in_use = f"{budget.used_bytes} of {limit} in use" + (f" and {kept} kept for deletes" if kept else "")
-        raise OutOfMemory(f"{growth} more bytes needed, {in_use}, nothing to evict for it")
+        in_use = f"{budget.used_bytes} of {limit} in use" + (f" and {kept} reserved for deletes" if kept else "")
+        raise OutOfMemory(f"out of memory: {growth} more bytes needed, {in_use}, and not enough can be evicted")
 
     def _admit_tombstones(self, shard: int, keys: Sequence[bytes], growth: int) -> None:
         store, budget = self._store, self._budget

@@ -1,15 +1,7 @@
-"""How much each namespace holds, counted as entries come and go.
+"""Counts the live entries and bytes of each namespace.
 
-What: a ``Tenant`` counts the live entries of one namespace and the bytes of their keys and records; ``Census`` finds
-the tenant of a key by the prefix that the key carries (``namespaces.names``).
-
-Invariant: the tenants' counts are those of a recount of the tables. Keys of the default namespace are not looked up:
-their counts are the store's less those of all tenants. At most ``TENANTS_LIMIT`` namespaces have tenants of their own;
-what comes after them is counted together, under ``OTHER``. A tenant that holds nothing gives its place away when it is
-needed, unless somebody has pinned it by giving it a ``group``.
-
-Why by prefix and not by name: the prefix is a slice of the key, and one slice and one dictionary look-up is all that an
-insertion into a namespace pays.
+Namespaces are found by their key prefix (``namespaces.names``). The default namespace is not counted: its figures are
+the store's minus all others. Namespaces beyond ``TENANTS_LIMIT`` are counted together under ``OTHER``.
 """
 
 from typing import Final
@@ -25,12 +17,11 @@ OTHER: Final = b""
 
 @attrs.define(eq=False, weakref_slot=False)
 class Tenant:
-    """The live entries of one namespace. ``group`` is the eviction group it belongs to, 0 the common one."""
+    """The live entries of one namespace."""
 
     prefix: bytes
     entries: int = 0
     size_bytes: int = 0
-    group: int = 0
 
 
 @attrs.define(eq=False)
@@ -72,7 +63,7 @@ class Census:
         if self.other.entries:
             return False
         for prefix, tenant in self.tenants.items():
-            if not tenant.entries and not tenant.group:
+            if not tenant.entries:
                 del self.tenants[prefix]
                 return True
         return False

@@ -1,13 +1,8 @@
-"""Compaction: every record is copied once, so that the gaps between records close.
+"""Active defragmentation: copies each record once, in slices, so that gaps in the heap close.
 
-What: a ``Compaction`` is one pass over some tables, in slices. It puts an equal record in the place of each.
-
-Invariant: nothing changes but addresses: no key, no order, no byte of the account. A slice copies ``SLICE_COUNT``
-records or ``SLICE_BYTES``, whichever comes first.
-
-Why that helps: eviction leaves gaps all over the heap, each as large as one entry, which neither take a larger value
-nor go back to the system. An allocator puts each copy into such a gap, so some pages fill up and the others empty.
-Redis calls it active defragmentation. Keys stay where they are, as wheel and queues hold them too.
+Eviction leaves entry-sized gaps that neither fit a larger value nor return to the operating system. The allocator puts
+each copy into such a gap, so some pages fill up and others empty. Only addresses change. Keys are not copied, because
+the expiry wheel and the eviction queues refer to them too.
 """
 
 import attrs

@@ -1,22 +1,15 @@
-"""The governor: from what the operating system counts to what the store may hold.
+"""Keeps the process's resident memory within ``memory.limit_bytes`` by adjusting the store's limit.
 
-What: ``first_limit`` divides ``memory.limit_bytes`` when a node starts; a ``Governor`` is then told, several times a
-second, how much of the process is resident, and answers with the limit for the store, whether the allocator should
-give back what it holds for nothing, and whether records should be compacted.
+``first_limit`` gives the limit at startup. ``Governor`` then gets several measurements a second. It returns the new
+limit, and whether to trim the allocator or compact the records.
 
-Invariants: the answer lies between the floor and the whole limit. While resident memory grows beyond the aim, it falls
-at once by the growth and half of the excess, from what the store holds and keeps in reserve; by less where it hardly
-grows, and by all of the excess beyond the whole limit. While it stands still above the limit, it falls by half of the
-excess every ``SETTLE_S``. The answer rises only while the store is full: by half of the gap, but no faster than
-``_RISE_SHARE`` a second, while resident memory is a hundredth of the limit or more below the aim, and above that, up to
-the limit, by a four-hundredth every ``SETTLE_S`` without growth, to see whether the heap has found room: what was given
-up for growth must have a way back, as a heap hardly ever shrinks.
+While resident memory grows above the target, the limit drops by the growth plus up to half of the excess, or all of the
+excess once the process limit is passed. Evicted entries free room inside the heap without shrinking it, so subtracting
+the whole excess at every measurement would empty the store. If resident memory stays above the process limit, the limit
+drops by half of the excess every ``SETTLE_S``.
 
-Why growth and not the excess itself: what is evicted does not go back to the system, it becomes room within the heap
-that the next writes fill. A controller that lowers the limit by the whole excess at every look would empty the store
-while it waits for that. A controller that knew only the ratio of resident to counted bytes would
-never let a store refill after half of it was deleted. Why a floor: when what fills the memory is not the store, an
-empty cache helps nobody; an operator must know.
+The limit rises only while the store is full: by half of the gap when memory is clearly below the target, and otherwise
+in small probes. It never drops below a floor, because an empty cache does not help when something else uses the memory.
 """
 
 import attrs
@@ -65,7 +58,7 @@ def first_limit(settings: MemoryConfig, resident_bytes: int) -> int:
         raise InvalidOption(
             f"memory.limit_bytes: got {limit_bytes}, expected at least"
             f" {int(resident_bytes / (settings.aim_share - _LEAST_SHARE / _FIRST_SHARE)) + 16}:"
-            f" the process takes {resident_bytes} before it holds anything"
+            f" the process uses {resident_bytes} bytes without any data"
         )
     return room_bytes
 

@@ -1,16 +1,9 @@
-"""Waste: what is resident for nothing, and when it is worth a pause to give it back.
+"""Decides when to *trim*: to pause while the allocator returns free pages to the operating system.
 
-What: ``Waste`` is told, several times a second, how much more of the process is resident than the store and the
-interpreter account for, and says whether the allocator should give free pages back (a *trim*).
-
-Invariants: while the process is within its limit none is asked for within ``SETTLE_S`` of the last one, nor while no
-more than ``_WASTE_SHARE`` of the store is wasted, and one that does not help makes the next one wait twice as long.
-
-Why not whatever is free: a heap in which values of all sizes come and go needs room between them. A trim gives it back,
-and the next writes take it again within a second: two pauses for nothing. So what is resident for nothing once a trim
-has settled is taken as needed: only what is added to it calls for the next trim at once, the rest is tried less and
-less often. What a trim is for is a change of the usual size of values, after which half of a heap may be holes that
-nothing fits in (docs/internals/storage.md).
+*Waste* is resident memory that neither the store nor the interpreter accounts for. Trimming pays after the typical
+value size has changed, when half of the heap may be gaps. But a heap of mixed sizes needs some gaps, and takes them
+back within a second. So the waste that remains after a trim counts as needed. Only new waste triggers another trim at
+once, and each trim that does not help doubles the wait for the next.
 """
 
 import attrs

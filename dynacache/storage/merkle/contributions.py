@@ -1,16 +1,12 @@
-"""What an entry adds to the repair trees, and by what number a key is remembered when it is gone.
+"""The hashes that Merkle trees and ghosts are made of.
 
-What: ``contribution`` hashes the version set that a record holds to 64 bits; ``fingerprint`` hashes a key to 64 bits of
-which the top ``PREFIX_BITS`` are its place in the tree of its partition.
+A *contribution* is a 62-bit hash of a record's version set, the same on every node. A value that leaves a tombstone
+when it expires has that tombstone's contribution, so its expiry changes no tree. The two low bits are the flags
+``DELETED`` and ``LEAVES_TOMBSTONE``. A *fingerprint* is a 64-bit hash of a key, whose top ``PREFIX_BITS`` give its tree
+position.
 
-Invariants: equal version sets of a key have equal contributions on every node of a cluster; different ones differ but
-by accident (2**-62). A value that leaves a tombstone when it expires contributes what that tombstone contributes, so
-that its expiry changes no tree. Bit 0 is never set: in a ghost it says ``DELETED``. Bit 1 says that the entry leaves,
-or is, the tombstone of an expiry (``LEAVES_TOMBSTONE``), which is all that a ghost must know of it.
-
-Why the key's hash as the seed: it spares joining key and version, a third of the cost; a version's dots are those of
-one key anyway. Murmur3 is not proof against an adversary who may write; ``hash_seed`` is secret only to
-those who cannot read.
+The key's hash serves as the seed, which saves concatenating key and version. Murmur3 does not resist a client that
+deliberately writes collisions.
 """
 
 from collections.abc import Callable

@@ -1,14 +1,10 @@
-"""The entries of some leaves, as replicas exchange them to find which ones differ.
+"""Lists the entries under some leaves, so that replicas can find out which ones differ.
 
-What: ``Listing`` scans records and ghosts and keeps those whose leaf is wanted, as tuples ``Listed``.
+Entries that expire or leave the tree within ``NEAR_MS`` are left out, because the other replica may already have
+removed them. There are two exceptions. A value that leaves a tombstone has the same hash as that tombstone. An overdue
+tombstone exists only on a stale replica, where it will not go by itself.
 
-Invariants: nothing is listed that leaves the tree, or expires for a reader, within ``NEAR_MS``: the other side may have
-dropped it already. A value that leaves a tombstone is listed all the same, since value and tombstone count as equal.
-So is a tombstone whose time is over: of copies that are compared only a stale one still has it, and it does not go by
-itself. Left out, it would be settled as a difference that nobody can mend, and be none once the copy is complete.
-Times are milliseconds; ``expire_ms`` is the instant, a whole second, at which the contribution leaves by itself.
-
-Why a scan: a list of keys by leaf would cost every entry more than its tree does, and leaves that differ are few.
+Listing scans the partition: an index of keys by leaf would cost more than the tree, and few leaves differ.
 """
 
 from collections.abc import Iterable, Mapping

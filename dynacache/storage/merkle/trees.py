@@ -1,21 +1,16 @@
-"""Repair trees: for every shard an array of leaves, each the XOR of what its entries contribute.
+"""Merkle trees, one per shard, after Riak's TicTac trees.
 
-What: ``Trees`` holds leaves, roots and which leaves changed. A tree has ``2**level`` leaves, about ``KEYS_A_LEAF``
-entries each; a key's leaf is given by the top bits of its *prefix*, the ``PREFIX_BITS`` of its hash below those of its
-partition. Folding, XOR of neighbouring leaves, gives the tree of the next lower level, so replicas whose trees differ
-in level compare at the lower.
+A tree is a flat array of ``2**level`` leaves. A leaf is the XOR of the contributions of its records and ghosts, and the
+root is the XOR of all leaves. A key's leaf is given by the top bits of its *prefix*: the ``PREFIX_BITS`` of its hash
+below the partition's bits. *Folding* XORs neighbouring leaves to give the next lower level, so trees of different sizes
+can be compared. There are no inner nodes: a write updates one leaf and appends to a journal, and roots are computed on
+demand.
 
-Invariants: a leaf is the XOR of the contributions of all that is stored or remembered as a ghost, and a root is the XOR
-of its leaves, after every step of the store. ``changed`` names every (shard, prefix) at which a write, a merge or a
-forgotten ghost changed something since it was last taken; what time alone removes, on all replicas in the same second,
-is not named. A shard costs no leaves before its first entry.
+``changed`` names each position altered by a write, a merge or a discarded ghost. Removals that every replica makes in
+the same second are not included.
 
-Why a flat array and no inner nodes: every level is a few XORs of slices away, roots are brought up to date when someone
-asks, and a write costs the same whatever is stored. What changed is appended to a journal for the same reason. A tree
-grows in slices without stopping writes: they go to an empty array of the new size while the entries that were there at
-that instant are added up aside. The sum of both is the new tree; the old array with the folded changes is the old one,
-for whoever compares meanwhile. Hot calls in ``holdings`` do ``toggle`` in line. After TicTac trees
-(Riak).
+A tree grows without stopping writes. They go to an empty array of the new size while the existing entries are added up
+separately in slices, and the XOR of the two arrays is the new tree.
 """
 
 import sys
