@@ -363,7 +363,7 @@ def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
     [
         ([SUBSCRIBE], "prefix: got None"),
         ([SUBSCRIBE, "text"], "prefix: got 'text'"),
-        ([SUBSCRIBE, b"\0\x05te"], "expected a namespace's prefix"),
+        ([SUBSCRIBE, b"\0\x05te"], "expected a namespace prefix"),
         ([SUBSCRIBE, b"", 0], "changes: got 0"),
         ([SUBSCRIBE, b"", 16], "changes: got 16"),
         ([SUBSCRIBE, b"", 15, b"1"], "subscription: got b'1'"),
@@ -385,6 +385,6 @@ def cluster_error(cluster: FakeCluster, message: list[object]) -> tuple[int, str
     known = (
         *("key events are off", "64 clients already subscribe", "prefix: got None", "prefix: got 'text'"),
         *("changes: got 0", "changes: got 16", "expected the number", "wait_ms: got 60000"),
-        *("fields of the wrong number", "expected a namespace's prefix", "subscription: got b'1'"),
+        *("fields of the wrong number", "expected a namespace prefix", "subscription: got b'1'"),
     )
     return reply[2], next((text for text in known if text in reply[3]), reply[3])

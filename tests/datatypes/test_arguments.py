@@ -43,8 +43,8 @@ def test_arguments_that_are_left_out_have_their_defaults() -> None:
 @pytest.mark.parametrize(
     ("arguments", "text"),
     [
-        ([], "set.x needs the argument name"),
-        ([b"a", 1, None, 4], "set.x takes 3 arguments at most, got 4"),
+        ([], "set.x requires the argument name"),
+        ([b"a", 1, None, 4], "set.x takes at most 3 arguments, got 4"),
         (["a"], "name is 'a', expected bytes"),
         ([b"a", 10], "count is 10, expected an integer from 0 to 9"),
         ([b"a", True], "count is True, expected an integer"),
@@ -59,24 +59,24 @@ def test_a_wrong_call_is_told_what_is_wrong(arguments: list[Any], text: str) -> 
 @pytest.mark.parametrize(
     ("check", "value", "text"),
     [
-        (member, bytes(MEMBER_LIMIT_BYTES + 1), "it has 65536 bytes, at most 65535"),
-        (payload, bytes(PAYLOAD_LIMIT_BYTES + 1), "it has 1048577 bytes, at most 1048576"),
+        (member, bytes(MEMBER_LIMIT_BYTES + 1), "it has 65536 bytes, the limit is 65535"),
+        (payload, bytes(PAYLOAD_LIMIT_BYTES + 1), "it has 1048577 bytes, the limit is 1048576"),
         (payload, None, "it is None, expected bytes"),
         (items(member), b"ab", "it is b'ab', expected a list"),
         (items(member), [b"a", 1], "an element of it is 1, expected bytes"),
-        (items(member), [b""] * (ITEMS_LIMIT + 1), "it has 8193 entries, at most 8192 a call"),
+        (items(member), [b""] * (ITEMS_LIMIT + 1), "it has 8193 entries, the limit is 8192 per call"),
         (groups(member, score), [b"a"], "it has 1 elements, expected a multiple of 2"),
         (groups(member, score), [b"a", 1, 2, 3], "an element of it is 2, expected bytes"),
-        (flags(5), 2, "it is 2, expected a sum of bits of 5"),
+        (flags(5), 2, "it is 2, expected flags within the mask 5"),
         (flags(5), -1, "it is -1, expected"),
         (boolean, 2, "it is 2, expected true or false"),
         (boolean, 1.0, "it is 1.0, expected true or false"),
-        (number, 2**63, "expected an integer of 64 signed bits or a finite float"),
+        (number, 2**63, "expected a signed 64-bit integer or a finite float"),
         (number, math.inf, "it is inf, expected"),
-        (score, math.nan, "it is nan, expected a number, and not NaN"),
+        (score, math.nan, "it is nan, expected a number other than NaN"),
         (score, True, "it is True, expected a number"),
-        (score, 2**64, "expected a float, or an integer that fits 64 bits"),
-        (score, -(2**63) - 1, "expected a float, or an integer that fits 64 bits"),
+        (score, 2**64, "expected a float or a 64-bit integer"),
+        (score, -(2**63) - 1, "expected a float or a 64-bit integer"),
     ],
 )
 def test_what_does_not_fit_is_refused(check: Check, value: Any, text: str) -> None:

@@ -58,7 +58,7 @@ def test_the_forms_of_a_payload() -> None:
     ids=repr,
 )
 def test_a_payload_in_another_form_is_refused(payload: Any) -> None:
-    with pytest.raises(InvalidRequest, match="chunks is no chunk of a bitmap"):
+    with pytest.raises(InvalidRequest, match="chunks is not a valid bitmap chunk"):
         check_chunk("chunks", payload)
 
 
@@ -90,7 +90,7 @@ def test_bitmaps_combine_as_sets_do(sets: list[set[int]]) -> None:
 
 
 def test_what_cannot_be_is_refused() -> None:
-    with pytest.raises(InvalidRequest, match="one of and, or, xor, difference, got 'nand'"):
+    with pytest.raises(InvalidRequest, match="'nand', expected one of and, or, xor, difference"):
         combined("nand", [[]])
     with pytest.raises(InvalidRequest, match="offset is -1"):
         chunks_of([-1])

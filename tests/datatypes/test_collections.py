@@ -95,7 +95,7 @@ def test_a_list_of_many_pages_is_as_one_of_a_single_page(monkeypatch: pytest.Mon
 def test_another_type_is_refused_until_the_key_is_empty() -> None:
     node = Node()
     node.call("set.add", [b"a"])
-    with pytest.raises(WrongType, match="holds a set, expected a hash"):
+    with pytest.raises(WrongType, match="holds a set, not a hash"):
         node.call("hash.size")
     node.call("set.remove", [b"a"])
     assert node.call("hash.set", [b"f", 0, b"\x01"]) == 1

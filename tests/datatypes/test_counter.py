@@ -93,7 +93,7 @@ def test_an_increment_of_a_stored_integer_adds_to_it() -> None:
 def test_an_increment_of_anything_else_is_refused(value: object) -> None:
     by = ActorIssuer(1)
     record = put(None, by, value)
-    with pytest.raises(WrongType, match="needs a number"):
+    with pytest.raises(WrongType, match="cannot increment"):
         add(record, by)
 
 
@@ -174,7 +174,7 @@ def test_a_delta_that_is_no_bounded_number_is_refused(delta: int | float) -> Non
 def test_an_increment_beyond_the_bounds_is_refused(first: int | float, second: int | float) -> None:
     by = ActorIssuer(1)
     record = add(None, by, first)
-    with pytest.raises(InvalidRequest, match="would reach"):
+    with pytest.raises(InvalidRequest, match="overflow"):
         add(record, by, second)
     assert number(record) == first
 

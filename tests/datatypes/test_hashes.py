@@ -152,7 +152,7 @@ def test_the_newest_decides_between_a_text_and_concurrent_increments() -> None:
     trio.call(1, "hash.set", [b"f", 0, pack("text")])
     settled = trio.settle()
     assert settled.call("hash.get", [b"f"]) == [0, pack("text")]
-    with pytest.raises(WrongType, match="needs a number"):
+    with pytest.raises(WrongType, match="cannot increment"):
         settled.call("hash.increment", b"f", 1)
 
 
@@ -169,10 +169,10 @@ def test_a_number_beyond_the_bounds_is_refused_and_after_a_merge_clamped() -> No
     trio = Trio()
     for replica in (0, 1):
         assert trio.call(replica, "hash.increment", b"n", 2**63 - 1) == 2**63 - 1
-    with pytest.raises(InvalidRequest, match="would reach 9223372036854775808"):
+    with pytest.raises(InvalidRequest, match="overflow: 9223372036854775808"):
         trio.call(0, "hash.increment", b"n")
     assert number(trio.settle()) == 2**63 - 1
-    with pytest.raises(InvalidRequest, match="would reach"):
+    with pytest.raises(InvalidRequest, match="overflow"):
         trio.call(2, "hash.increment", b"n")
 
 

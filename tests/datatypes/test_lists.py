@@ -185,7 +185,7 @@ def test_a_gap_between_two_deep_neighbours_has_no_room_and_says_so() -> None:
             replica.call("list.insert", beside, value, before)
             beside, before = value, not before
 
-    with pytest.raises(InvalidRequest, match="no room at this place of the list"):
+    with pytest.raises(InvalidRequest, match="too many nested inserts"):
         insert_in_the_innermost_gap()
     assert replica.call("list.length") == 30
 
@@ -193,7 +193,7 @@ def test_a_gap_between_two_deep_neighbours_has_no_room_and_says_so() -> None:
 def test_an_index_beyond_the_list_is_refused_where_it_would_be_written() -> None:
     replica = Replica(1)
     replica.call("list.push_right", [b"a"])
-    with pytest.raises(InvalidRequest, match=r"index is 1, expected one within the list's length of 1"):
+    with pytest.raises(InvalidRequest, match=r"index 1 is out of range for a list of length 1"):
         replica.call("list.set", 1, b"b")
 
 

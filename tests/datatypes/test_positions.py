@@ -56,5 +56,5 @@ def test_the_depth_is_counted_and_limited() -> None:
         assert depth(name) == expected
         if expected < DEPTH_LIMIT:
             name = inserted(name, expected % 2 == 0, expected + 1, 1)
-    with pytest.raises(InvalidRequest, match="no room at this place of the list: 16 inserts"):
+    with pytest.raises(InvalidRequest, match="too many nested inserts at this list position, the limit is 16"):
         inserted(name, True, 99, 1)

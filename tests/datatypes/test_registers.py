@@ -52,7 +52,7 @@ def test_a_union_has_the_highest_of_each_register(several: list[bytes]) -> None:
     ids=repr,
 )
 def test_a_payload_in_another_form_is_refused(payload: Any) -> None:
-    with pytest.raises(InvalidRequest, match="blocks is no block of a HyperLogLog"):
+    with pytest.raises(InvalidRequest, match="blocks is not a valid HyperLogLog block"):
         check_block("blocks", payload)
 
 

@@ -104,7 +104,7 @@ def test_a_draw_has_distinct_members(size: int, count: int) -> None:
 
 def test_too_much_for_one_call_is_refused() -> None:
     replica = Replica(1)
-    with pytest.raises(InvalidRequest, match="members has 8193 entries, at most 8192 a call"):
+    with pytest.raises(InvalidRequest, match="members has 8193 entries, the limit is 8192 per call"):
         replica.call("set.add", [b""] * (ITEMS_LIMIT + 1))
     with pytest.raises(InvalidRequest, match="count is 8193, expected an integer from 0 to 8192"):
         replica.call("set.pop", ITEMS_LIMIT + 1)

@@ -203,7 +203,7 @@ def test_an_add_whose_condition_is_not_met_writes_nothing() -> None:
 
 def test_nan_is_refused_and_so_is_what_would_become_it() -> None:
     replica = Replica(1)
-    with pytest.raises(InvalidRequest, match=r"entries is nan, expected a number, and not NaN"):
+    with pytest.raises(InvalidRequest, match=r"entries is nan, expected a number other than NaN"):
         replica.call("sorted_set.add", [math.nan, b"a"])
     replica.call("sorted_set.add", [INFINITY, b"up", -INFINITY, b"down"])
     assert replica.call("sorted_set.increment", b"up", 5) == INFINITY
@@ -233,7 +233,7 @@ def test_a_sum_beyond_the_largest_float_stays_there() -> None:
 
 @pytest.mark.parametrize("flags", [ONLY_NEW | ONLY_PRESENT, ONLY_NEW | ONLY_HIGHER, ONLY_HIGHER | ONLY_LOWER, 32, -1])
 def test_conditions_that_exclude_each_other_are_refused(flags: int) -> None:
-    with pytest.raises(InvalidRequest, match=f"flags is {flags}, expected|does not go with"):
+    with pytest.raises(InvalidRequest, match=f"flags is {flags}, expected|cannot be combined with"):
         Replica(1).call("sorted_set.add", [1, b"a"], flags)
 
 

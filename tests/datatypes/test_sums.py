@@ -39,10 +39,10 @@ def test_a_reader_gets_the_nearest_bound_and_a_writer_an_error() -> None:
     assert total([INTEGER_MAXIMUM, 1]) == INTEGER_MAXIMUM
     assert total([INTEGER_MINIMUM, -1]) == INTEGER_MINIMUM
     for numbers_beyond in ([INTEGER_MAXIMUM, 1], [INTEGER_MINIMUM, -1]):
-        with pytest.raises(InvalidRequest, match="would reach"):
+        with pytest.raises(InvalidRequest, match="overflow"):
             bounded_total(numbers_beyond)
     assert bounded_total([INTEGER_MAXIMUM, 1, -1]) == INTEGER_MAXIMUM
-    with pytest.raises(InvalidRequest, match="would reach inf"):
+    with pytest.raises(InvalidRequest, match="overflow: inf"):
         bounded(float("inf"))
 
 

@@ -264,7 +264,7 @@ def test_a_sum_of_more_tags_than_a_value_can_have_ends_with_any() -> None:
 
 @pytest.mark.parametrize("first_tags", [(), (b"y",)])
 def test_a_tag_that_was_invalidated_before_a_member_got_it_does_not_end_it(first_tags: tuple[bytes, ...]) -> None:
-    """Seed 1461: the write was acknowledged and lost, and with it all that it had added to."""
+    """The write was acknowledged and lost, and with it all that it had added to."""
     copy = Copy(World(), ActorIssuer(1))
     copy.call("hash.increment", [b"n", 5], first_tags)
     copy.learn({b"x": copy.world.time + 1})

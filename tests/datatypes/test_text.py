@@ -54,7 +54,7 @@ def test_other_values_have_no_length(flags: int, payload: bytes) -> None:
 
 
 def test_text_and_bytes_do_not_mix() -> None:
-    with pytest.raises(WrongType, match="got bytes, expected text"):
+    with pytest.raises(WrongType, match="cannot append bytes to text"):
         joined(0, msgpack.packb("a"), RAW, b"b")
-    with pytest.raises(WrongType, match="got text, expected bytes"):
+    with pytest.raises(WrongType, match="cannot append text to bytes"):
         joined(RAW, b"b", 0, msgpack.packb("a"))

@@ -84,7 +84,7 @@ def test_keys_that_may_have_a_hash_tag_are_escaped() -> None:
     ],
 )
 def test_malformed_keys_are_refused(malformed: bytes) -> None:
-    with pytest.raises(InvalidRequest, match="expected a namespace's prefix and a key after byte 0"):
+    with pytest.raises(InvalidRequest, match="expected a namespace prefix and a key after the zero byte"):
         split(malformed)
 
 

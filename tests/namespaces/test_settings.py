@@ -67,7 +67,7 @@ def test_the_defaults_travel_as_nothing() -> None:
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"mode": "strong"}, "mode: got 'strong', which this release does not have"),
+        ({"mode": "strong"}, "mode: 'strong' is not supported in this release"),
         ({"mode": "x"}, "mode: got 'x', expected one of causal, last_write_wins"),
         ({"default_read_level": "strong"}, "default_read_level: got 'strong', expected one of"),
         ({"default_write_level": 2}, "default_write_level: got 2"),
@@ -83,9 +83,9 @@ def test_the_defaults_travel_as_nothing() -> None:
         ({"compression": "gzip"}, "compression: got 'gzip', expected one of"),
         (
             {"replication_factor": 10},
-            "replication_factor: got 10, expected 0, the cluster's, or a number of copies from 1",
+            "replication_factor: got 10, expected 1 to 9 replicas, or 0",
         ),
-        ({"replication_factor": True}, "replication_factor: got True, expected 0"),
+        ({"replication_factor": True}, "replication_factor: got True, expected 1 to"),
         ({"colour": "blue"}, "option: got 'colour', expected one of mode, default_read_level"),
     ],
 )

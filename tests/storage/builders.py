@@ -4,11 +4,12 @@ import random
 from typing import Any
 
 from dynacache.config.storage import StorageSettings
+from dynacache.storage.changes import Cause
 from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 
-__all__ = ["START_MS", "engine_of", "key_of", "tombstone", "value"]
+__all__ = ["START_MS", "Mirror", "engine_of", "key_of", "tombstone", "value"]
 
 START_MS = 1_700_000_000_000
 _DEFAULT_ISSUER = ActorIssuer(1)
@@ -41,3 +42,27 @@ def engine_of(partition_count: int = 4, seed: int = 1, **settings: Any) -> Engin
     """Return an engine with room for ghosts even under the tiny limits of tests."""
     settings = {"ghost_share": 0.3, **settings}
     return Engine(StorageSettings(**settings), partition_count, random.Random(seed))
+
+
+class Mirror:
+    """Rebuilds an engine's contents from its change hook, as a persistence log would."""
+
+    def __init__(self, engine: Engine) -> None:
+        self.engine = engine
+        self.records: dict[tuple[int, bytes], bytes] = {}
+        self.causes: list[Cause] = []
+        engine.listen("mirror", self._changed)
+
+    def _changed(self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
+        assert self.records.pop((partition, key), None) == before
+        assert self.engine.peek(partition, key) == after
+        if after is not None:
+            self.records[partition, key] = after
+        self.causes.append(cause)
+
+    def check(self) -> None:
+        """Assert that the reports add up to what the engine holds."""
+        numbers = [number for numbers in self.engine.partitions for number in numbers]
+        assert self.records == {
+            (number, key): record for number in numbers for key, record in self.engine.items(number)
+        }

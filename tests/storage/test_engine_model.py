@@ -12,7 +12,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.records import deleted_ms, due_of, is_tombstone
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
+from tests.storage.builders import START_MS, Mirror, engine_of, key_of, tombstone, value
 
 GRACE_MS = 100_000
 
@@ -42,6 +42,7 @@ class AgainstModel(RuleBasedStateMachine):
             gc_grace_max_ms=GRACE_MS,
             largest_value_bytes=20_000,
         )
+        self.mirror = Mirror(self.engine)
         self.issuers = [ActorIssuer(number) for number in (11, 22)]
         self.model: dict[bytes, bytes] = {}
         self.elsewhere: dict[bytes, bytes] = {}
@@ -213,7 +214,11 @@ class AgainstModel(RuleBasedStateMachine):
     def the_account_is_what_a_recount_finds(self) -> None:
         usage = self.engine.usage()
         assert usage == self.engine.recount()
-        assert self.engine.store.budget.used_bytes == usage.total_bytes
+        assert self.engine.used_bytes == usage.total_bytes
+
+    @invariant()
+    def the_change_hook_reports_everything(self) -> None:
+        self.mirror.check()
 
     @invariant()
     def the_trees_are_what_a_rebuild_finds(self) -> None:

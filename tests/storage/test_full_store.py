@@ -51,7 +51,7 @@ def test_everything_can_be_deleted_and_the_limit_holds(size: int) -> None:
 
 def test_deletes_and_smaller_values_go_on_when_the_limit_falls_below_what_is_held() -> None:
     engine, keys = full_engine(100)
-    with pytest.raises(OutOfMemory, match="kept for deletes"):
+    with pytest.raises(OutOfMemory, match="reserved for deletes"):
         engine.put(0, b"new", value(100))
     engine.set_limit(engine.used_bytes // 2)
     engine.put(0, keys[0], value(50, old=engine.peek(0, keys[0])))

@@ -10,7 +10,7 @@ from dynacache.errors import OutOfMemory
 from dynacache.storage.engine import REFUSED, TAKEN, Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from tests.storage.builders import START_MS, engine_of, key_of
+from tests.storage.builders import START_MS, Mirror, engine_of, key_of
 
 PARTITIONS = 4
 GRACE_MS = 100_000
@@ -41,6 +41,7 @@ class Replicas(RuleBasedStateMachine):
         }
         self.small = engine_of(PARTITIONS, limit_bytes=40_000, **common)
         self.large = engine_of(PARTITIONS, seed=2, limit_bytes=4_000_000, **common)
+        self.mirror = Mirror(self.small)
         self.issuer = ActorIssuer(7)
         self.latest: dict[bytes, bytes] = {}
         self.now_ms = START_MS
@@ -204,6 +205,10 @@ class Replicas(RuleBasedStateMachine):
             assert all(map(engine.check_trees, range(PARTITIONS)))
             assert engine.usage() == engine.recount()
             assert engine.store.budget.used_bytes == engine.usage().total_bytes
+
+    @invariant()
+    def the_change_hook_reports_everything(self) -> None:
+        self.mirror.check()
 
     @invariant()
     def nothing_stored_has_a_ghost(self) -> None:

@@ -1,27 +1,11 @@
-"""Room is made before anything is stored, and what is refused leaves everything as it was."""
+"""The store keeps its records, trees and accounts consistent."""
 
 import pytest
 
 from dynacache.errors import InvalidOption
-from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
-
-
-def snapshot(engine: Engine) -> object:
-    return [engine.items(partition) for partition in range(4)], engine.usage(), engine.store.wheel.contents()
-
-
-def fill(engine: Engine, record: bytes) -> None:
-    """Put one record under a thousand keys: more than fit."""
-    for number in range(1_000):
-        engine.put(number % 4, key_of(number), record)
-
-
-def test_a_limit_that_the_empty_store_nearly_fills_is_refused() -> None:
-    with pytest.raises(InvalidOption, match=r"storage\.limit_bytes: got 100000, expected at least \d+ for 1024"):
-        engine_of(1024, limit_bytes=100_000)
 
 
 def test_deletes_beyond_the_share_evict_the_oldest_tombstones() -> None:
@@ -63,23 +47,6 @@ def test_the_dictionary_and_the_wheel_share_one_key_object() -> None:
     assert len(in_wheel) == 2
 
 
-def test_leaves_of_replaced_records_wait_for_a_comparison_but_not_more_than_have_room() -> None:
-    engine = engine_of(4, limit_bytes=60_000)
-    room = engine.store.index.pending_limit
-    assert 0 < room < 20
-    for number in range(20):
-        engine.put(1, key_of(number), value())
-    engine.take_changed()
-    for _ in range(3):
-        for number in range(20):
-            old = engine.peek(1, key_of(number))
-            engine.put(1, key_of(number), value(old=old))
-            assert len(engine.store.index.pending) <= room
-    assert engine.check_trees(1)
-    assert not engine.store.index.pending
-    assert len(engine.take_changed()) == 20
-
-
 def test_the_leaf_of_a_waiting_key_is_right_when_the_record_goes() -> None:
     for step in range(4):
         engine = engine_of(4)
@@ -108,3 +75,46 @@ def test_the_leaf_of_a_waiting_key_is_right_when_one_of_its_siblings_ends() -> N
     engine.collect(START_MS + 1_000)
     assert engine.peek(1, b"key") is not None
     assert engine.check_trees(1)
+
+
+def test_a_limit_that_does_not_hold_the_empty_store_twice_is_refused() -> None:
+    base = engine_of(16, limit_bytes=20_500).usage().total_bytes
+    assert engine_of(16, limit_bytes=2 * base).usage().total_bytes == base
+    with pytest.raises(InvalidOption, match=f"got {2 * base - 1}, expected at least {2 * base} for 16 partitions"):
+        engine_of(16, limit_bytes=2 * base - 1)
+
+
+def test_partitions_of_a_further_factor_are_made_when_they_are_asked_for() -> None:
+    engine = engine_of(16, limit_bytes=1_000_000)
+    base = engine.usage()
+    engine.put(3, key_of(1), value())
+    engine.add_factor(5)
+    assert engine.partitions == [range(16), range(80, 96)]
+    assert engine.shard_count == 96
+    assert engine.usage() == engine.recount()
+    gaps = engine.usage().base_bytes - 2 * base.base_bytes
+    assert gaps < base.base_bytes, "factors between cost places in lists"
+    engine.put(95, key_of(2), value())
+    engine.add_factor(2)
+    engine.add_factor(5)
+    engine.put(33, key_of(3), value())
+    assert [engine.items(number)[0][0] for number in (3, 33, 95)] == [key_of(1), key_of(3), key_of(2)]
+    assert engine.held()[0] == 3
+    assert engine.usage() == engine.recount()
+    assert all(engine.check_trees(number) for numbers in engine.partitions for number in numbers)
+    assert len(engine.take_changed()) == 3
+    assert {id_ >> 14 for id_ in engine.take_changed() | engine.take_changed()} == set()
+    assert engine.remove(95, key_of(2))
+    assert engine.usage() == engine.recount()
+
+
+def test_what_is_due_of_any_factor_goes_and_is_reaped() -> None:
+    engine = engine_of(16, limit_bytes=1_000_000)
+    engine.add_factor(9)
+    for number in (1, 9 * 16 + 1):
+        engine.put(number, key_of(number), value(ttl_ms=2_000))
+    engine.stale.add(9 * 16 + 1)
+    engine.collect(START_MS + 10_000)
+    engine.collect(START_MS + 10_000)
+    assert engine.held()[0] == 0
+    assert engine.usage() == engine.recount()

@@ -101,7 +101,7 @@ def test_the_next_collection_under_a_key_goes_on_under_the_actors_of_the_last(is
 
 
 def test_who_knows_that_it_missed_a_change_does_not_end_the_collection() -> None:
-    """Seed 2550: the tombstone covered members that its writer had never seen."""
+    """The tombstone covered members that its writer had never seen."""
     story = Story()
     story.perform("a", "set.add", [b"first"], others=("b",))
     story.change("a", "set.add", [b"missed"])

@@ -79,7 +79,7 @@ def test_any_bytes_give_a_canonical_context_or_a_clear_error(token: bytes) -> No
         (b"\x02" + make_context(None, KEY)[1:], "format 2, expected 0 or 1"),
         (make_context(None, KEY + 1), "another key"),
         (make_context(None, KEY) + b"x", "not a multiple of 16"),
-        (make_context(None, KEY) + b"\x00" * 16, "counts from 0"),
+        (make_context(None, KEY) + b"\x00" * 16, "zero counter"),
         (make_context(None, KEY) + (b"\x00" * 15 + b"\x01") * 2, "canonical order"),
         (make_context(None, KEY) + b"\x02" * 16 + b"\x01" * 16, "canonical order"),
     ],

@@ -164,7 +164,7 @@ def test_cells_expire_together_at_the_latest_expiry_and_never_if_one_never_does(
 
 
 def test_what_is_hidden_does_not_lengthen_the_life_of_what_is_seen() -> None:
-    """Found by the simulator (seed 7112): a set without an end had been given one while a node was away. There it stood
+    """A set without an end had been given one while a node was away. There it stood
     beside what its expiry had left elsewhere, and the next set under the key would have lived for ever."""
     ended = tombstone(5, EXPIRED | BLIND | MAY_BE_OUTLIVED)
     for kind, hides in ((COLLECTION, ended), (COLLECTION, tombstone(5, BLIND)), (COUNTER, tombstone(5, BLIND))):

@@ -101,7 +101,7 @@ def test_a_winner_that_ends_first_leaves_a_tombstone() -> None:
 @pytest.mark.parametrize("kind", [COUNTER, COLLECTION])
 @pytest.mark.parametrize("older", [Version(TOMBSTONE, BLIND, 5, 0, 0, b""), Version(REGISTER, 0, 5, 0, 0, b"\x01")])
 def test_what_merges_does_not_begin_to_win_by_being_invalidated(kind: int, older: Version) -> None:
-    """Seed 468: a delete was dropped for what a tag had left of a set, which hides nothing."""
+    """A delete was dropped for what a tag had left of a set, which hides nothing."""
     first, second = ((1, 1), 1), ((2, 1), 1)
     both = State({first[0]: 1, second[0]: 1}, frozenset(), {first: older, second: Version(kind, 0, 6, 0, 0, b"")})
     reduced, lost = newest_of(invalidate(both, lambda version: DEAD if version.kind == kind else ALIVE))

@@ -49,7 +49,7 @@ def test_more_bytes_than_a_frame_holds_leave_as_several_frames(monkeypatch: pyte
     reader = FrameReader(limit_bytes=100)
     assert reader.feed(frame_of_messages(batch)) == batch
     assert reader.frames == 5
-    with pytest.raises(ValueError, match="at most 100"):
+    with pytest.raises(ValueError, match="the limit is 100"):
         frame_of_messages([[7, bytes(101)]])
 
 

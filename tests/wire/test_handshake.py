@@ -122,9 +122,9 @@ def test_a_proof_is_not_its_own_answer() -> None:
     (welcome,) = second.receive(first.first())
     with pytest.raises(AuthenticationFailed):
         second.receive([PROOF, welcome[5]])
-    with pytest.raises(ProtocolError, match="own nonce"):
+    with pytest.raises(ProtocolError, match="this side's nonce"):
         acceptor(nonce=b"1" * 32).receive(first.first())
-    with pytest.raises(ProtocolError, match="own nonce"):
+    with pytest.raises(ProtocolError, match="this side's nonce"):
         initiator(secret=None).receive([WELCOME, 1, CLUSTER, "b", b"1" * 32, b""])
 
 

@@ -123,7 +123,7 @@ def test_owners_come_before_fallbacks(command, fake_client):
     ("line", "message"),
     [
         ("plan", "expected --join, --leave or --remove"),
-        ("plan --join n1", "n1 is a member already"),
+        ("plan --join n1", "n1 is already a member"),
         ("join n9", "expected one of n1, n2, n3; start a new node with --seed"),
         ("remove n1", "use --yes"),
         ("remove n1 --yes", "only a dead or stopped member"),

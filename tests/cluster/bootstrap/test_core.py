@@ -107,20 +107,20 @@ def test_a_founder_waits_for_the_answer_of_each_seed() -> None:
     a, c = birth("a", 2, "b", "c"), birth("c", 2, "a")
     settle(a, c)
     assert a.outcome is None
-    assert a.waiting() == "waiting for an answer of each seed, still silent: host-b:7400"
+    assert a.waiting() == "waiting for all seeds to answer; no answer from: host-b:7400"
     settle(a, c, birth("b", None, "a"), start_s=9.0)
     assert isinstance(a.outcome, Born)
 
 
 def test_it_says_what_it_waits_for() -> None:
     a, b = birth("a", 3, "b"), birth("b", 3)
-    assert b.waiting() == "waiting for founders: 1 of 3 here (b)"
+    assert b.waiting() == "waiting for founders: 1 of 3 found (b)"
     settle(a, b)
-    assert a.waiting() == "waiting for founders: 2 of 3 here (a, b)"
+    assert a.waiting() == "waiting for founders: 2 of 3 found (a, b)"
     late = birth("c", 3, "b")
     exchange(9.0, late, b)
     exchange(9.5, a, b)
-    assert a.waiting() == "waiting for an answer of each candidate, still silent: c at host-c:7400"
+    assert a.waiting() == "waiting for all founders to answer; no answer from: c at host-c:7400"
 
 
 def test_founders_with_other_numbers_refuse_each_other() -> None:
@@ -224,7 +224,10 @@ def test_no_seed_answers() -> None:
     assert a.outcome is None
     exchange(10.0, a)
     assert isinstance(failure(a), SeedsUnreachable)
-    assert str(failure(a)) == "no seed led to a cluster: host-b:7400 connection refused; host-c:7400 connection refused"
+    assert (
+        str(failure(a))
+        == "could not join a cluster through any seed: host-b:7400 connection refused; host-c:7400 connection refused"
+    )
     assert isinstance(decode(a.handle_request(11.0, encode(Asking("x")))), Refused)
 
 
@@ -232,7 +235,7 @@ def test_seeds_that_know_nothing_themselves() -> None:
     a, b = birth("a", None, "b"), birth("b", None, "a")
     for step in range(102):
         exchange(step / 10, a, b)
-    assert "host-b:7400 answered, but knows no cluster and founds none" in str(failure(a))
+    assert "host-b:7400 answered, but is neither in a cluster nor a founder" in str(failure(a))
 
 
 def test_another_cluster_than_expected() -> None:
@@ -243,7 +246,7 @@ def test_another_cluster_than_expected() -> None:
     ):
         settle(a, process)
         assert isinstance(failure(process), ClusterMismatch)
-        assert "host-a:7400 is of cluster" in str(failure(process))
+        assert "host-a:7400 belongs to cluster" in str(failure(process))
     assert isinstance(a.outcome, Born)
     expecting = birth("b", None, "a", expected_cluster_id=a.outcome.record.cluster_id)
     settle(a, expecting)
@@ -306,7 +309,7 @@ def test_any_object_gets_an_answer_and_changes_nothing(message: object) -> None:
     assert isinstance(decode(a.handle_request(0.0, message)), Refused)
     a.handle_reply(0.0, address("b"), message)
     assert a.handle_request(0.0, encode(Asking("x"))) == before
-    assert "still silent: host-b:7400" in a.waiting()
+    assert "no answer from: host-b:7400" in a.waiting()
 
 
 # All at once, against faults

@@ -78,17 +78,17 @@ def test_a_message_with_one_value_exchanged_is_refused_or_valid(message: BirthMe
 @pytest.mark.parametrize(
     ("changes", "named"),
     [
-        ({"kind": "unheard of"}, "kind of birth message: got 'unheard of'"),
-        ({"kind": ["standing"]}, "kind of birth message"),
+        ({"kind": "unheard of"}, "kind of bootstrap message: got 'unheard of'"),
+        ({"kind": ["standing"]}, "kind of bootstrap message"),
         ({"node": 5}, "node id: got 5"),
         ({"numbers": [0, 1024, 3]}, "founders: got 0"),
         ({"numbers": [2, 1000, 3]}, "partition count: got 1000"),
         ({"numbers": [2, 1024, 10]}, "replication factor: got 10"),
         ({"candidates": []}, "candidates: got"),
-        ({"candidates": [A.to_wire(), A.to_wire()]}, "candidates: expected different node ids"),
+        ({"candidates": [A.to_wire(), A.to_wire()]}, "candidates: expected distinct node ids"),
         ({"candidates": [None] * (MAX_CANDIDATES + 1)}, "candidates: got list of length"),
         ({"promise": [[], None]}, "round: got"),
-        ({"promise": [[["b", 2], ["a", 1]], None]}, "round: expected different node ids in their order"),
+        ({"promise": [[["b", 2], ["a", 1]], None]}, "round: expected distinct node ids in ascending order"),
         ({"lock": [[["a", 1]], []]}, "candidates: got"),
     ],
 )
@@ -99,5 +99,5 @@ def test_what_is_wrong_is_named(changes: dict[str, object], named: str) -> None:
 
 def test_record_and_table_must_belong_together() -> None:
     other = BirthRecord.of_candidates([A], 1024, 3)
-    with pytest.raises(WireValueError, match="member table: of cluster"):
+    with pytest.raises(WireValueError, match="member table: got cluster"):
         decode({**encode(MESSAGES[4]), "table": other.first_table([A]).to_wire()})

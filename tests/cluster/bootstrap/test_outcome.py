@@ -94,4 +94,4 @@ def test_without_room_the_start_fails() -> None:
         outcome = outcome_of(RECORD, table, RESTARTED)
         assert isinstance(outcome, Failed)
         assert isinstance(outcome.error, StartupError)
-        assert "the cluster has no place for a" in str(outcome.error)
+        assert "cannot add a to the cluster" in str(outcome.error)

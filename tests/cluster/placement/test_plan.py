@@ -85,7 +85,7 @@ def test_who_was_outside_or_gone_joins_with_its_own_zone() -> None:
 @pytest.mark.parametrize(
     ("change", "named"),
     [
-        (Change(ChangeKind.JOIN, "node-0"), "node-0 is a member already"),
+        (Change(ChangeKind.JOIN, "node-0"), "node-0 is already a member"),
         (Change(ChangeKind.JOIN, "x", weight=0), "weight: got 0, expected 1 to 64"),
         (Change(ChangeKind.LEAVE, "x"), "leave: got 'x', expected one of node-0, node-1"),
         (Change(ChangeKind.REMOVE, "x"), "remove: got 'x', expected one of node-0, node-1"),

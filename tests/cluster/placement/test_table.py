@@ -151,7 +151,7 @@ def test_a_bad_field_is_named(position: int, value: object, named: str) -> None:
 
 def test_a_member_may_stand_once() -> None:
     wire = cluster(1).to_wire()
-    with pytest.raises(WireValueError, match="node-0 is there twice"):
+    with pytest.raises(WireValueError, match="node-0 is listed twice"):
         MemberTable.from_wire([*wire[:3], [entry("node-0").to_wire()] * 2])
 
 
@@ -229,5 +229,5 @@ def test_malformed_factors_are_refused(factors: object) -> None:
 
 def test_factors_need_a_number_of_partitions_that_they_fit() -> None:
     wire = [*cluster(3, partition_count=16_384).to_wire(), [[5, 1]]]
-    with pytest.raises(WireValueError, match="expected 4096 at most"):
+    with pytest.raises(WireValueError, match="expected at most 4096"):
         MemberTable.from_wire(wire)

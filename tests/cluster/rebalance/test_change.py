@@ -133,7 +133,7 @@ def test_one_change_at_a_time() -> None:
     under_test.core.request_join()
     under_test.tick(100.0)
     assert under_test.state() is S.OUTSIDE
-    assert under_test.core.progress()["waiting_for"] == "the change of x (JOINING)"
+    assert under_test.core.progress()["waiting_for"] == "the ring change of x (JOINING)"
     under_test.put("x", S.NORMAL)
     under_test.tick()
     assert under_test.state() is S.JOINING
@@ -208,7 +208,7 @@ def test_who_is_condemned_does_nothing_by_itself() -> None:
     under_test.tick()
     under_test.confirm()
     assert under_test.state() is S.LEAVING
-    assert under_test.core.progress()["waiting_for"] == "its own removal by others"
+    assert under_test.core.progress()["waiting_for"] == "other members to remove it"
 
 
 def test_who_is_configured_to_join_does_so_unless_it_has_a_place() -> None:
@@ -220,7 +220,7 @@ def test_who_is_configured_to_join_does_so_unless_it_has_a_place() -> None:
 
 
 def test_requests_that_make_no_sense_are_refused_with_a_reason() -> None:
-    with pytest.raises(InvalidRequest, match="node-0 has no place to give up"):
+    with pytest.raises(InvalidRequest, match="node-0 is not in the ring"):
         outside().core.request_leave()
     with pytest.raises(InvalidRequest, match="this is the last member"):
         world(1).core.request_leave()
@@ -229,7 +229,7 @@ def test_requests_that_make_no_sense_are_refused_with_a_reason() -> None:
 
 
 def test_a_leave_is_given_up_when_all_others_have_left_first() -> None:
-    """Two of two members asked to leave at once; the simulator's seed 454 went on with a ring of nobody."""
+    """Two of two members asked to leave at once; the ring must not end up empty."""
     under_test = world(2)
     under_test.core.request_leave()
     other = under_test.fake.table.entries["node-1"]

@@ -52,7 +52,7 @@ def test_of_two_members_the_dead_one_can_be_removed() -> None:
     [
         ("node-1", "node-1 is alive, only a dead or stopped member can be removed"),
         ("node-0", "node-0 is alive"),
-        ("x", "x has no place to lose, it is OUTSIDE"),
+        ("x", "x is not in the ring, it is OUTSIDE"),
         ("nobody", "got 'nobody', expected one of node-0, node-1"),
     ],
 )
@@ -65,11 +65,11 @@ def test_what_cannot_be_removed_is_told(name: str, sentence: str) -> None:
 
 
 def test_the_last_member_with_a_place_is_not_removed() -> None:
-    """Seed 2326: all others waited for a removal that nobody was left to agree to."""
+    """All others waited for a removal that nobody was left to agree to."""
     under_test = world(2, S.JOINING)
     under_test.fake.down["node-1"] = "dead"
     under_test.tick()
-    with pytest.raises(InvalidRequest, match="node-1 is the last member with a place"):
+    with pytest.raises(InvalidRequest, match="node-1 is the last member of the ring"):
         under_test.core.request_remove("node-1")
     assert not under_test.core.confirmations.removals
 
@@ -120,7 +120,7 @@ def test_who_comes_back_in_time_is_not_removed() -> None:
 
 
 def test_while_this_node_stood_still_nobody_was_down() -> None:
-    """Seed 2750: all nodes stood still together, and the first to wake removed the owner of the last copies."""
+    """All nodes stood still together, and the first to wake removed the owner of the last copies."""
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
     under_test.live(30.0)
     under_test.tick(1000.0)

@@ -72,7 +72,7 @@ def test_a_value_over_the_largest_is_refused_whether_new_or_not() -> None:
     engine.put(0, b"fits", value(1_000))
     before = snapshot(engine)
     for key in (b"new", b"fits"):
-        with pytest.raises(InvalidRequest, match="the value has 1001 bytes, at most 1000 are accepted"):
+        with pytest.raises(InvalidRequest, match="too large: 1001 bytes, the limit is 1000"):
             engine.put(0, key, value(1_001))
     assert snapshot(engine) == before
 

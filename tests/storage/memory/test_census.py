@@ -8,7 +8,6 @@ from dynacache.errors import OutOfMemory
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory import census as module
 from dynacache.storage.memory.accounting import object_bytes
-from dynacache.storage.memory.census import Census
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from tests.storage.builders import START_MS, engine_of, tombstone, value
@@ -84,13 +83,6 @@ def test_beyond_the_limit_namespaces_are_counted_together(monkeypatch: pytest.Mo
     engine.remove(0, b"\x00\x013more")
     engine.put(0, b"\x00\x014key", value())  # nobody is left in the common place, and namespace 0 holds nothing
     assert sorted(tenant.prefix for tenant in engine.census.tenants.values()) == [b"\x00\x011", b"\x00\x014"]
-
-
-def test_a_tenant_with_a_group_keeps_its_place(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "TENANTS_LIMIT", 1)
-    census = Census()
-    census.of_prefix(b"\x00\x01a").group = 1
-    assert census.of_prefix(b"\x00\x01b") is census.other
 
 
 def test_a_key_of_one_byte_is_survived() -> None:
