@@ -120,7 +120,7 @@ def test_a_factor_goes_in_and_out_of_a_key(name: str, key: bytes, factor: int) -
     assert prefix_of(inside) == prefix(name, factor)
     assert len(inside) <= len(key) + OVERHEAD_LIMIT_BYTES
     for clients_only in (split, check_prefix):
-        with pytest.raises(InvalidRequest, match="without a factor"):
+        with pytest.raises(InvalidRequest, match="without a replication factor"):
             clients_only(inside)
 
 

@@ -111,7 +111,7 @@ def test_other_clusters_never_merge() -> None:
         attrs.evolve(ours, partition_count=2048),
         attrs.evolve(ours, replication_factor=2),
     ):
-        with pytest.raises(ClusterMismatch, match="ours"):
+        with pytest.raises(ClusterMismatch, match=r"member table .* expected"):
             ours.merge(theirs)
 
 

@@ -182,7 +182,7 @@ def test_two_changes_of_one_node_are_an_interval_apart() -> None:
     under_test.core.request_leave()
     under_test.tick(5.0)
     assert under_test.state() is S.NORMAL
-    assert "rest" in str(under_test.core.progress()["waiting_for"])
+    assert "pause" in str(under_test.core.progress()["waiting_for"])
     under_test.tick(5.0)
     assert under_test.state() is S.LEAVING
 
@@ -224,7 +224,7 @@ def test_requests_that_make_no_sense_are_refused_with_a_reason() -> None:
         outside().core.request_leave()
     with pytest.raises(InvalidRequest, match="this is the last member"):
         world(1).core.request_leave()
-    with pytest.raises(InvalidRequest, match="node-0 is LEAVING"):
+    with pytest.raises(InvalidRequest, match="while it is LEAVING"):
         world(4, S.LEAVING).core.request_join()
 
 
