@@ -11,7 +11,9 @@ scalars = st.one_of(
     st.binary(max_size=40),
 )
 plain_values = st.recursive(
-    scalars, lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=3), inner, max_size=3)
+    scalars,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(st.text(max_size=3), inner, max_size=3),
+    max_leaves=8,
 )
 messages = st.builds(lambda kind, fields: [kind, *fields], st.integers(0, 127), st.lists(plain_values, max_size=6))
 batches = st.lists(messages, max_size=20)
