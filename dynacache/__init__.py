@@ -1,10 +1,12 @@
-"""dynacache: a distributed in-memory cache in the manner of Dynamo.
+"""dynacache: a distributed in-memory cache modelled on Dynamo.
 
-What: `connect` opens a client for Trio and asyncio, `Client` one for threads; their results, options and errors are
-here too.
+Use `Client` in threaded code and `connect` with asyncio or Trio::
 
-Why names are resolved on first use: the command line, the node and the simulator import parts of this package, and must
-not pay for a client that they do not open.
+    with dynacache.Client("127.0.0.1:7400") as cache:
+        cache.set("greeting", "hello", ttl=60)
+        cache.get("greeting")
+
+Names are imported on first use, so the server and the command line do not load a client that they do not need.
 """
 
 import importlib
@@ -161,7 +163,7 @@ _HOMES = {
     "Written": "dynacache.client.results",
     "connect": "dynacache.client.io.asynchronous.client",
 }
-"""The module of each public name; errors live in `dynacache.errors`."""
+"""The module of each public name; errors are in `dynacache.errors`."""
 
 
 def __getattr__(name: str) -> Any:

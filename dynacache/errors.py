@@ -1,45 +1,43 @@
-"""The one tree of errors.
+"""All errors that dynacache raises.
 
 ::
 
     DynacacheError
-    ├── RequestError            the caller's fault, nothing was changed
+    ├── RequestError            the request is wrong; nothing was changed
     │   ├── InvalidRequest      a malformed or out-of-range argument
-    │   ├── InvalidContext      a version that is not one of ours or belongs to another key
-    │   ├── WrongType           the operation does not fit the value that is stored
-    │   ├── TooManySiblings     the write would exceed the cap of concurrent versions
-    │   ├── ConditionFailed     a condition of a batch does not hold
-    │   └── LevelNotAvailable   the level does not exist in this namespace's mode
-    ├── UnavailableError        the cluster's state, nothing was changed, safe to retry
-    │   ├── NotEnoughReplicas   the level cannot be reached now
-    │   ├── Overloaded          a queue is at its limit
+    │   ├── InvalidContext      a malformed version, or one of another key
+    │   ├── WrongType           the operation does not apply to the stored type
+    │   ├── TooManySiblings     too many concurrent versions of a key
+    │   ├── ConditionFailed     a condition in an atomic batch failed
+    │   └── LevelNotAvailable   the namespace does not support the consistency level
+    ├── UnavailableError        the cluster cannot serve it now; nothing was changed, and retrying is safe
+    │   ├── NotEnoughReplicas   too few replicas are reachable
+    │   ├── Overloaded          a queue, table or connection pool is full
     │   ├── OutOfMemory         no room and nothing to evict
-    │   ├── ClockUnsafe         the node distrusts its own clock
-    │   ├── NeedsWhole          a replica holds nothing that a change of a collection applies to; nodes settle it
-    │   ├── NotReady            the node does not know the cluster yet, or is stopping
-    │   ├── SessionAhead        a session has seen a later time than the node's clock can follow
-    │   └── JustInvalidated     what would be written counts as invalidated for up to half a second more
-    ├── UncertainError          the outcome is not known: a write may have been applied
+    │   ├── ClockUnsafe         the node's clock differs too much from its peers'
+    │   ├── NeedsWhole          a replica needs the whole collection (between nodes only)
+    │   ├── NotReady            the node has not joined yet, or is stopping
+    │   ├── SessionAhead        the session is too far ahead of the node's clock
+    │   └── JustInvalidated     the write falls within an invalidation that is still in effect
+    ├── UncertainError          the outcome is unknown; a write may have been applied
     │   ├── TimedOut            the deadline passed before enough replicas answered
-    │   ├── ConnectionLost      the connection ended before the answer came
-    │   ├── Unconfirmed         all replicas answered, and too few took the write; those that did keep it
-    │   └── ReplicasFull        the same, as others have no room for it
-    ├── ProtocolError           the other end broke the wire protocol
-    │   ├── FrameTooLarge       a frame announced more bytes than the limit
+    │   ├── ConnectionLost      the connection closed before the reply arrived
+    │   ├── Unconfirmed         too few replicas accepted the write
+    │   └── ReplicasFull        too few accepted it because the others are out of memory
+    ├── ProtocolError           the peer violated the wire protocol, or a value cannot be decoded
+    │   ├── FrameTooLarge       a frame exceeds the size limit
     │   ├── VersionMismatch     no common protocol version
     │   ├── AuthenticationFailed  wrong or missing cluster secret
-    │   └── ClusterMismatch     the other end belongs to another cluster
-    └── StartupError            the operator's fault, told before anything was served
-        ├── InvalidOption       an option or configuration value
-        ├── AddressInUse        another process has the address
-        ├── NoSeedNorFounders   nothing says which cluster to join or found
-        └── SeedsUnreachable    no seed answered within the deadline
+    │   └── ClusterMismatch     the peer belongs to another cluster
+    └── StartupError            the node cannot start as configured
+        ├── InvalidOption       an invalid option or configuration value
+        ├── AddressInUse        the listen address is not available
+        ├── NoSeedNorFounders   no cluster to join or create
+        └── SeedsUnreachable    no seed answered in time
 
-Invariant: every leaf has one wire ``code`` that is never reused, says whose ``fault`` it is, whether the effect is
-``definite`` (True: nothing was changed; False: maybe applied), and the ``exit_code`` a command ends with. "Maybe
-applied" is therefore never reported as "failed".
-
-Why: a client decides about a retry from ``definite`` alone; a shell script from the exit code alone.
+Each class has four attributes. ``definite`` is True if nothing was changed and False if a write may have been applied,
+which is all that a retry decision needs. ``code`` identifies the error on the wire and is never reused. ``fault`` says
+who is responsible, and ``exit_code`` is the status with which a command exits.
 """
 
 from typing import ClassVar
@@ -82,7 +80,7 @@ __all__ = [
 
 
 class DynacacheError(Exception):
-    """Root of every error this package raises on purpose."""
+    """Base class of all dynacache errors."""
 
     code: ClassVar[int] = 0
     fault: ClassVar[str] = "unknown"
@@ -91,7 +89,7 @@ class DynacacheError(Exception):
 
 
 class RequestError(DynacacheError):
-    """The request itself is wrong; nothing was changed and a retry will not help."""
+    """The request is wrong. Nothing was changed, and retrying will not help."""
 
     code = 10
     fault = "caller"
@@ -105,38 +103,38 @@ class InvalidRequest(RequestError):
 
 
 class InvalidContext(RequestError):
-    """A version token is not one of ours, or belongs to another key."""
+    """A version token is malformed or belongs to another key."""
 
     code = 12
 
 
 class WrongType(RequestError):
-    """The operation does not fit the type of the stored value."""
+    """The operation does not apply to the type of the stored value."""
 
     code = 13
 
 
 class TooManySiblings(RequestError):
-    """The write would leave more concurrent versions than the cap allows."""
+    """The write would exceed the limit on concurrent versions of a key."""
 
     code = 14
 
 
 class ConditionFailed(RequestError):
-    """Something that a batch demands is not so, and none of it was done; ``positions`` says of which operations."""
+    """A condition in an atomic batch failed, so nothing was applied. ``positions`` lists the failed operations."""
 
     code = 16
     positions: tuple[int, ...] = ()
 
 
 class LevelNotAvailable(RequestError):
-    """The consistency level does not exist in this namespace's mode."""
+    """The namespace does not support this consistency level."""
 
     code = 15
 
 
 class UnavailableError(DynacacheError):
-    """The cluster cannot do it now; nothing was changed and a retry is safe."""
+    """The cluster cannot serve the request now. Nothing was changed, and retrying is safe."""
 
     code = 30
     fault = "cluster"
@@ -144,19 +142,19 @@ class UnavailableError(DynacacheError):
 
 
 class NotEnoughReplicas(UnavailableError):
-    """Fewer replicas can be reached than the level asks for."""
+    """Fewer replicas are reachable than the consistency level requires."""
 
     code = 31
 
 
 class Overloaded(UnavailableError):
-    """A queue or table is at its limit."""
+    """A queue, table or connection pool is full."""
 
     code = 32
 
 
 class OutOfMemory(UnavailableError):
-    """There is no room for the write and nothing may be evicted for it."""
+    """There is no room for the write, and nothing can be evicted."""
 
     code = 33
 
@@ -168,26 +166,25 @@ class ClockUnsafe(UnavailableError):
 
 
 class NeedsWhole(UnavailableError):
-    """A replica holds nothing that a change of a collection applies to. Nodes say it to each other, never to
-    clients."""
+    """A replica needs the whole collection before it can apply a change. Only nodes see this error."""
 
     code = 37
 
 
 class NotReady(UnavailableError):
-    """The node does not know the cluster yet, or is stopping."""
+    """The node has not joined the cluster yet, or is stopping."""
 
     code = 35
 
 
 class SessionAhead(UnavailableError):
-    """A session has seen a later time than the node's clock can follow."""
+    """The session has seen a timestamp too far ahead of the node's clock."""
 
     code = 36
 
 
 class JustInvalidated(UnavailableError):
-    """What would be written now has been invalidated already; it can be written a moment later."""
+    """The write falls within an invalidation that is still in effect. It will succeed a moment later."""
 
     code = 38
 
@@ -208,28 +205,27 @@ class TimedOut(UncertainError):
 
 
 class ConnectionLost(UncertainError):
-    """The connection ended before the answer came."""
+    """The connection closed before the reply arrived."""
 
     code = 52
 
 
 class Unconfirmed(UncertainError):
-    """All replicas answered, and too few took the write for its level. Those that did keep it, so that it may yet
-    spread."""
+    """Too few replicas accepted the write for its consistency level. Those that did keep it, so it may still spread."""
 
     code = 53
     fault = "cluster"
 
 
 class ReplicasFull(UncertainError):
-    """Too few replicas took the write, as others are out of memory. Those that did keep it."""
+    """Too few replicas accepted the write because the others are out of memory. Those that did keep it."""
 
     code = 54
     fault = "cluster"
 
 
 class ProtocolError(DynacacheError):
-    """The other end broke the wire protocol."""
+    """The peer violated the wire protocol, or a stored value cannot be decoded."""
 
     code = 70
     fault = "peer"
@@ -237,13 +233,13 @@ class ProtocolError(DynacacheError):
 
 
 class FrameTooLarge(ProtocolError):
-    """A frame announced more bytes than the limit."""
+    """A frame exceeds the size limit."""
 
     code = 71
 
 
 class VersionMismatch(ProtocolError):
-    """The two ends have no protocol version in common."""
+    """The peers have no protocol version in common."""
 
     code = 72
     exit_code = 15
@@ -257,7 +253,7 @@ class AuthenticationFailed(ProtocolError):
 
 
 class ClusterMismatch(ProtocolError):
-    """The other end belongs to another cluster."""
+    """The peer belongs to another cluster."""
 
     code = 74
     exit_code = 13
@@ -272,14 +268,14 @@ class StartupError(DynacacheError):
 
 
 class InvalidOption(StartupError):
-    """An option or a configuration value is not acceptable."""
+    """An option or configuration value is invalid."""
 
     code = 91
     exit_code = 2
 
 
 class AddressInUse(StartupError):
-    """The address to listen on is taken or not ours."""
+    """The listen address is in use or does not belong to this machine."""
 
     code = 92
     exit_code = 10
@@ -293,7 +289,7 @@ class SeedsUnreachable(StartupError):
 
 
 class NoSeedNorFounders(StartupError):
-    """Nothing says which cluster to join or found."""
+    """The configuration names neither a cluster to join nor one to create."""
 
     code = 94
     exit_code = 12
@@ -310,5 +306,5 @@ _BY_CODE = _leaves(DynacacheError)
 
 
 def error_from_code(code: int, text: str) -> DynacacheError:
-    """Return the error a wire ``code`` stands for; an unknown code becomes an ``UncertainError``, the safe reading."""
+    """Return the error for a wire code. An unknown code gives an `UncertainError`, which is the safe assumption."""
     return _BY_CODE.get(code, UncertainError)(text)

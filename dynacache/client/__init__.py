@@ -1,1 +1,1 @@
-"""The client. Only ``client.io`` does I/O; the simulator runs the rest unchanged."""
+"""The client. Everything outside `dynacache.client.io` is free of I/O and also runs in the simulator."""

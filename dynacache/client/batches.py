@@ -1,11 +1,7 @@
-"""Several writes as one call.
+"""Combines several writes into one atomic BATCH request.
 
-What: `batch_call` puts calls of `Requests` into one BATCH; its result is the list of theirs.
-
-Invariant: the calls keep their order and their meaning, but for level and timeout, which a batch has once. A batch
-whose fate is unknown is not repeated: an increment in it might count twice.
-
-Why the calls themselves: an operation in a batch takes, means and returns what it does alone.
+The writes keep their order and meaning but share one consistency level and timeout. A batch whose outcome is unknown is
+never retried, because an increment in it might count twice.
 """
 
 from collections.abc import Sequence
@@ -40,16 +36,16 @@ _SHOWN_CHARACTERS: Final = 60
 def batch_call(
     options: Options, calls: Sequence[Call[Any]], level: Level | str | None, timeout: Duration | None
 ) -> Call[list[Any]]:
-    """Return one call for several. Raises InvalidRequest for too many, or for one that is no write of a key."""
+    """Return one call for several. Raises InvalidRequest if there are too many, or one is not a write to a key."""
     if not 0 < len(calls) <= BATCH_LIMIT_COUNT:
-        raise InvalidRequest(f"a batch takes 1 to {BATCH_LIMIT_COUNT} operations, got {len(calls)}")
+        raise InvalidRequest(f"a batch must have 1 to {BATCH_LIMIT_COUNT} operations, got {len(calls)}")
     size = sum(len(call.message[4]) for call in calls if call.message[0] == SET)
     if size > BATCH_LIMIT_BYTES:
-        raise InvalidRequest(f"the values of a batch have at most {BATCH_LIMIT_BYTES} bytes together, got {size}")
+        raise InvalidRequest(f"a batch's values can total at most {BATCH_LIMIT_BYTES} bytes, got {size}")
 
     def decode(reply: Reply, _: Any, wall_ms: int) -> list[Any]:
         if reply[0] != BATCHED:
-            raise ProtocolError(f"an answer of kind {reply[0]!r} to a batch")
+            raise ProtocolError(f"unexpected reply of kind {reply[0]!r} to a batch")
         refused, answers = reply[2], reply[3]
         if refused:
             raise _refusal(calls, refused)
@@ -64,7 +60,7 @@ def batch_call(
 
 
 def _refusal(calls: Sequence[Call[Any]], refused: Sequence[int]) -> ConditionFailed:
-    """Return the error that names the operations whose conditions do not hold, by their places and the first keys."""
+    """Return the error that names the operations whose conditions failed."""
     keys = [split(calls[place].key or b"")[1] for place in refused[:_SHOWN_COUNT]]
     shown = ", ".join(repr(key.decode("utf-8", "backslashreplace")[:_SHOWN_CHARACTERS]) for key in keys)
     error = ConditionFailed(f"nothing was changed: the condition of operation {list(refused)} ({shown}) does not hold")
@@ -73,10 +69,10 @@ def _refusal(calls: Sequence[Call[Any]], refused: Sequence[int]) -> ConditionFai
 
 
 def _item(call: Call[Any]) -> list[Any]:
-    """Return a call's message without what the batch has for all, and without fields at its end that say nothing."""
+    """Return a call's message without the fields that the batch shares, and without empty trailing fields."""
     item = list(call.message)
     if item[0] not in _KINDS:
-        raise InvalidRequest("a batch takes operations that write one key")
+        raise InvalidRequest("a batch can only contain writes to single keys")
     level_at = call.timeout_position - 1
     item[level_at] = item[call.timeout_position] = 0
     if len(item) > (place := OPERATION_ID_AT.get(item[0], len(item))):

@@ -1,13 +1,7 @@
-"""One operation from the caller to its end: what is asked, and its fate.
+"""One operation, from its wire message to its result.
 
-What: a `Call` holds a wire message (its request id and timeout are filled in at each attempt), what routing, retries
-and decoding need to know of it, and then what became of it. `chunks` cuts many calls into batches of bounded size.
-
-Invariant: ``repeatable`` is true only for what may be applied twice without anyone noticing. A call has ended when
-``reply`` is a reply other than ERROR, or ``error`` is set by `client/retries.py`.
-
-Why: one mutable slotted object for a call's whole life costs a third of separate request, attempt and result objects,
-and pipelines, batches and single operations are all lists of it.
+A `Call` is one mutable object for the operation's whole life, which costs a third as much as separate request, attempt
+and result objects. Single operations, pipelines and bulk operations are all lists of calls.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,37 +20,38 @@ __all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "OPERATION_ID_AT", "Call", 
 ResultT = TypeVar("ResultT", covariant=True)
 
 BATCH_LIMIT_CALLS: Final = 1024
-"""Calls that one caller has under way at a time; a longer pipeline is sent in several batches."""
+"""The most calls that one caller has in flight. A longer pipeline is sent in several batches."""
 BATCH_LIMIT_BYTES: Final = 4 * 1024 * 1024
-"""Payload bytes of one such batch; a single larger value is a batch of its own."""
+"""The most payload bytes in one batch. A single larger value is a batch of its own."""
 OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
 """The position of the operation id, by message kind."""
 
 
 @attrs.define(eq=False)
 class Call(Generic[ResultT]):
-    """An operation and its fate."""
+    """An operation and its outcome. It is finished when it has a reply other than ERROR, or a final ``error``."""
 
     message: list[Any]
     timeout_position: int
-    """Where the message carries its timeout; 0 for messages without one."""
+    """The position of the timeout in the message; 0 if it has none."""
     key: bytes | None
-    """Decides which nodes are asked first; None for whichever node."""
+    """The key to route by; None for any node."""
     decode: Decoder
     repeatable: bool
+    """Whether it is safe to apply twice."""
     changes: bool
-    """Whether it may change anything; an unknown fate of one that does must be told."""
+    """Whether it may write."""
     timeout_s: float | None = None
-    """The caller's own; None for the client's."""
+    """None for the client's timeout."""
     spread: bool = False
-    """Any owner will do."""
+    """Any owner may serve it."""
     default: Any = None
     address: Address | None = None
     """The only node to ask; None for the best one."""
     once: bool = False
-    """Never tried again: whoever asks does that himself."""
+    """Never retried."""
     partition: int | None = None
-    """Decides which nodes are asked first where no key does."""
+    """The partition to route by, for a call without a key."""
 
     deadline_s: float = 0.0
     """Monotonic seconds; set when the call starts."""
@@ -64,11 +59,11 @@ class Call(Generic[ResultT]):
     tried: tuple[Endpoint, ...] = ()
     """Endpoints that failed this call; others are preferred."""
     endpoint: Endpoint | None = None
-    """Where the present attempt goes."""
+    """Where the current attempt goes."""
     reply: Reply | None = None
     error: DynacacheError | None = None
     uncertain: DynacacheError | None = None
-    """The first attempt of unknown fate: if no later one succeeds, this is what the caller must hear."""
+    """The error of the first attempt of unknown outcome, to report if no later attempt succeeds."""
     waiter: Any = None
     """What the shell waits on."""
     patient: bool = False
@@ -76,13 +71,13 @@ class Call(Generic[ResultT]):
 
     @property
     def failed(self) -> bool:
-        """Whether the present attempt ended without a result."""
+        """Whether the current attempt ended without a result."""
         return self.reply is None or self.reply[0] == ERROR
 
     def result(self, wall_ms: int) -> ResultT:
-        """The decoded answer, given this machine's clock; raises what the call ended with.
+        """Return the decoded reply, or raise the call's error. ``wall_ms`` is this machine's clock.
 
-        An answer that cannot be understood is a ProtocolError for a read; of a write, nobody knows what became.
+        A reply that cannot be decoded is a ProtocolError for a read and an UncertainError for a write.
         """
         if self.error is not None:
             raise self.error

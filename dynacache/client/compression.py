@@ -1,14 +1,8 @@
-"""Large values made small by the client, in namespaces that ask for it.
+"""Compresses large values in namespaces that ask for it.
 
-What: `compress` turns (payload flags, payload) into those of a zstandard frame, `decompress` turns them back. The nodes
-store and compare the frame as they do any payload; one bit of the flags says what it is.
-
-Invariant: a payload below `COMPRESS_FROM_BYTES`, or one that a frame would not make smaller, stays as it is, so numbers
-can be counted on and nothing grows. What comes back is at most `VALUE_LIMIT_BYTES`, whatever the frame says.
-
-Why the client: it costs the nodes nothing, and spares the network and the store the difference. The package is
-optional (``pip install dynacache[compression]``): a client without it writes values as they are, and is told what to
-install by the error that reading a compressed one raises.
+The client does this, so it costs the nodes nothing and saves both network and memory. Small payloads and those that
+would not shrink are left alone, so numbers can still be incremented. The ``zstandard`` package is optional: without it,
+values are written uncompressed and reading a compressed one raises an error that says what to install.
 """
 
 from typing import Any, Final
@@ -26,11 +20,11 @@ __all__ = ["COMPRESS_FROM_BYTES", "LEVEL", "compress", "decompress"]
 COMPRESS_FROM_BYTES: Final = 1_024
 """The smallest payload worth the attempt."""
 LEVEL: Final = 3
-"""zstandard's own default: some 300 MB a second."""
+"""zstandard's default."""
 
 
 def compress(flags: int, payload: bytes) -> tuple[int, bytes]:
-    """Return the payload as a frame, or as it is."""
+    """Return the flags and payload, compressed if that helps."""
     if len(payload) < COMPRESS_FROM_BYTES or zstandard is None:
         return flags, payload
     frame = zstandard.ZstdCompressor(level=LEVEL).compress(payload)
@@ -40,14 +34,14 @@ def compress(flags: int, payload: bytes) -> tuple[int, bytes]:
 
 
 def decompress(payload: bytes) -> bytes:
-    """Return what a frame holds; raises ProtocolError for what is none, and where the package is missing."""
+    """Return the original payload. Raises ProtocolError if it is corrupt or too large, or zstandard is missing."""
     if zstandard is None:
-        raise ProtocolError("the value is compressed with zstandard, which is not installed here: install zstandard")
+        raise ProtocolError("the value is compressed: install zstandard to read it")
     try:
         size: Any = zstandard.frame_content_size(payload)
         if not 0 <= size <= VALUE_LIMIT_BYTES:
             raise ProtocolError(f"a compressed value of {size} bytes, expected at most {VALUE_LIMIT_BYTES}")
         found: bytes = zstandard.ZstdDecompressor().decompress(payload)
     except zstandard.ZstdError as error:
-        raise ProtocolError(f"a stored value that is no zstandard frame: {ascii(str(error))[:100]}") from error
+        raise ProtocolError(f"cannot decompress the stored value: {ascii(str(error))[:100]}") from error
     return found

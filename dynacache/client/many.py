@@ -1,12 +1,6 @@
-"""Operations on many keys at once, as lists of calls and one verdict.
+"""Operations on many keys: a list of independent calls and one combined result.
 
-What: what `get_many`, `set_many` and `delete_many` of both clients share: the calls, and what their ends mean together.
-
-Invariant: an error raised for many keys is the one of a key: of unknown fate before a definite one, else the first by
-position. Its note says how many of how many keys failed; the others have been carried out.
-
-Why: there is no transaction across keys, and none is pretended. Whoever must know each key's end uses a pipeline, which
-has a result or an error for every position.
+They are not transactions. To see the outcome for each key, use a pipeline.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -82,7 +76,7 @@ def get_calls(
     timeout: Duration | None,
     max_staleness: Duration | None,
 ) -> list[Call[Any]]:
-    """One read for each key."""
+    """Return one read for each key."""
     return [requests.get(key, _MISSING, level=level, timeout=timeout, max_staleness=max_staleness) for key in keys]
 
 
@@ -93,7 +87,7 @@ def set_calls(
     level: LevelName | None,
     timeout: Duration | None,
 ) -> list[Call[Any]]:
-    """One unconditional write for each key."""
+    """Return one unconditional write for each key."""
     if not hasattr(values, "items"):
         raise InvalidRequest(f"values: got {type(values).__name__}, expected a mapping of keys to values")
     return [requests.set(key, value, ttl=ttl, level=level, timeout=timeout) for key, value in values.items()]
@@ -102,23 +96,23 @@ def set_calls(
 def delete_calls(
     requests: Requests, keys: Iterable[Key], level: LevelName | None, timeout: Duration | None
 ) -> list[Call[Any]]:
-    """One unconditional delete for each key."""
+    """Return one unconditional delete for each key."""
     return [requests.delete(key, level=level, timeout=timeout) for key in listed("keys", keys)]
 
 
 def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]], wall_ms: int) -> dict[Key, Any]:
-    """The values of the keys that have one, in the order asked for; raises as the module says."""
+    """Return the keys that exist with their values, in order. Raises as `raise_failed` does."""
     raise_failed(calls)
     results = (call.result(wall_ms) for call in calls)
     return {key: value for key, value in zip(keys, results, strict=True) if value is not _MISSING}
 
 
 def raise_failed(calls: Sequence[Call[Any]]) -> None:
-    """Raise the error that speaks for all that failed, if any did."""
+    """Raise the first uncertain error, or else the first error, with a note of how many calls failed."""
     failures: list[DynacacheError] = [call.error for call in calls if call.error is not None]
     if not failures:
         return
     error = next((failure for failure in failures if not failure.definite), failures[0])
     if len(calls) > 1:
-        error.add_note(f"{len(failures)} of {len(calls)} keys failed; the others were carried out")
+        error.add_note(f"{len(failures)} of {len(calls)} keys failed; the others succeeded")
     raise error

@@ -1,21 +1,17 @@
-"""Members of collections as they travel: bytes that are equal, and sort, as the values do.
+"""Encodes set members, hash fields and HyperLogLog items as bytes that compare and sort like the values.
 
-What: `encode_member` turns a member of a set or sorted set, a field of a hash or an item of a HyperLogLog into bytes,
-`decode_member` turns them back. A member is what Python can put into a set of the values that a cache takes: None, a
-number, text, bytes, or a tuple of these. Its first byte says which, in this order::
+The first byte gives the type::
 
     01            None
-    02 number     the double that is not above it, its bits so that they sort; then 2 B of what an int has beyond it;
-                  zeros at the end are left out
-    03 text       in UTF-8, so it sorts by code points
+    02 number     the largest double not above it, with its bits made sortable; then 2 bytes for the remainder of an
+                  int; trailing zeros are dropped
+    03 str        UTF-8, which sorts by code point
     04 bytes
-    05 tuple      each element as here, with 00 written as 00 ff, and 00 after it
+    05 tuple      each element encoded like this, with 00 escaped as 00 ff, and followed by 00
 
-Invariants: two members have equal bytes exactly if they are equal in Python, so 1, 1.0 and True are one member, and it
-comes back as 1. Within a kind the order of the bytes is that of the values. What comes back is equal to what was given.
-
-Why not msgpack, as values have it: nodes compare and sort members without knowing what they mean, and results are sets
-and dicts, which would lose what the nodes tell apart and Python does not. After the tuple layer of FoundationDB.
+Two members have equal bytes exactly if they are equal in Python, so 1, 1.0 and True are one member, which comes back as
+1. MessagePack would not do, because nodes compare and sort members without decoding them. The idea is that of
+FoundationDB's tuple layer.
 """
 
 import math
@@ -40,12 +36,12 @@ _END_OF_ELEMENT = re.compile(rb"\x00(?!\xff)")
 
 
 def encode_member(member: Any, depth: int = 0) -> bytes:
-    """Return the bytes of a member; raises InvalidRequest for what cannot be one."""
+    """Return the bytes of a member. Raises InvalidRequest for an unsupported value."""
     if isinstance(member, str):
         try:
             return _TEXT + member.encode()
         except UnicodeEncodeError as error:
-            raise InvalidRequest(f"a member of text must be valid Unicode, got {ascii(member)[:100]}") from error
+            raise InvalidRequest(f"a member must be valid Unicode, got {ascii(member)[:100]}") from error
     if isinstance(member, bytes):
         return _BYTES + member
     if isinstance(member, int | float):
@@ -54,15 +50,15 @@ def encode_member(member: Any, depth: int = 0) -> bytes:
         return _NONE
     if not isinstance(member, tuple):
         expected = "str, bytes, int, float, bool, None, or a tuple of these"
-        raise InvalidRequest(f"a member or field is {expected}, got {type(member).__name__}")
+        raise InvalidRequest(f"a member or field must be {expected}, got {type(member).__name__}")
     if depth >= DEPTH_LIMIT:
-        raise InvalidRequest(f"a member is nested at most {DEPTH_LIMIT} deep")
+        raise InvalidRequest(f"a member can be nested at most {DEPTH_LIMIT} deep")
     elements = [encode_member(element, depth + 1).replace(b"\0", b"\0\xff") + b"\0" for element in member]
     return _TUPLE + b"".join(elements)
 
 
 def decode_member(encoded: bytes) -> Any:
-    """Return the member; raises ProtocolError for bytes that no client of ours wrote."""
+    """Return the member. Raises ProtocolError for malformed bytes."""
     kind, rest = encoded[:1], encoded[1:]
     try:
         if kind == _TEXT:
@@ -75,17 +71,17 @@ def decode_member(encoded: bytes) -> Any:
             elements = _END_OF_ELEMENT.split(rest)[:-1]
             return tuple([decode_member(element.replace(b"\0\xff", b"\0")) for element in elements])
     except (UnicodeDecodeError, struct.error, RecursionError) as error:
-        raise ProtocolError(f"a member that no client wrote: {encoded[:60]!r}") from error
+        raise ProtocolError(f"cannot decode the stored member: {encoded[:60]!r}") from error
     if encoded != _NONE:
-        raise ProtocolError(f"a member that no client wrote: {encoded[:60]!r}")
+        raise ProtocolError(f"cannot decode the stored member: {encoded[:60]!r}")
     return None
 
 
 def _encode_number(number: int | float) -> bytes:
     if number != number:
-        raise InvalidRequest("a member equals itself, which NaN does not")
+        raise InvalidRequest("NaN cannot be a member")
     if type(number) is not float and not INTEGER_MIN <= number <= INTEGER_MAX:
-        raise InvalidRequest(f"an integer is between {INTEGER_MIN} and {INTEGER_MAX}")
+        raise InvalidRequest(f"an integer must be between {INTEGER_MIN} and {INTEGER_MAX}")
     below = float(number)
     if below > number:
         below = math.nextafter(below, -math.inf)

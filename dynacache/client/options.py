@@ -1,16 +1,8 @@
-"""How an operation is to be carried out: levels, timeout, staleness; per client, and overridden per call.
+"""A client's default consistency levels, timeout and staleness, and the checks for their per-call overrides.
 
-What: `Options` holds a client's defaults; `level_of` reads a level given by name or as a `Level`.
-
-Invariant: whatever a caller passes is either a valid option here or an InvalidRequest that names it, before anything is
-sent.
-
-``max_staleness`` (seconds) states how old an answer the caller can live with. None says nothing: the read's level
-decides, and the read goes where writes of the key go, so that a client finds what it wrote for as long as that node can
-be reached. 0 says the same, explicitly, against a client's default. Above 0, this release reads at level ONE from any
-owner in turn, whatever the level: an owner's copy may lag by the time that replication, hints and repair take, which no
-clock bounds today. A later release will compare the bound with what a replica knows of its own age; code that states
-its bound now will then be held to it, with no change.
+``max_staleness`` is how old a value the caller accepts, in seconds. With None or 0, the consistency level decides and a
+read goes to the node that coordinates the key's writes. Above 0, reads use level ONE and rotate among the owners. The
+bound itself is not enforced: a replica can lag for as long as replication, hinted handoff and repair take.
 """
 
 import math
@@ -52,7 +44,7 @@ def seconds_of(duration: object) -> Any:
 
 
 def level_of(level: object) -> int:
-    """The wire form of a level; None is the namespace's default. Raises InvalidRequest."""
+    """Return the wire form of a consistency level; None is the namespace's default. Raises InvalidRequest."""
     if level is None:
         return LEVEL_DEFAULT
     if isinstance(level, Level):
@@ -64,7 +56,7 @@ def level_of(level: object) -> int:
 
 
 def checked_timeout_s(timeout: object) -> float:
-    """A timeout in seconds; raises InvalidRequest unless it is above 0 and at most an hour."""
+    """Return a timeout in seconds. Raises InvalidRequest unless it is above 0 and at most an hour."""
     timeout = seconds_of(timeout)
     if not isinstance(timeout, int | float) or not 0 < timeout <= TIMEOUT_LIMIT_S:
         raise InvalidRequest(f"timeout: got {timeout!r}, expected seconds above 0, at most {TIMEOUT_LIMIT_S:.0f}")
@@ -77,8 +69,7 @@ def optional_timeout_s(timeout: object) -> float | None:
 
 
 def ttl_ms_of(ttl: object) -> int:
-    """The wire form of a time to live in seconds: None is the namespace's default, infinity never ends. Raises
-    InvalidRequest."""
+    """Return the wire form of a TTL. None is the namespace's default, and infinity is no expiry."""
     if ttl is None:
         return 0
     ttl = seconds_of(ttl)
@@ -104,11 +95,11 @@ class Options:
     max_staleness: float | None = attrs.field(default=None, converter=seconds_of)
 
     def __attrs_post_init__(self) -> None:
-        """Check what no converter has checked."""
+        """Check the staleness."""
         _check_staleness(self.max_staleness)
 
     def read(self, level: Level | str | None, max_staleness: Duration | None) -> tuple[int, bool]:
-        """The wire level of a read, and whether any owner will do (else the first one, where writes go too)."""
+        """Return the wire level of a read, and whether any owner may serve it."""
         if max_staleness is None:
             max_staleness = self.max_staleness
         else:
@@ -118,14 +109,14 @@ class Options:
         return (self.read_level if level is None else level_of(level)), False
 
     def write(self, level: Level | str | None) -> int:
-        """The wire level of a write."""
+        """Return the wire level of a write."""
         return self.write_level if level is None else level_of(level)
 
 
 def condition_of(only_if_absent: bool, only_if_present: bool, version: object) -> WriteCondition:
-    """The one condition that a write demands; raises InvalidRequest for more than one."""
+    """Return a write's condition. Raises InvalidRequest if there is more than one."""
     if only_if_absent + only_if_present + (version is not None) > 1:
-        raise InvalidRequest("only one of only_if_absent, only_if_present and version can be demanded")
+        raise InvalidRequest("give only one of only_if_absent, only_if_present and version")
     if only_if_absent:
         return WriteCondition.IF_ABSENT
     if only_if_present:
@@ -133,5 +124,5 @@ def condition_of(only_if_absent: bool, only_if_present: bool, version: object) -
     if version is None:
         return WriteCondition.NONE
     if not isinstance(version, bytes):
-        raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes of an earlier answer")
+        raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
     return WriteCondition.IF_VERSION

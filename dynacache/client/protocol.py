@@ -1,22 +1,15 @@
-"""One connection to a node, without the socket: the hello, pipelined requests, matched answers, deadlines.
+"""One connection to a node, without the socket: handshake, pipelined requests, replies and deadlines.
 
-What: bytes in with `receive`, bytes out with `data_to_send`, time in with `expire`. `submit` queues a message under a
-new request id together with the caller's own object (its token); the token comes back exactly once: with its reply from
-`receive`, from `expire` when its deadline passes first, or from `end` when the connection is over.
+`submit` queues a message together with a token of the caller's. The token comes back exactly once: from `receive` with
+its reply, from `expire` at its deadline, or from `end`. Nothing but the handshake is sent until the handshake is done.
+Everything submitted between two sends leaves as one frame.
 
-Invariants: nothing but the hello is sent before the hello is done. At most `in_flight_limit` tokens and
-`unsent_limit_bytes` of queued requests are held; one more is Overloaded, and nothing was sent. `end` tells the tokens
-whose request was never handed out (their effect has not happened) from those whose fate is unknown. An answer nobody
-waits for any more is dropped.
+A frame that contains a write starts with its send time on the node's monotonic clock. The node refuses a write that was
+delayed past its timeout, because the client may have retried it and written newer values since. The client estimates
+the node's clock from topology pushes, and asks again every minute because clocks drift.
 
-Every frame with a write begins with a stamp: when it was sent, by the node's own monotonic clock, which the node tells
-with each topology and when asked. So a write that lay in a connection until its caller had given it up, and perhaps
-sent it again elsewhere, is refused by the node instead of undoing what came after it. The node's time is learned as
-the latest that any message could have meant, and afresh every minute, since two monotonic clocks drift apart.
-
-Why: any number of tasks or threads share one connection, and whatever they submit in one turn leaves as one frame and
-one system call. Deadlines stand in one heap, where the entries of answered requests are dropped when they surface or
-when they outnumber the living, so a request costs one push and no timer.
+Deadlines are kept in one heap. Entries of answered requests are dropped lazily, so a request costs one push and no
+timer.
 """
 
 import heapq
@@ -34,9 +27,9 @@ from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, ERROR, FRAME_LIMIT_BYTE
 __all__ = ["IN_FLIGHT_LIMIT", "TIMEOUT_LIMIT_MS", "UNSENT_LIMIT_BYTES", "ClientProtocol"]
 
 IN_FLIGHT_LIMIT: Final = 16_384
-"""Requests that wait for an answer on one connection."""
+"""The most requests in flight on one connection."""
 UNSENT_LIMIT_BYTES: Final = 64 * 1024 * 1024
-"""Requests queued while a connection is made or its socket is full."""
+"""The most bytes queued while a connection is made or its socket is full."""
 TIMEOUT_LIMIT_MS: Final = 60_000
 """The longest timeout a node accepts; the caller's own deadline may lie later."""
 _COMPACT_SLACK: Final = 256
@@ -52,14 +45,14 @@ class ClientProtocol:
     in_flight_limit: int = IN_FLIGHT_LIMIT
     unsent_limit_bytes: int = UNSENT_LIMIT_BYTES
     topology: tuple[Any, Any] | None = attrs.field(default=None, init=False)
+    """The last (member table, states) that the node pushed. The reader resets it to None."""
     compressions: Any = attrs.field(default=None, init=False)
     factors: Any = attrs.field(default=None, init=False)
-    """What came with the topology of namespaces whose values are compressed."""
-    """The last (member table, states) pushed here; whoever takes it sets it back to None."""
+    """The compression and replication factors of namespaces, pushed with the topology."""
     refusal: DynacacheError | None = attrs.field(default=None, init=False)
     """Why the connection must be closed now: the node said so, or broke the protocol."""
     heard_s: float = attrs.field(default=0.0, init=False)
-    """When the last whole message came: bytes alone are no sign of life, if a garbled length makes a frame endless."""
+    """When the last whole message arrived. Bytes alone do not count: a corrupt length can make a frame endless."""
     _hello: bytes = attrs.field(init=False)
     _reader: FrameReader = attrs.field(init=False)
     _pending: dict[int, Any] = attrs.field(factory=dict, init=False)
@@ -75,18 +68,18 @@ class ClientProtocol:
     _ask_s: float = attrs.field(default=math.inf, init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Queue the hello."""
+        """Queue the handshake."""
         self._hello = frame_of_messages([self.initiator.first()])
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
 
     @property
     def ready(self) -> bool:
-        """Whether the hello is done."""
+        """Whether the handshake is done."""
         return self.initiator.done
 
     @property
     def in_flight(self) -> int:
-        """Requests that wait for an answer."""
+        """The number of requests waiting for a reply."""
         return len(self._pending)
 
     @property
@@ -100,7 +93,7 @@ class ClientProtocol:
         Raises Overloaded at a limit, with nothing queued.
         """
         if len(self._pending) >= self.in_flight_limit:
-            raise Overloaded(f"{self.in_flight_limit} requests already wait for an answer on this connection")
+            raise Overloaded(f"{self.in_flight_limit} requests are already in flight on this connection")
         request_id = message[1] = self._last_id + 1
         if timeout_position:
             left_ms = int((deadline_s - now_s) * 1000)
@@ -109,7 +102,7 @@ class ClientProtocol:
             self._has_write = True
         packed = pack_message(message)
         if self._queued_bytes + len(packed) > self.unsent_limit_bytes and self._queue:
-            raise Overloaded(f"{self._queued_bytes} bytes already wait to be sent on this connection")
+            raise Overloaded(f"{self._queued_bytes} bytes are already queued on this connection")
         self._last_id = request_id
         self._pending[request_id] = token
         self._queue.append(packed)
@@ -120,7 +113,7 @@ class ClientProtocol:
             self._compact()
 
     def data_to_send(self, now_s: float) -> bytes:
-        """Everything that may be sent now (monotonic seconds), to be sent in full; empty if there is nothing."""
+        """Return the bytes to send now, which the caller must send in full."""
         hello, self._hello = self._hello, b""
         if hello or not self._queue or not self.initiator.done:
             return hello
@@ -136,10 +129,10 @@ class ClientProtocol:
         return data
 
     def receive(self, data: bytes, now_s: float) -> list[tuple[Any, Message]]:
-        """Take bytes that arrived at ``now_s``; return the answered tokens with their replies.
+        """Take received bytes, and return (token, reply) pairs.
 
-        Raises ProtocolError, or what the node refused the hello with. After the hello, a refusal is left in `refusal`,
-        so that the answers before it are not lost.
+        Raises ProtocolError, or the error with which the node refused the handshake. A later refusal is stored in
+        `refusal` instead, so that the replies before it are not lost.
         """
         answered = []
         message: Message | None = None
@@ -162,7 +155,7 @@ class ClientProtocol:
         return answered
 
     def next_deadline(self) -> float:
-        """When `expire` has something to do (monotonic seconds); infinity for never."""
+        """Return when to call `expire`, in monotonic seconds; infinity for never."""
         deadlines = self._deadlines
         while deadlines and deadlines[0][1] not in self._pending:
             heapq.heappop(deadlines)
@@ -182,7 +175,7 @@ class ClientProtocol:
         return expired
 
     def end(self) -> tuple[list[Any], list[Any]]:
-        """The connection is over: return the tokens (of unknown fate, of requests never handed out)."""
+        """Drop all requests. Return the tokens of those that may have been sent, and of those that were not."""
         pending, self._pending = self._pending, {}
         self._deadlines.clear()
         self._queue.clear()
@@ -206,7 +199,7 @@ class ClientProtocol:
         self._reader.element_limit_count = ELEMENT_LIMIT_COUNT
 
     def _unasked(self, message: Message, now_s: float) -> None:
-        """A message under the id 0: a new topology, the time, or why the node is about to close the connection."""
+        """Handle a message with id 0: a topology, the node's time, or its reason for closing the connection."""
         if message[0] == TOPOLOGY and len(message) >= 4:
             self.topology = (message[2], message[3])
             self.compressions = message[5] if len(message) > 5 else None
@@ -218,10 +211,10 @@ class ClientProtocol:
         elif message[0] == ERROR and len(message) >= 4 and type(message[2]) is int:
             self.refusal = error_from_code(message[2], str(message[3]))
         else:
-            self.refusal = ProtocolError(f"a message of kind {message[0]} that nothing asked for")
+            self.refusal = ProtocolError(f"unsolicited message of kind {message[0]}")
 
     def _learn_time(self, node_ms: object, now_s: float) -> None:
-        """Take the node's time; the message that took least on its way says it best."""
+        """Update the estimate of the node's clock. The message with the least delay gives the best one."""
         if type(node_ms) is not int:
             return
         ahead_ms = node_ms - now_s * 1000
@@ -231,7 +224,7 @@ class ClientProtocol:
         self._ask_s = now_s + _ASK_TIME_S
 
     def _stamp(self, now_s: float) -> bytes:
-        """When a frame is sent, by the node's clock; from time to time with a question for that clock."""
+        """Return the send time on the node's clock, now and then with a request for that clock."""
         asks = now_s >= self._ask_s
         if asks:
             self._ask_s = now_s + _ASK_TIME_S

@@ -1,19 +1,12 @@
-"""The operations, each written down once: arguments checked, wire message made, retry and decoding named.
+"""Every operation, defined once: its arguments, wire message, retry rule and decoder.
 
-What: `Requests` builds a `Call` for each operation from the caller's arguments and the client's defaults. The clients
-and pipelines take their methods, signatures and documentation from here (`runtime/clients`), so the docstrings speak to
-the application: where one says "returns", the asynchronous client returns it when awaited, the synchronous one at once,
-and a pipeline among its results.
+`Requests` builds a `Call` from the caller's arguments and the client's defaults, or raises InvalidRequest. Clients,
+pipelines and batches take their methods, signatures and docstrings from here, so the docstrings address the
+application.
 
-Invariant: a call that exists can be sent; whatever is wrong with the arguments is an InvalidRequest here. Repeatable
-are reads, touch, and unconditional set and delete, which carry one operation id through all their attempts so that a
-coordinator that saw it reuses the version it minted. Increments, conditional writes and writes that return the previous
-value are never repeatable.
-
-What concurrent conditional writes promise: below level "strong" a condition is judged by one coordinator on what it can
-see. Two callers at different coordinators may both be told that ``only_if_absent``, the same expected ``version`` or a
-``get_and_set`` succeeded; both values are then kept as concurrent versions, and reads settle on the same winner
-everywhere. While no node fails, all clients ask the same coordinator for a key, and one of the two is refused.
+Reads, ``touch``, invalidations and unconditional sets and deletes are safe to repeat. The sets and deletes keep one
+operation id across attempts, so a coordinator that has seen one reuses its version. Increments, conditional writes and
+writes that return the previous value are never repeated when their outcome is unknown.
 """
 
 import itertools
@@ -61,7 +54,7 @@ __all__ = ["CLIENT_ID_BYTES", "DELTA_LIMIT", "LevelName", "Requests"]
 
 CLIENT_ID_BYTES: Final = 8
 DELTA_LIMIT: Final = 2**63 - 1
-"""Largest step of an increment, either way."""
+"""The largest magnitude of an increment."""
 LevelName = Level | str
 """A `Level`, or its name: one, quorum, strict_quorum, all, strong."""
 
@@ -102,12 +95,11 @@ class Requests:
     head: bytes = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        """Keep what every key of the namespace begins with."""
+        """Compute the namespace's key prefix."""
         self.head = prefix(self.namespace)
 
     def of_namespace(self, name: str) -> "Requests":
-        """Return what builds the same client's calls in another namespace; raises InvalidRequest for a name that is
-        none."""
+        """Return a builder for the same client in another namespace. Raises InvalidRequest for a bad name."""
         return attrs.evolve(self, namespace=name)
 
     def _key(self, key: Key) -> bytes:
@@ -137,7 +129,7 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[Any]:
-        """Return the value of a key, or ``default`` when there is none; `fetch` tells why there is none."""
+        """Return the value of a key, or ``default`` if it does not exist. `fetch` gives the reason for a miss."""
         return self._read(key, 0, self.codec.bind(results.read_value), default, level, timeout, max_staleness)
 
     def exists(
@@ -148,7 +140,7 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[bool]:
-        """Return whether the key has a value."""
+        """Return whether a key exists."""
         return self._read(key, FLAG_NO_PAYLOAD, results.read_found, None, level, timeout, max_staleness)
 
     def ttl(
@@ -159,7 +151,7 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[float | None]:
-        """Return the seconds left to live: None when it never expires, 0.0 when the key has no value."""
+        """Return the remaining TTL in seconds: None if the key never expires, 0.0 if it does not exist."""
         flags = FLAG_NO_PAYLOAD | FLAG_METADATA
         return self._read(key, flags, results.read_ttl, None, level, timeout, max_staleness)
 
@@ -174,15 +166,15 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[Fetched]:
-        """Return the value with its version, times and time to live, or the reason of the miss.
+        """Return a `Fetched`: the value with its version, timestamps and TTL, or the reason for the miss.
 
-        On demand also every concurrent version (``siblings``) and what the cluster did to answer (``receipt``).
+        ``siblings=True`` adds all concurrent versions, and ``receipt=True`` adds a `Receipt`.
         """
         flags = FLAG_METADATA | (FLAG_SIBLINGS if siblings else 0) | (FLAG_RECEIPT if receipt else 0)
         return self._read(key, flags, self.codec.bind(results.read_fetched), default, level, timeout, max_staleness)
 
     def entry(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Fetched]:
-        """Return all that is known of an entry, as `fetch` without options does: value, version, times, size, ..."""
+        """Return a key's value and metadata. The same as `fetch` without options."""
         return self.fetch(key, level=level, timeout=timeout)
 
     def set(
@@ -202,26 +194,24 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
-        """Write a value, to live ``ttl`` seconds; return a `Written`, true when it was applied.
+        """Set the value of a key. Return a `Written`, which is true if the write was applied.
 
-        Without ``ttl`` it lives as long as its namespace says, for ever where that says nothing; `math.inf` asks for
-        ever where the namespace has a default. The namespace's maximum, if it has one, cuts either. With ``sliding`` a
-        read that finds less than seven eighths of that life left renews it, in the background; a value that would live
-        for ever has nothing to renew, and is refused (`InvalidRequest`).
+        ``ttl`` is in seconds. Without it, the namespace's default TTL applies, if there is one; `math.inf` means no
+        expiry. The namespace's maximum TTL caps both. With ``sliding=True``, a read renews the TTL in the background
+        once an eighth of it has passed. A sliding value must have a TTL.
 
-        At most one condition: ``only_if_absent``, ``only_if_present``, or the ``version`` of an earlier answer. It is
-        judged by the node that coordinates the write, on what it can see. At every level below "strong", two callers
-        whose requests reach different coordinators (while a node fails or cannot be reached) may both be told that
-        ``only_if_absent`` or the same ``version`` was applied; both values are then kept as siblings, and all reads
-        settle on the same winner. ``receipt=True`` tells who coordinated, and at what level. ``previous=True`` returns
-        the value replaced.
+        Give at most one condition: ``only_if_absent``, ``only_if_present``, or the ``version`` from an earlier result.
+        The key's coordinator checks it. During a node failure or network partition, two callers can reach different
+        coordinators and both succeed. Both values are then kept as siblings, and all reads pick the same winner.
 
-        ``tags`` (up to 64, text or bytes) are words by which `invalidate_tag` ends the value. ``fill`` is the token of
-        the miss (`Fetched.fill`) after which the value was loaded: it is stored only if nothing was written, deleted
-        or invalidated since, and false says so. No condition goes with it.
+        ``previous=True`` returns the replaced value in the result, and ``receipt=True`` adds a `Receipt`.
 
-        An unconditional write is retried under one operation id. A conditional one, or one that asks for the previous
-        value, is not retried when its fate is unknown: it raises an UncertainError.
+        ``tags`` (up to 64) label the value for `invalidate_tag`. ``fill`` takes the token of a miss (`Fetched.fill`):
+        the value is stored only if the key has not been written, deleted or invalidated since. It cannot be combined
+        with a condition.
+
+        An unconditional write is retried automatically. A conditional write, a fill or a write with ``previous=True``
+        raises an `UncertainError` if its outcome is unknown.
         """
         encoded = self._key(key)
         payload_flags, payload = self.codec.encode(value)
@@ -260,10 +250,10 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
-        """Delete a key; on demand only while it has the ``version`` of an earlier answer, judged as in `set`.
+        """Delete a key. Return a `Written`, which is true if a value was deleted.
 
-        Returns a `Written` that is true when there was a value and it was deleted. A plain delete is retried under one
-        operation id; after a retry at another coordinator it may be false although the first attempt deleted a value.
+        With ``version``, delete only if the key still has that version, as in `set`. An unconditional delete is retried
+        automatically, and may then return false although its first attempt deleted a value.
         """
         encoded = self._key(key)
         condition = condition_of(False, False, version)
@@ -341,7 +331,7 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
-        """Write a value if the key has none; true when it was written: ``set(..., only_if_absent=True)``."""
+        """Set a key only if it does not exist. The result is true if the value was stored."""
         return self.set(key, value, ttl=ttl, only_if_absent=True, level=level, timeout=timeout)
 
     def replace(
@@ -353,7 +343,7 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
-        """Write a value if the key has one; true when it was written: ``set(..., only_if_present=True)``."""
+        """Set a key only if it exists. The result is true if the value was stored."""
         return self.set(key, value, ttl=ttl, only_if_present=True, level=level, timeout=timeout)
 
     def compare_and_set(
@@ -366,10 +356,9 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
-        """Write a value if the key still has the ``version`` of an earlier answer; true when it was written. The
-        `Written` has the new version."""
+        """Set a key only if it still has this ``version``. The result is true if stored, and has the new version."""
         if not isinstance(version, bytes):
-            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes of an earlier answer")
+            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
         return self.set(key, value, ttl=ttl, version=version, level=level, timeout=timeout)
 
     def get_and_set(
@@ -382,10 +371,10 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Any]:
-        """Write a value and return the one it replaced, or ``default``.
+        """Set a key and return its previous value, or ``default``.
 
-        Below level "strong", two callers at different coordinators may both be given the same previous value; both new
-        values are then kept as siblings. Use ``set(..., previous=True, receipt=True)`` to learn who coordinated.
+        During a node failure or network partition, two callers may get the same previous value. Both new values are
+        then kept as siblings.
         """
         call: Call[Any] = self.set(key, value, ttl=ttl, previous=True, level=level, timeout=timeout)
         call.decode, call.default = self.codec.bind(results.read_previous), default
@@ -399,7 +388,7 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Any]:
-        """Delete a key and return the value it had, or ``default``; two callers may both get it: see `get_and_set`."""
+        """Delete a key and return its value, or ``default``. As with `get_and_set`, two callers may both get it."""
         call: Call[Any] = self.delete(key, previous=True, level=level, timeout=timeout)
         call.decode, call.default = self.codec.bind(results.read_previous), default
         return call
@@ -413,15 +402,14 @@ class Requests:
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[int]:
-        """Put text behind the text of a key, or bytes behind its bytes; return the length that the value has then.
+        """Append to a string or bytes value and return its new length.
 
-        Without a value the key gets this one, to live ``ttl`` seconds as in `set`; a value that is there keeps its life
-        and its tags. Two appends through one coordinator both count. Through different ones at the same moment they are
-        two versions, as two sets are, and readers see one of them. One of unknown fate is never retried. Raises
-        WrongType where the value is something else, or is stored compressed.
+        A missing key is created with ``ttl``, as in `set`. An existing key keeps its TTL and tags. Concurrent appends
+        at different coordinators become siblings, and readers see one of them. An append whose outcome is unknown is
+        not retried. Raises WrongType if the value has another type or is compressed.
         """
         if not isinstance(value, str | bytes):
-            raise InvalidRequest(f"append: got {type(value).__name__}, expected text or bytes")
+            raise InvalidRequest(f"append: got {type(value).__name__}, expected str or bytes")
         encoded = self._key(key)
         flags, payload = encode_value(value)
         ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
@@ -436,8 +424,10 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[int]:
-        """Return how many characters the text of a key has, or how many bytes; 0 when it has no value. The value stays
-        where it is. Raises WrongType for any other value."""
+        """Return the length of a string or bytes value without transferring it; 0 if the key does not exist.
+
+        Raises WrongType for other values.
+        """
         call: Call[Any] = self.get(key, level=level, timeout=timeout, max_staleness=max_staleness)
         call.message[5], call.decode = FLAG_LENGTH, results.read_length
         return call
@@ -453,11 +443,13 @@ class Requests:
         timeout: Duration | None = None,
         max_staleness: Duration | None = None,
     ) -> Call[Any]:
-        """Return ``value[start:stop]`` of a text or of bytes, or ``default`` when there is no value. Only that part
-        travels. Raises WrongType for any other value."""
+        """Return ``value[start:stop]`` of a string or bytes value, or ``default`` if the key does not exist.
+
+        Only that slice is transferred. Raises WrongType for other values.
+        """
         for name, place in (("start", start), ("stop", stop)):
             if place is not None and (type(place) is not int or abs(place) >= 2**31):
-                raise InvalidRequest(f"{name}: got {place!r:.80}, expected a place within a value")
+                raise InvalidRequest(f"{name}: got {place!r:.80}, expected an integer index or None")
         call: Call[Any] = self.get(key, default, level=level, timeout=timeout, max_staleness=max_staleness)
         if (start, stop) != (None, None):
             call.message += [None, None, [start, stop]]
@@ -472,20 +464,19 @@ class Requests:
         return Call(message, _INVALIDATE_TIMEOUT, None, results.read_applied, True, True, optional_timeout_s(timeout))
 
     def invalidate(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Written]:
-        """End the value of one key: the same as `delete`; true when there was one."""
+        """Delete a key. The same as `delete` without options."""
         return self.delete(key, level=level, timeout=timeout)
 
     def invalidate_version(
         self, key: Key, version: bytes, *, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[Written]:
-        """End exactly what the ``version`` of an earlier answer covers; what was written since stays, also members of a
-        collection that were added or changed since.
+        """Delete what an earlier ``version`` covers, and keep anything written since, including collection members.
 
-        Returns a `Written` that is true when something was ended. Unlike ``delete(version=...)`` it is no condition:
-        where the version and a newer one live side by side, the older one goes.
+        Unlike ``delete(version=...)``, this is not a condition: if that version has a newer sibling, only the older one
+        is deleted. The result is true if anything was deleted.
         """
         if not isinstance(version, bytes):
-            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes of an earlier answer")
+            raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
         encoded = self._key(key)
         message = [DELETE, 0, encoded, self.options.write(level), 0, 0, 0, version, self.next_id()]
         return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, optional_timeout_s(timeout))
@@ -493,31 +484,33 @@ class Requests:
     def invalidate_tag(
         self, tag: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """End every value of this namespace that was written with a tag up to now; return True once the level is
-        reached, which takes the same time for one value and for a million.
+        """Invalidate every value in this namespace that has been written with a tag. Return True.
 
-        ``strict`` asks every member for its clock, so that nothing written before is missed and nothing written after
-        is lost. While one does not answer, it reaches as far ahead as clocks may differ (half a second by default):
-        what is written with the tag within that time is invalid too. False asks nobody and stops now; it may miss what
-        a node with a fast clock has written just before.
+        The cost does not depend on the number of values.
+
+        With ``strict=True``, the coordinator asks every member for its clock, so that all earlier writes and no later
+        ones are invalidated. If a member does not answer, the invalidation extends into the future by the maximum clock
+        skew (half a second by default). ``strict=False`` skips this, and may miss a recent write by a node whose clock
+        is ahead.
         """
         return self._invalidation(TAG, tag_bytes(tag), strict, level, timeout)
 
     def invalidate_pattern(
         self, pattern: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """End every value of this namespace whose key matches a pattern: ``*`` any bytes, ``?`` one, ``[a-z]`` one of a
-        set, a backslash takes the next as it is; otherwise as `invalidate_tag`.
+        """Invalidate every value in this namespace whose key matches a glob pattern, as `invalidate_tag` does for a
+        tag.
 
-        Every node holds each key that is written or read against the pattern for some time, so at most 128 patterns of
-        a namespace are kept; one more raises Overloaded. Use tags for what is invalidated often.
+        ``*`` matches any bytes, ``?`` one byte and ``[a-z]`` one of a set; a backslash escapes the next byte. Nodes
+        check every key against recent patterns, so a namespace keeps at most 128, and one more raises Overloaded. Use
+        tags for frequent invalidations.
         """
         return self._invalidation(PATTERN, pattern_bytes(pattern), strict, level, timeout)
 
     def flush(
         self, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """End every value of this namespace, and of no other; otherwise as `invalidate_tag`."""
+        """Invalidate every value in this namespace. ``strict`` is as in `invalidate_tag`."""
         return self._invalidation(FLUSH, b"", strict, level, timeout)
 
     def scan_page(
@@ -536,7 +529,7 @@ class Requests:
         return page_call(selection(self.head, prefix, pattern, count), cursor, timeout)
 
     def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
-        """Return what a node reports of the owners of a key: a map of plain values."""
+        """Return a dict that describes the nodes that own a key."""
         encoded = self._key(key)
         message = [REPORT, 0, "owners", encoded]
         return Call(message, _NO_TIMEOUT, encoded, results.read_report, True, False, optional_timeout_s(timeout))
@@ -544,9 +537,9 @@ class Requests:
     def report(
         self, topic: str, argument: Any = None, *, address: str | None = None, timeout: Duration | None = None
     ) -> Call[Any]:
-        """Return a node's report on a topic ("status", "owners", "ready", "statistics", ...): a map of plain values.
+        """Return a node's report on a topic, such as "status", "owners", "ready" or "statistics", as a dict.
 
-        ``address``: ask exactly this node ("host:port"); None asks whichever answers.
+        ``address`` (``host:port``) selects the node. By default, any node answers.
         """
         call: Call[Any] = Call([REPORT, 0, topic, argument], _NO_TIMEOUT, None, results.read_report, True, False)
         call.timeout_s = optional_timeout_s(timeout)
@@ -561,12 +554,10 @@ class Requests:
         address: str | None = None,
         timeout: Duration | None = None,
     ) -> Call[Any]:
-        """Order a node to do something ("join", "leave", "drain", "remove", "repair", "handoff_limit"); return a map
-        that tells what has begun.
+        """Run an operator command, such as "join", "leave", "drain", "remove", "repair" or "handoff_limit".
 
-        ``address``: the node meant ("host:port"); None means whichever answers, for orders that any member can carry
-        out. An order given twice is as good as one, so it is repeated when its fate is unknown. Raises InvalidRequest
-        for one that cannot be carried out, with nothing changed.
+        Returns a dict that describes what was started. ``address`` (``host:port``) selects the node; by default, any
+        node runs it. Commands are idempotent and are retried. Raises InvalidRequest if the command cannot be run.
         """
         message = [COMMAND, 0, name, None if arguments is None else dict(arguments)]
         call: Call[Any] = Call(message, _NO_TIMEOUT, None, results.read_report, True, True, optional_timeout_s(timeout))
@@ -574,8 +565,9 @@ class Requests:
         return call
 
     def settings(self, *, timeout: Duration | None = None) -> Call[Any]:
-        """Return the settings of the namespace and what the node asked holds of it: a map with ``version``,
-        ``settings``, ``entries``, ``bytes``."""
+        """Return a dict with the namespace's ``settings`` and their ``version``, and one node's ``entries`` and
+        ``bytes``.
+        """
         return self.report("namespaces", self.namespace, timeout=timeout)
 
     def configure(
@@ -586,11 +578,11 @@ class Requests:
         level: LevelName = "quorum",
         timeout: Duration | None = None,
     ) -> Call[Any]:
-        """Change some settings of the namespace; return its settings then, as `settings` does.
+        """Change some of the namespace's settings, and return them as `settings` does.
 
-        ``version``: the one that these options were chosen for; refused if another change came before. ``level``: where
-        the change must have arrived. Raises InvalidRequest, with nothing changed, for an option that cannot be, and an
-        UncertainError when the level was not reached: the change then spreads on.
+        With ``version``, the change is refused if the settings have changed since that version. ``level`` is how many
+        nodes must have the change before this returns. Raises InvalidRequest for a bad option, and an `UncertainError`
+        if the level was not reached; the change then keeps spreading.
         """
         if not isinstance(options, Mapping):
             raise InvalidRequest(f"options: got {options!r:.80}, expected a mapping of settings to their values")
@@ -600,7 +592,7 @@ class Requests:
         return self.command("namespace_set", arguments, timeout=timeout)
 
     def status(self, *, address: str | None = None, timeout: Duration | None = None) -> Call[Any]:
-        """Return a node's view of the cluster: a map of plain values. ``address``: of exactly this node."""
+        """Return a node's view of the cluster as a dict. ``address`` selects the node."""
         return self.report("status", address=address, timeout=timeout)
 
     def ping(self, *, timeout: Duration | None = None) -> Call[bool]:

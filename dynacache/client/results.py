@@ -1,15 +1,10 @@
-"""What the caller gets: replies of the wire as frozen values.
+"""Decodes replies into the values that callers get.
 
-What: one decoder per shape of answer, named in the `Call` that asks, and the values `Fetched`, `Written`, `Receipt` and
-`Sibling`.
+Each `Call` names one decoder, which raises ProtocolError for a reply of the wrong kind. ERROR replies are handled
+earlier, by `dynacache.client.retries`.
 
-Invariant: a decoder returns the value of a well-formed reply of a kind it expects, and raises a ProtocolError for every
-other; ERROR replies never come here, because retries are decided from them first (`client/retries.py`).
-
-Why: the two shells and the pipeline share the decoders, so an operation means the same in all of them. Versions stay
-opaque bytes. Instants come from the cluster's hybrid clock; the time to live is the distance from this machine's clock
-to the entry's expiry, so it is as good as the agreement of the two clocks, and never below `TTL_MINIMUM_S` for an entry
-that the cluster still returned.
+A TTL is the distance from this machine's clock to the entry's expiry time, so it is only as accurate as the clocks
+agree. It is never below `TTL_MINIMUM_S` for an entry that the cluster returned.
 """
 
 from collections.abc import Callable
@@ -60,14 +55,17 @@ Decoder = Callable[[Reply, Any, int], Any]
 
 @attrs.frozen
 class Receipt:
-    """What the cluster did to answer, as its coordinator tells it.
+    """How the cluster served a request.
 
-    ``coordinator`` is the node that decided: two conditional writes can both be applied only if their receipts name
-    different ones, or if one of these lost its memory in between. ``asked`` and ``answered`` name the nodes that were
-    asked and that answered completely, ``unknown`` those whose memory is incomplete; ``stood_in`` the owners for which
-    fallbacks stood in. ``level`` is the level reached. ``unrepaired``: the value is the newest of the answers, but not
-    yet on as many replicas as the level asks for. ``degraded``: the level's promise held only in its weaker form.
-    What the coordinator did not tell is empty, None or False.
+    :ivar coordinator: The node that coordinated it. Two conflicting conditional writes can both succeed only if their
+        coordinators differ, or the coordinator lost its data in between.
+    :ivar level: The consistency level that was reached.
+    :ivar asked: The nodes that were asked.
+    :ivar answered: The nodes that gave a complete answer.
+    :ivar unknown: The nodes whose data is incomplete.
+    :ivar stood_in: The owners that were replaced by fallback nodes.
+    :ivar unrepaired: The value is the newest found, but is on fewer replicas than the level requires.
+    :ivar degraded: Only the weaker form of the level's guarantee held.
     """
 
     coordinator: str
@@ -82,7 +80,7 @@ class Receipt:
 
 @attrs.frozen
 class Sibling:
-    """One of several concurrent versions of a value; ``last_updated`` in seconds since 1970."""
+    """One of several concurrent versions of a value. ``last_updated`` is a Unix timestamp."""
 
     value: Any
     last_updated: float
@@ -90,16 +88,22 @@ class Sibling:
 
 @attrs.frozen
 class Fetched:
-    """A value with all that is known about it.
+    """A value and its metadata, as returned by ``fetch``.
 
-    ``found`` is False for a miss, which has a ``miss_reason`` and the caller's default as ``value``. ``version`` is
-    what a conditional write may demand. ``created_at`` and ``last_updated`` are seconds since 1970; ``ttl`` seconds
-    left, None for never. ``siblings`` holds every concurrent version when it was asked for and there are several.
-    Of a collection the ``value`` is None, ``type`` its type ("set", "hash", "sorted_set", "list", "bitmap" or
-    "hyperloglog"), and ``members`` how many it has, where they are members that mean something. ``tags`` are those that
-    the value, or any member, was written with, as bytes; an empty one stands for more than 64. ``fill`` is the token of
-    a miss: what is loaded after it is written with ``set(..., fill=...)``. ``size_bytes`` is what key, value and
-    version take in one copy.
+    :ivar value: The value; the caller's default for a miss, and None for a collection.
+    :ivar found: Whether the key exists.
+    :ivar version: An opaque token for conditional writes.
+    :ivar created_at: When the key was created, as a Unix timestamp.
+    :ivar last_updated: When it was last written.
+    :ivar ttl: The remaining seconds, or None for no expiry.
+    :ivar siblings: All concurrent versions, if requested and there are several.
+    :ivar receipt: A `Receipt`, if requested.
+    :ivar miss_reason: Why the key was not found.
+    :ivar tags: The tags of the value or its members. An empty tag stands for more than 64.
+    :ivar fill: For a miss, the token to pass to ``set(..., fill=...)``.
+    :ivar size_bytes: The size of key, value and version on one replica.
+    :ivar type: For a collection: "set", "hash", "sorted_set", "list", "bitmap" or "hyperloglog".
+    :ivar members: The size of a set, hash, sorted set or list.
     """
 
     value: Any
@@ -120,10 +124,11 @@ class Fetched:
 
 @attrs.frozen
 class Written:
-    """The answer to a write; true exactly when it was applied.
+    """The result of a write. It is true if the write was applied.
 
-    ``version`` (of what is stored now) comes with conditional writes and with ``receipt=True``; ``previous`` is the
-    value replaced, when it was asked for and there was one.
+    :ivar version: The version now stored, after a conditional write or with ``receipt=True``.
+    :ivar previous: The replaced value, with ``previous=True``.
+    :ivar receipt: A `Receipt`, with ``receipt=True``.
     """
 
     applied: bool
@@ -142,7 +147,7 @@ _REFUSED: Final = Written(False)
 
 
 def error_of(reply: Reply) -> DynacacheError | None:
-    """The error a reply stands for; None for any other reply. A malformed one says nothing about what happened."""
+    """Return the error in a reply, or None. A malformed ERROR leaves the outcome unknown."""
     if reply[0] != ERROR:
         return None
     if len(reply) < 4 or type(reply[2]) is not int:
@@ -242,14 +247,14 @@ def read_sum(reply: Reply, _: Any, __: int) -> int | float:
 
 
 def read_length(reply: Reply, _: Any, __: int) -> int:
-    """The length of a text or of bytes, 0 for a miss; of a compressed value, which comes whole, it is taken here."""
+    """The length of a string or bytes value, or 0 for a miss. A compressed value arrives whole."""
     if reply[0] == VALUE:
         return len(_sequence(reply))
     return 0 if reply[0] == MISS else read_number(reply, None, 0)
 
 
 def part_reader(start: int | None, stop: int | None) -> Decoder:
-    """Return the decoder of a part of a value: a compressed one comes whole, and is cut here."""
+    """Return the decoder for a slice of a value. A compressed value arrives whole and is sliced here."""
 
     def read_part(reply: Reply, default: Any, _: int) -> Any:
         if reply[0] != VALUE:
@@ -264,7 +269,7 @@ def part_reader(start: int | None, stop: int | None) -> Decoder:
 def _sequence(reply: Reply) -> str | bytes:
     value = decode_value(reply[2], reply[3])
     if not isinstance(value, str | bytes):
-        raise WrongType("the value is neither bytes nor text")
+        raise WrongType("the value is not a string or bytes")
     return value
 
 
@@ -283,7 +288,7 @@ def read_pong(reply: Reply, _: Any, __: int) -> bool:
 
 
 def _unexpected(reply: Reply) -> ProtocolError:
-    return ProtocolError(f"an answer of kind {reply[0]!r} that does not fit the request")
+    return ProtocolError(f"unexpected reply of kind {reply[0]!r}")
 
 
 def _metadata(reply: Reply, position: int) -> dict[str, Any]:
@@ -291,7 +296,7 @@ def _metadata(reply: Reply, position: int) -> dict[str, Any]:
     if metadata is None:
         return {}
     if type(metadata) is not dict:
-        raise ProtocolError(f"metadata is a map, got {type(metadata).__name__}")
+        raise ProtocolError(f"metadata must be a map, got {type(metadata).__name__}")
     return metadata
 
 
@@ -312,17 +317,17 @@ def _ttl_s(metadata: dict[str, Any], wall_ms: int) -> float | None:
 
 
 def _receipt(metadata: dict[str, Any]) -> Receipt | None:
-    told = metadata.get("r")
-    if told is None:
+    fields = metadata.get("r")
+    if fields is None:
         return None
-    level = told.get("level")
+    level = fields.get("level")
     return Receipt(
-        coordinator=told.get("coordinator") or "",
+        coordinator=fields.get("coordinator") or "",
         level=Level(level) if level in _LEVELS else None,
-        asked=tuple(told.get("asked") or ()),
-        answered=tuple(told.get("answered") or ()),
-        unknown=tuple(told.get("unknown") or ()),
-        stood_in=tuple(told.get("stood_in") or ()),
-        unrepaired=bool(told.get("unrepaired")),
-        degraded=bool(told.get("degraded")),
+        asked=tuple(fields.get("asked") or ()),
+        answered=tuple(fields.get("answered") or ()),
+        unknown=tuple(fields.get("unknown") or ()),
+        stood_in=tuple(fields.get("stood_in") or ()),
+        unrepaired=bool(fields.get("unrepaired")),
+        degraded=bool(fields.get("degraded")),
     )

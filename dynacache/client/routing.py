@@ -30,7 +30,7 @@ from dynacache.types import MEMBER_STOPPING
 __all__ = ["MEMBER_ALIVE", "PROBE_S", "Router"]
 
 PROBE_S: Final = 1.0
-"""How long one request is given to show that an avoided endpoint works again, before another one tries."""
+"""How long one probe of an avoided endpoint may take before the next is sent."""
 MEMBER_ALIVE: Final = 0
 """The state of a live member in a pushed topology."""
 _GONE: Final = frozenset({MemberState.LEFT, MemberState.REMOVED})
@@ -103,14 +103,13 @@ class Router:
         return self.choose(call.key, call.spread, now_s, call.tried, call.repeatable)
 
     def _numbered(self, key: bytes) -> int:
-        """Return the partition of a qualified key that begins with byte 0: it may have a hash tag, and its namespace a
-        replication factor of its own."""
+        """Return the partition of a key with a namespace prefix or a hash tag."""
         factor = self._factors.get(key[: 2 + key[1]], 0)
         number = partition_of_key(with_factor(key, factor) if factor else key, self._shift)
         return number if number < len(self._partitions) else 0
 
     def numbers_of(self, head: bytes) -> range:
-        """Return the partitions of the namespace whose qualified keys begin so; none before the first topology."""
+        """Return the partitions of the namespace with this key prefix; none before the first topology."""
         count = 0 if self.table is None else self.table.partition_count
         factor = self._factors.get(head, 0)
         return range(factor * count, (factor + 1) * count)
@@ -279,7 +278,7 @@ class Router:
 
 
 def _is_name(name: object) -> bool:
-    """Tell whether it names a namespace, and not the default one; what a later release tells besides is passed over."""
+    """Return whether this names a namespace other than the default one. Anything else is ignored."""
     try:
         return check_name(name) != DEFAULT
     except InvalidRequest:

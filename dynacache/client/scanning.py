@@ -1,16 +1,8 @@
-"""Scans at the client: which keys are wanted, one page of them, and the walk through all pages.
+"""Iterates over a namespace's keys, one page at a time.
 
-What: a `Selection` says which keys; `page_call` asks for one page behind a cursor, of one owner of the partition that
-the cursor stands in. `ScanWalk` goes from page to page: `calls` are the questions of the next step, `take` turns their
-ends into keys.
-
-Invariants: a key that was there throughout, in every copy asked, is returned, and none twice in one walk. At level one
-an owner of each partition is asked, a complete copy or the scan fails. At ``quorum`` and ``all`` every owner that can
-be reached is asked partition by partition, at least a majority or all of them must answer, and what any has is
-returned, so that a write which was acknowledged at quorum is not missed because one owner lacks it so far.
-
-Why pages of several owners are cut to the shortest: one of them may stop earlier in the partition than another; behind
-the place where the first of them stopped, nobody has said yet what is there.
+A key that exists throughout a scan is returned exactly once. At level ``one``, one owner of each partition is asked. At
+``quorum`` and ``all``, every reachable owner is asked and their keys are merged, so a write acknowledged by a quorum is
+not missed. Merged pages are cut at the end of the shortest, because not every owner has reported the keys after it.
 """
 
 from collections.abc import Callable, Sequence
@@ -53,7 +45,7 @@ _LEVELS: Final = (Level.ONE, Level.QUORUM, Level.ALL)
 
 @attrs.frozen
 class ScanPage:
-    """Some keys, and the cursor with which the scan goes on: None when it is over."""
+    """One page of keys, and the cursor for the next page. The cursor is None on the last page."""
 
     keys: tuple[bytes, ...]
     cursor: bytes | None
@@ -61,8 +53,7 @@ class ScanPage:
 
 @attrs.frozen
 class Selection:
-    """Which keys: those of a namespace (``head`` is what its qualified keys begin with) with a prefix and, if there is
-    one, of a pattern. ``prefix`` is qualified."""
+    """The keys to scan. ``head`` is the namespace's key prefix, and ``prefix`` includes it."""
 
     head: bytes
     prefix: bytes
@@ -70,12 +61,12 @@ class Selection:
     count: int
 
     def plain(self, key: bytes) -> bytes:
-        """Return the application's key of a qualified one."""
+        """Return a key without its namespace prefix."""
         return key[len(self.head) :] if self.head else key if key[0] else key[2:]
 
 
 def selection(head: bytes, prefix: Key, pattern: Key | None, count: int | None) -> Selection:
-    """Return what a caller wants of a namespace. Raises InvalidRequest that names what is wrong."""
+    """Check a scan's arguments. Raises InvalidRequest."""
     wanted = prefix_bytes("prefix", prefix)
     glob = None if pattern is None else prefix_bytes("pattern", pattern)
     if glob is not None:
@@ -88,7 +79,7 @@ def selection(head: bytes, prefix: Key, pattern: Key | None, count: int | None) 
 
 
 def qualified_prefix(head: bytes, prefix: bytes) -> bytes:
-    """Return with what the qualified keys begin whose own keys begin with a prefix."""
+    """Return a key prefix as it travels in a namespace."""
     return head + prefix if head else qualify(DEFAULT, prefix)
 
 
@@ -106,7 +97,7 @@ def prefix_bytes(name: str, value: object) -> bytes:
 
 
 def page_call(wanted: Selection, cursor: bytes | None, timeout: Duration | None, flags: int = 0) -> Call[ScanPage]:
-    """Ask for the page behind a cursor (None: the first). Raises InvalidRequest."""
+    """Return the call for the page after a cursor; None means the first page. Raises InvalidRequest."""
     place = cursor or b""
     partition, _ = unpack_cursor(place)
     message = [SCAN, 0, place, wanted.prefix, wanted.pattern, wanted.count, 0, flags]
@@ -122,7 +113,7 @@ def page_call(wanted: Selection, cursor: bytes | None, timeout: Duration | None,
 def read_scanned(reply: Reply) -> tuple[bytes, Sequence[bytes]]:
     """Return (cursor, qualified keys) of an answer."""
     if reply[0] != SCANNED or type(reply[2]) is not bytes or not all(type(key) is bytes and key for key in reply[3]):
-        raise ProtocolError(f"an answer of kind {reply[0]!r} that does not fit a scan")
+        raise ProtocolError(f"unexpected reply of kind {reply[0]!r} to a scan")
     return reply[2], reply[3]
 
 
@@ -132,8 +123,7 @@ def _any_number(head: bytes) -> range:
 
 @attrs.define(eq=False)
 class ScanWalk:
-    """One walk through a namespace. ``owners`` gives a partition's owners, those that can be reached first;
-    ``numbers`` gives the partitions of a namespace by its ``head``, as far as is known."""
+    """One scan. ``owners`` returns a partition's owners, and ``numbers`` a namespace's partitions."""
 
     wanted: Selection
     level: int
@@ -143,10 +133,9 @@ class ScanWalk:
     cursor: bytes = b""
     finished: bool = False
     _needed: dict[int, int] = attrs.field(factory=dict)
-    """Answers needed of each partition of the present step."""
+    """The replies needed for each partition of the current step."""
     _ahead: int = 1
-    """Partitions to ask for at once. It doubles while each fits into one page, and is 1 again when one does not, as
-    those behind it must be asked anew."""
+    """Partitions to request at once. It doubles while each fits one page, and resets when one does not."""
 
     @classmethod
     def of(
@@ -157,7 +146,7 @@ class ScanWalk:
         owners: Callable[[int], Sequence[tuple[Endpoint, bool]]],
         numbers: Callable[[bytes], range] = _any_number,
     ) -> "ScanWalk":
-        """Begin a walk. Raises InvalidRequest for a level that scans do not have."""
+        """Start a scan. Raises InvalidRequest for an unsupported level."""
         chosen = Level(level_of(level)) if level is not None else Level.ONE
         if chosen not in _LEVELS:
             expected = ", ".join(each.name.lower() for each in _LEVELS)
@@ -165,7 +154,7 @@ class ScanWalk:
         return cls(wanted, chosen, timeout, owners, numbers)
 
     def calls(self) -> list[Call[Any]]:
-        """Return the questions of the next step; none when the walk is over."""
+        """Return the calls of the next step; none when the scan is finished."""
         if self.finished:
             return []
         if self.level == Level.ONE:
@@ -175,7 +164,7 @@ class ScanWalk:
             self.cursor = pack_cursor(numbers.start)
         first, _ = unpack_cursor(self.cursor)
         if not self.owners(first):
-            raise UnavailableError("no node has told yet who owns what; scan at level one, or again in a moment")
+            raise UnavailableError("the cluster topology is not available yet; retry, or scan at level one")
         self._needed = {}
         calls = []
         for partition in range(first, min(first + self._ahead, numbers.stop or first + self._ahead)):
@@ -185,7 +174,7 @@ class ScanWalk:
         return calls
 
     def take(self, calls: Sequence[Call[Any]], wall_ms: int) -> list[bytes]:
-        """Return the keys of a step whose calls have ended. Raises what kept it from its level."""
+        """Return the keys from a step's finished calls. Raises if too few owners answered."""
         if self.level == Level.ONE:
             (call,) = calls
             self.cursor, keys = call.result(wall_ms)
@@ -202,7 +191,7 @@ class ScanWalk:
         return [self.wanted.plain(key) for key in found]
 
     def _ask(self, partition: int, cursor: bytes, owners: Sequence[tuple[Endpoint, bool]]) -> list[Call[Any]]:
-        """Ask the owners of a partition, or those that seem well if they are enough."""
+        """Return calls to a partition's owners; only to the healthy ones if they are enough."""
         needed = self._needed[partition] = len(owners) if self.level == Level.ALL else len(owners) // 2 + 1
         usable = [endpoint for endpoint, is_usable in owners if is_usable]
         calls = []

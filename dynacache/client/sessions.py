@@ -1,15 +1,11 @@
-"""Sessions: what a user has seen and written is never taken back, and a short token takes that from process to process.
+"""Read-your-writes and monotonic reads for one user, and the token that carries them between processes.
 
-What: `SessionMemory` holds, for the last `KEYS_LIMIT` keys that the session read or wrote, which version it saw, and
-the latest time it has heard of. `begin` and `end` stand around the calls of a session: one adds to each request what
-the nodes need to know, the other learns from the answers. `token` and `parse_token` turn the memory into text and back.
+`SessionMemory` holds the latest timestamp that the session has seen, and a digest of the version of its last
+`KEYS_LIMIT` keys. `begin` adds this to requests, and `end` learns from the replies.
 
-Invariant: whatever a session was given or has written was held by a quorum of the owners, or is what it had been given
-before; so a key that is forgotten costs the next read of it a quorum, and nothing else. That is why the memory may be
-small, and why whatever is in doubt is forgotten: calls on one key that overlap, failures, what was invalidated. A token
-has at most `TOKEN_LIMIT` characters, all of them safe in an HTTP header and a URL.
-
-Why digests and not versions: see `versioning.marks`; why the nodes do as they do: `coordination.sessions`.
+Everything that a session reads or writes is on a quorum of owners, so forgetting a key only costs its next read a
+quorum. The memory can therefore be small, and forgets whatever is in doubt: overlapping calls on a key, failures and
+invalidations. See `dynacache.versioning.marks` and `dynacache.coordinator.read.sessions`.
 """
 
 import base64
@@ -32,13 +28,13 @@ from dynacache.wire.messages import BATCH, CALL, DELETE, GET, INCREMENT, INVALID
 __all__ = ["KEYS_LIMIT", "TOKEN_LIMIT", "Opened", "SessionMemory", "parse_token", "requests_of_session"]
 
 KEYS_LIMIT: Final = 64
-"""Keys of which a session remembers what it saw."""
+"""The number of keys whose version a session remembers."""
 
 _FORMAT: Final = 1
 _HEAD: Final = struct.Struct(">BQ")
 """format, time."""
 _ENTRY: Final = struct.Struct(">IQ")
-"""short fingerprint of the key, digest of the version: a clash of two keys costs a quorum, since no version is both."""
+"""Short fingerprint of the key, digest of the version. A fingerprint collision only costs a quorum read."""
 _CHECKSUM: Final = struct.Struct(">I")
 _LONGEST_BYTES: Final = _HEAD.size + KEYS_LIMIT * _ENTRY.size + _CHECKSUM.size
 
@@ -61,15 +57,15 @@ _EVERY_KEY: Final = -1
 
 @attrs.define(eq=False)
 class _Traffic:
-    """Calls under way on one key."""
+    """The calls in flight on one key."""
 
     count: int = 0
     disturbed: bool = False
-    """Others overlapped, so that nobody can say whose answer is the newer one."""
+    """Calls overlapped, so it is unknown which reply is the newer."""
 
 
 Opened = tuple[Call[Any], int, bool]
-"""(call, its key in short, whether its answer may be remembered)."""
+"""(call, key fingerprint, whether its reply may be remembered)."""
 
 
 @attrs.define(eq=False)
@@ -77,19 +73,18 @@ class SessionMemory:
     """What one session has seen."""
 
     time: int = 0
-    """Hybrid timestamp that nothing it has seen is later than."""
+    """The latest hybrid timestamp seen."""
     _versions: dict[int, int] = attrs.field(factory=dict)
-    """Key in short to the digest of its version, the longest unused first."""
+    """Version digest by key fingerprint, least recently used first."""
     _traffic: dict[int, _Traffic] = attrs.field(factory=dict)
 
     def token(self) -> str:
-        """Return all of it as text."""
+        """Return the memory as text that is safe in a URL or an HTTP header."""
         body = _HEAD.pack(_FORMAT, self.time) + b"".join(_ENTRY.pack(*each) for each in self._versions.items())
         return _text_of(body + _CHECKSUM.pack(binascii.crc32(body)))
 
     def begin(self, calls: Iterable[Call[Any]]) -> list[Opened]:
-        """Add to requests what the session knows, and its level where the caller has chosen none; return what `end`
-        takes when they have ended, however they did."""
+        """Add the session's state and default level to requests. Pass the result to `end`, whatever their outcome."""
         opened: list[Opened] = []
         for call in calls:
             message = call.message
@@ -105,7 +100,7 @@ class SessionMemory:
             if message[mark_at] is not None:
                 continue
             if message[0] == BATCH:
-                # Forgotten, so that the next read of them asks a quorum: what became of each is not told.
+                # The reply has no version for each key, so forget them: their next read uses a quorum.
                 message[level_at] = message[level_at] or Level.STRICT_QUORUM.value
                 message[mark_at] = make_mark(self.time, 0)
                 for item in message[2]:
@@ -115,7 +110,7 @@ class SessionMemory:
             key = _short(call.key)
             digest = self._enter(key, reads=message[0] in (GET, CALL, INCREMENT))
             if message[level_at]:
-                digest = 0  # who names a level means it
+                digest = 0  # an explicit level disables the single-replica shortcut
             else:
                 message[level_at] = Level.STRICT_QUORUM.value
             message[mark_at] = make_mark(self.time, digest)
@@ -141,7 +136,7 @@ class SessionMemory:
                     del self._versions[next(iter(self._versions))]
 
     def _enter(self, key: int, *, reads: bool) -> int:
-        """Take note of a call on a key; return the version that may answer it, 0 for none."""
+        """Register a call on a key. Return the digest of the version that may answer it, or 0."""
         traffic = self._traffic.setdefault(key, _Traffic())
         traffic.count += 1
         traffic.disturbed |= traffic.count > 1
@@ -157,28 +152,30 @@ class SessionMemory:
 
 
 def parse_token(token: object) -> SessionMemory:
-    """Return the memory that a token holds; raises InvalidRequest that says what is wrong with it."""
+    """Return the memory in a token. Raises InvalidRequest."""
     if not isinstance(token, str):
-        raise InvalidRequest(f"session token: got {type(token).__name__}, expected text")
+        raise InvalidRequest(f"session token: got {type(token).__name__}, expected a string")
     if len(token) > TOKEN_LIMIT:
         raise InvalidRequest(f"session token: got {len(token)} characters, expected at most {TOKEN_LIMIT}")
     try:
         packed = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
     except ValueError as error:
-        raise InvalidRequest("session token: got characters that no token has, or too few of them") from error
+        raise InvalidRequest("session token: got invalid characters, or too few") from error
     count, rest = divmod(len(packed) - _HEAD.size - _CHECKSUM.size, _ENTRY.size)
     if packed[:1] and packed[0] != _FORMAT:
         raise InvalidRequest(f"session token: got format {packed[0]}, expected format {_FORMAT}")
     if count < 0 or rest or _text_of(packed) != token:
-        raise InvalidRequest(f"session token: got {len(token)} characters, which is not the length of any: cut short?")
+        raise InvalidRequest(
+            f"session token: got {len(token)} characters, which is not a valid length; is it truncated?"
+        )
     body, checksum = packed[: -_CHECKSUM.size], packed[-_CHECKSUM.size :]
     if _CHECKSUM.pack(binascii.crc32(body)) != checksum:
-        raise InvalidRequest("session token: its checksum does not fit; it was changed on its way")
+        raise InvalidRequest("session token: wrong checksum; the token was modified")
     return SessionMemory(_HEAD.unpack_from(body)[1], dict(_ENTRY.iter_unpack(body[_HEAD.size :])))
 
 
 def requests_of_session(requests: Requests) -> Requests:
-    """Return what builds the same calls without the client's own levels and staleness: the session has its own."""
+    """Return a request builder without the client's default levels and staleness, which a session overrides."""
     return attrs.evolve(requests, options=Options(timeout_s=requests.options.timeout_s))
 
 
@@ -191,7 +188,7 @@ def _short(key: bytes) -> int:
 
 
 def _mark_in(call: Call[Any]) -> tuple[int, int]:
-    """Return (time, digest) as an answer tells them, zeros where it does not."""
+    """Return (time, digest) from a reply, or zeros."""
     told = call.reply[-1] if call.error is None and call.reply else None
     mark = told.get("v") if type(told) is dict else None
     return parse_mark(mark) if type(mark) is bytes and len(mark) == MARK_BYTES else (0, 0)

@@ -12,7 +12,7 @@ __all__ = ["appendix", "pattern_bytes", "tag_bytes", "tags_field"]
 
 
 def tag_bytes(tag: object) -> bytes:
-    """Return the bytes of a tag: text (sent as UTF-8) or bytes, 1 to 128 bytes. Raises InvalidRequest."""
+    """Return the bytes of a tag, which is str or bytes of 1 to 128 bytes. Raises InvalidRequest."""
     return _encoded("tag", tag, TAG_LIMIT_BYTES)
 
 
@@ -22,7 +22,7 @@ def pattern_bytes(pattern: object) -> bytes:
 
 
 def tags_field(tags: Iterable[Key]) -> list[bytes] | None:
-    """Return the wire form of the tags of a value, each once; None for none. Raises InvalidRequest."""
+    """Return the wire form of a value's tags, or None if there are none. Raises InvalidRequest."""
     encoded = sorted({tag_bytes(tag) for tag in listed("tags", tags)})
     if len(encoded) > TAGS_LIMIT:
         raise InvalidRequest(f"tags: got {len(encoded)}, expected at most {TAGS_LIMIT}")
@@ -30,10 +30,10 @@ def tags_field(tags: Iterable[Key]) -> list[bytes] | None:
 
 
 def appendix(tags: Iterable[Key], fill: object, *, conditional: bool) -> list[Any]:
-    """Return the last fields of a SET: (operation id), tags, fill; none where there are none."""
+    """Return the optional last fields of a SET: operation id, tags and fill token."""
     encoded = tags_field(tags)
     if fill is not None and conditional:
-        raise InvalidRequest("fill: got a condition beside it, expected the token of a miss alone")
+        raise InvalidRequest("fill: cannot be combined with a condition or previous=True")
     if not isinstance(fill, bytes | None):
         raise InvalidRequest(f"fill: got {type(fill).__name__}, expected the token of a miss")
     if encoded is None and fill is None:
@@ -49,7 +49,7 @@ def _encoded(name: str, given: object, limit_bytes: int) -> bytes:
     except UnicodeEncodeError as error:
         raise InvalidRequest(f"{name}: text must be valid Unicode, got {ascii(given)[:80]}") from error
     if not isinstance(encoded, bytes):
-        raise InvalidRequest(f"{name}: got {type(given).__name__}, expected text or bytes")
+        raise InvalidRequest(f"{name}: got {type(given).__name__}, expected str or bytes")
     if not 0 < len(encoded) <= limit_bytes:
         raise InvalidRequest(f"{name}: got {len(encoded)} bytes, expected 1 to {limit_bytes}")
     return encoded

@@ -1,17 +1,11 @@
-"""Subscriptions at the client: one conversation with every node, and what the caller is told of them.
+"""Subscriptions to key events: one long-poll conversation with every node.
 
-What: a `Watch` says which changes of which keys; a `Conversation` with one node asks (`next_call`) and takes the answer
-(`answered`): events, how many were lost, or that the subscription is gone and has to be made anew; `farewell` gives the
-place at the node back. `Conversations` keeps one with each member of the cluster.
+Every event that a node queued for a subscriber is delivered once, in that node's order, or is counted in an
+`EventsLost`. Events of different nodes are not ordered.
 
-Invariants: every event that a node queued for this subscriber is told once, in that node's order, or counted in an
-`EventsLost`; where it cannot be known how many were lost (the node was restarted, or forgot a subscriber that was away
-for long, or could not be reached to begin with), its ``count`` is None. Between nodes there is no order but time's.
-
-Why polls: the next question says what was taken, so an answer that is lost with its connection is sent again, and a
-caller who is slow makes queues of bounded size overflow at the nodes instead of growing here. Why the number of a
-subscription is drawn here: one that was taken, but whose answer was lost or not waited for, can then be asked for again
-without taking a second place, and be given back.
+Each poll acknowledges the events received so far. A lost reply is therefore sent again, and a slow caller makes a
+bounded queue overflow at the node instead of growing one here. The client picks the subscription's number, so that
+subscribing again after a lost reply does not take a second slot.
 """
 
 from collections.abc import Sequence
@@ -52,7 +46,7 @@ __all__ = [
 ]
 
 POLL_WAIT_S: Final = 5.0
-"""How long a node may wait for something to happen before it answers that nothing did."""
+"""How long a node holds a poll open when there are no events."""
 
 RETRY_FIRST_S: Final = 0.2
 """Pause after a node could not be reached; doubles at each repetition."""
@@ -61,7 +55,7 @@ RETRY_LONGEST_S: Final = 5.0
 LOOK_S: Final = 0.5
 """How often a subscription checks who the members are."""
 FAREWELL_S: Final = 1.0
-"""The longest that closing a subscription waits for the nodes to know."""
+"""How long closing a subscription waits for the nodes to confirm."""
 _ANSWER_S: Final = 2.0
 """Time beyond the node's wait in which its answer must arrive."""
 
@@ -71,7 +65,7 @@ _BY_NAME: Final = {change.name.lower(): change for change in KeyChange if change
 
 @attrs.frozen
 class KeyEvent:
-    """Something happened to a key: ``at`` (seconds since 1970, by the cluster's clock), as ``node`` saw it."""
+    """A change to a key, reported by ``node``. ``at`` is a Unix timestamp on the cluster's clock."""
 
     change: KeyChange
     key: bytes
@@ -81,7 +75,10 @@ class KeyEvent:
 
 @attrs.frozen
 class EventsLost:
-    """So many events of a node were lost because they were not taken in time; None: nobody knows how many."""
+    """Events from ``node`` were lost, because the subscriber was too slow or the node was unreachable or restarted.
+
+    ``count`` is None if the number is unknown.
+    """
 
     node: str
     count: int | None
@@ -89,19 +86,19 @@ class EventsLost:
 
 @attrs.frozen
 class Watch:
-    """Which keys and which changes. ``head`` is what the qualified keys of the namespace begin with."""
+    """The keys and changes to report. ``head`` is the namespace's key prefix."""
 
     head: bytes
     prefix: bytes
     changes: KeyChange
 
     def plain(self, key: bytes) -> bytes:
-        """Return the application's key of a qualified one."""
+        """Return a key without its namespace prefix."""
         return key[len(self.head) :] if self.head else key if key[0] else key[2:]
 
 
 def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -> Watch:
-    """Return what a caller wants to be told of. Raises InvalidRequest that names what is wrong."""
+    """Check a subscription's arguments. Raises InvalidRequest."""
     plain = prefix_bytes("prefix", prefix)
     wanted = _ALL if changes is None else KeyChange(0)
     for change in [changes] if isinstance(changes, str) else changes or ():
@@ -121,38 +118,37 @@ def rediscovery(timeout_s: float) -> Call[bool]:
 
 @attrs.define(eq=False)
 class Conversation:
-    """One node, and how far it has told us. ``late``: it may have had something to tell before we first asked."""
+    """The subscription at one node. ``late`` means that events may have been missed before it began."""
 
     wanted: Watch
     endpoint: Endpoint
     number: int
-    """The subscription's: the one that was drawn for it, unless the node says another."""
+    """The subscription's number, chosen here unless the node returns another."""
     late: bool = False
     subscribed: bool = False
-    """The node has taken the subscription at least once."""
+    """The node has accepted the subscription at least once."""
     failure: DynacacheError | None = None
-    """What became of the last question, if it was not answered."""
+    """The error of the last request, if it failed."""
     pause_s: float = 0.0
-    """What to wait before the next question; 0 unless the last one failed."""
+    """The delay before the next request; 0 unless the last one failed."""
     _is_known: bool = False
     """The node has a queue for us, as far as we have heard."""
     _taken: int = 0
 
     @property
     def name(self) -> str:
-        """The node's name, its address before that is known."""
+        """The node's name, or its address until the name is known."""
         return self.endpoint.node_id or str(self.endpoint)
 
     def next_call(self) -> Call[Any]:
-        """Return the next question: to subscribe, or for what has happened."""
+        """Return the next request: a subscribe or a poll."""
         if self._is_known:
             message = [EVENTS, 0, self.number, self._taken, int(POLL_WAIT_S * 1000)]
             return self._call(message, POLL_WAIT_S + _ANSWER_S)
         return self._call([SUBSCRIBE, 0, self.wanted.prefix, int(self.wanted.changes), self.number], _ANSWER_S)
 
     def farewell(self) -> Call[Any] | None:
-        """Return what gives the place at the node back, whatever question is still under way. None where the last one
-        failed: such a node is not waited for, it frees the place by itself."""
+        """Return the unsubscribe request. None if the last request failed: such a node frees the slot by itself."""
         return None if self.failure else self._call([UNSUBSCRIBE, 0, self.number], FAREWELL_S)
 
     def _call(self, message: list[Any], timeout_s: float) -> Call[Any]:
@@ -161,8 +157,7 @@ class Conversation:
         return call
 
     def answered(self, call: Call[Any], wall_ms: int) -> list[KeyEvent | EventsLost]:
-        """Take the end of a question; return what the caller is to hear. Raises InvalidRequest if this can never work
-        (key events are off)."""
+        """Take a finished request and return the items for the caller. Raises InvalidRequest if key events are off."""
         try:
             reply = call.result(wall_ms)
         except InvalidRequest:
@@ -185,18 +180,18 @@ class Conversation:
             self._is_known, self.late = False, True
             return []
         self._taken = last
-        told: list[KeyEvent | EventsLost] = [EventsLost(self.name, lost_count)] if lost_count else []
+        items: list[KeyEvent | EventsLost] = [EventsLost(self.name, lost_count)] if lost_count else []
         plain, name = self.wanted.plain, self.name
-        told += [
+        items += [
             KeyEvent(KeyChange(laid[at]), plain(laid[at + 1]), laid[at + 2] / 1000, name)
             for at in range(0, len(laid), 3)
         ]
-        return told
+        return items
 
 
 @attrs.define(eq=False)
 class Conversations:
-    """One with each member; those that join later are added, those that are gone are dropped."""
+    """One conversation with each current member."""
 
     wanted: Watch
     random: Random
@@ -218,27 +213,25 @@ class Conversations:
 
     @property
     def are_settled(self) -> bool:
-        """Whether there is nothing to wait for before `require_begun`: no node is still asked for the first time, and
-        one at least has said yes or no."""
+        """Whether every node has answered or failed once, and at least one has accepted or refused."""
         ones = self._open.values()
         return all(one.subscribed or one.failure for one in ones) and any(
             one.subscribed or not _is_silence(one.failure) for one in ones
         )
 
     def require_begun(self) -> None:
-        """Raise what keeps the subscription from beginning: that a node is full, of which the caller would hear nothing
-        for who knows how long; or, if no node has taken it, what one of them said, or that none can be reached."""
+        """Raise if any node has no free slot, since its events would be missed, or if no node has accepted."""
         failures = [one.failure for one in self._open.values() if one.failure]
         is_begun = any(one.subscribed for one in self._open.values())
         for failure in failures:
             if isinstance(failure, Overloaded) or not (is_begun or _is_silence(failure)):
                 raise failure
         if not is_begun:
-            raise UnavailableError("; ".join(["no node can be reached to subscribe at", *map(str, failures)]))
+            raise UnavailableError("; ".join(["no node can be reached for the subscription", *map(str, failures)]))
 
 
 def _is_silence(failure: DynacacheError | None) -> bool:
-    """Return whether it says only that a node did not answer."""
+    """Return whether a failure means only that the node did not answer."""
     return type(failure) is UnavailableError or isinstance(failure, UncertainError)
 
 
@@ -247,4 +240,4 @@ def _decode(reply: Reply, _: Any, __: int) -> Reply:
         return reply
     if reply[0] == HAPPENED and len(reply) >= 5 and isinstance(reply[4], list) and not len(reply[4]) % 3:
         return reply
-    raise ProtocolError(f"an answer of kind {reply[0]!r} that does not fit a subscription")
+    raise ProtocolError(f"unexpected reply of kind {reply[0]!r} to a subscription")

@@ -1,1 +1,1 @@
-"""Handles on keys that hold collections: `typed` says how a client makes them, `base` what they share."""
+"""Handles for collections and counters: one class for each data type."""

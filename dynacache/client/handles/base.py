@@ -1,15 +1,12 @@
-"""What all handles share: how a method becomes a call, and what the three kinds of clients make of it.
+"""What all handles share: how a method becomes a call.
 
-What: a handle stands for one key that holds a collection: ``cache.hash("cart:7")``. Each of its methods is written down
-once, as a function that builds a `Call`, and marked with `operation`, or with `several` where it takes calls to more
-than one key. What the application gets is decided by the client that made the handle (its *mode*): an awaitable, the
-result at once, or a position in a pipeline. Types say so too, by the overloads of `Operation` and `Several`.
+A handle stands for one key, such as ``cache.hash("cart:7")``. Each method is written once, as a function that builds a
+`Call`, and is marked with `operation`, or with `several` if it needs several calls. The client that made the handle
+decides what the method returns: the result, an awaitable, or a position in a pipeline. The handle's mode tells type
+checkers which.
 
-Invariants: a call that exists can be sent: arguments are checked by the table that nodes check them by. Only what reads
-is repeated when its fate is unknown: repeated, a push would push twice, and an add would undo a removal made meanwhile.
-
-Why a mode and not a class for each client: some sixty methods, each with a signature and a paragraph, would stand here
-three times.
+Only reads are retried when their outcome is unknown. A repeated push would push twice, and a repeated add could undo a
+removal.
 """
 
 import functools
@@ -66,35 +63,38 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Awaited:
-    """The mode of handles of the asynchronous client: methods are awaited."""
+    """Type parameter of an asynchronous client's handles, as in ``Hash[Awaited]``: methods are awaited."""
 
 
 class AtOnce:
-    """The mode of handles of the synchronous client: methods return their results."""
+    """Type parameter of a synchronous client's handles, as in ``Hash[AtOnce]``: methods return their results."""
 
 
 class Noted:
-    """The mode of handles of a pipeline: methods return the position of their results."""
+    """Type parameter of a pipeline's handles, as in ``Hash[Noted]``: methods return the position of their result."""
 
 
 ModeT = TypeVar("ModeT")
 """One of the three above."""
 
 Steps = Generator[Sequence[Call[Any]], list[Any], R]
-"""A method that takes several calls: it yields those that can go together, is sent their results, and returns."""
+"""An operation of several round trips: it yields the calls of each, is sent their results, and returns its own."""
 
 
 class Reading(TypedDict, total=False):
-    """Options of methods that read: ``level`` and ``timeout`` (seconds), as everywhere."""
+    """Options of every method: the consistency ``level`` and the ``timeout`` in seconds."""
 
     level: LevelName | None
     timeout: Duration | None
 
 
 class Writing(Reading, total=False):
-    """Options of methods that may begin a collection: ``ttl`` gives all of it so many seconds to live from now; without
-    it a collection keeps its life, and a new one lives as long as its namespace says. ``tags`` are words by which
-    `invalidate_tag` ends what the call writes; without them that has the tags that the collection was begun with."""
+    """Options of methods that can create a collection.
+
+    ``ttl`` sets the TTL of the whole collection. Without it, an existing collection keeps its TTL and a new one gets
+    the namespace's default. ``tags`` label what the call writes, for `invalidate_tag`. Without them, the tags that the
+    collection was created with apply.
+    """
 
     ttl: Duration | None
     tags: Iterable[Key]
@@ -105,31 +105,31 @@ class Carrier(Protocol):
 
     @property
     def requests(self) -> Requests:
-        """What knows the client's options and namespace."""
+        """The client's request builder."""
         ...
 
     def carry(self, call: Call[Any]) -> Any:
-        """Carry one call to its end; return what the mode says."""
+        """Run one call, and return what the mode specifies."""
         ...
 
     def carry_steps(self, steps: Steps[Any]) -> Any:
-        """Carry several to theirs."""
+        """Run an operation that needs several calls."""
         ...
 
 
 def returned(convert: Callable[[Any, Any], Any] = lambda result, _: result) -> Decoder:
-    """Return the decoder that gives what ``convert`` makes of an operation's result and the call's default."""
+    """Return a decoder that applies ``convert`` to an operation's result and the call's default."""
 
     def decode(reply: Reply, default: Any, _: int) -> Any:
         if reply[0] != RESULT:
-            raise ProtocolError(f"an answer of kind {reply[0]!r} that does not fit the request")
+            raise ProtocolError(f"unexpected reply of kind {reply[0]!r}")
         return convert(reply[2], default)
 
     return decode
 
 
 class Operation(Protocol[P, R_co]):
-    """A method that is one call: what it returns follows from the mode of its handle."""
+    """A method that makes one call. Its return type depends on the handle's mode."""
 
     @overload
     def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
@@ -142,7 +142,7 @@ class Operation(Protocol[P, R_co]):
 
 
 class Several(Protocol[P, R_co]):
-    """A method that takes several calls; pipelines have none of these."""
+    """A method that makes several calls. It is not available in pipelines."""
 
     @overload
     def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
@@ -153,7 +153,7 @@ class Several(Protocol[P, R_co]):
 
 
 def operation(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
-    """Make a method of what builds its call."""
+    """Make a method from a function that builds a call."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._carrier.carry(build(self, *args, **kwargs))
@@ -163,7 +163,7 @@ def operation(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
 
 
 def several(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
-    """Make a method of what yields its calls."""
+    """Make a method from a generator of calls."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._carrier.carry_steps(build(self, *args, **kwargs))
@@ -173,17 +173,19 @@ def several(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
 
 
 class Handle(Generic[ModeT]):
-    """One key, with the operations of one type. It costs nothing to make: nothing is sent before a method is called,
-    and a key that is not there is an empty collection. ``cache.ttl``, ``touch``, ``exists`` and ``delete`` are for all
-    of it, by its key."""
+    """The operations of one data type on one key.
+
+    Creating a handle sends nothing, and a missing key behaves as an empty collection. The client's ``ttl``, ``touch``,
+    ``exists`` and ``delete`` apply to the whole collection.
+    """
 
     __slots__ = ("_carrier", "key")
 
     type_name: ClassVar[str]
-    """As in the names of operations (`datatypes.operations`)."""
+    """The prefix of its operations' names in `dynacache.datatypes.operations`."""
 
     def __init__(self, carrier: Carrier, key: Key) -> None:
-        """Of a client, or of its handle on a namespace."""
+        """Use a client's methods, such as ``hash``, instead of calling this."""
         self._carrier = carrier
         self.key = key
 
@@ -232,7 +234,7 @@ class Handle(Generic[ModeT]):
         words = tags_field(tags)
         if ttl is not None or words:
             if not writes:
-                raise InvalidRequest(f"{operation.name}: got a ttl or tags, which a read does not change; see touch")
+                raise InvalidRequest(f"{operation.name}: a read does not take a ttl or tags; use touch")
             message.append(ttl_ms_of(ttl))
         if words:
             message.append(words)

@@ -1,12 +1,6 @@
 """Hashes: ``cache.hash("cart:7")``.
 
-What: the methods of `Hash`. Fields are members as those of sets, values whatever `set` takes.
-
-Invariants: writers of different fields never disturb each other; of two that set one field at the same time the later
-by the cluster's clock wins, everywhere; concurrent increments all count.
-
-Why values are not compressed, though their namespace may say so for whole values: a field is small, or better a key of
-its own.
+Writes to different fields never conflict. Of concurrent writes to one field, the latest by the cluster's clock wins.
 """
 
 from collections.abc import Iterable, Mapping
@@ -31,13 +25,13 @@ def _value_of(decode: Decode, result: Any, default: Any) -> Any:
 
 
 def _found(decode: Decode, result: Any, fields: list[Member]) -> dict[Any, Any]:
-    told = zip(fields, result[::2], result[1::2], strict=True)
-    return {field: decode(flags, payload) for field, flags, payload in told if flags is not None}
+    entries = zip(fields, result[::2], result[1::2], strict=True)
+    return {field: decode(flags, payload) for field, flags, payload in entries if flags is not None}
 
 
 def _everything(decode: Decode, result: Any, _: Any) -> dict[Any, Any]:
-    told = zip(result[::3], result[1::3], result[2::3], strict=True)
-    return {decode_member(field): decode(flags, payload) for field, flags, payload in told}
+    entries = zip(result[::3], result[1::3], result[2::3], strict=True)
+    return {decode_member(field): decode(flags, payload) for field, flags, payload in entries}
 
 
 _plain = returned()
@@ -47,20 +41,23 @@ _fields = returned(lambda result, _: list(map(decode_member, result)))
 
 
 class Hash(Handle[ModeT]):
-    """Fields with values under one key. Fields are text, bytes, numbers, None, and tuples of these; values are those of
-    `set`, up to 1 MiB each, and are never compressed."""
+    """Fields with values, stored at one key.
+
+    A field is a str, bytes, number, None, or a tuple of these. A value is anything that the client can store, up to 1
+    MiB. Values are never compressed.
+    """
 
     __slots__ = ()
     type_name = "hash"
 
     @operation
     def set(self, field: Member, value: Any, **options: Unpack[Writing]) -> Call[bool]:
-        """Set a field; return whether it is new. Of concurrent values the latest wins. O(1)."""
+        """Set a field and return whether it is new. Of concurrent writes, the latest wins. O(1)."""
         return self._call("set", [[encode_member(field), *self._codec.encode(value)]], _is_one, **options)
 
     @operation
     def set_many(self, values: Mapping[Any, Any], **options: Unpack[Writing]) -> Call[int]:
-        """Set fields, all in one change of the hash; return how many are new. At most 8,192 a call."""
+        """Set several fields in one step and return how many are new. At most 8,192 per call."""
         entries = [
             part for field, value in values.items() for part in (encode_member(field), *self._codec.encode(value))
         ]
@@ -68,8 +65,10 @@ class Hash(Handle[ModeT]):
 
     @operation
     def set_if_absent(self, field: Member, value: Any, **options: Unpack[Writing]) -> Call[bool]:
-        """Set a field unless it is there; return whether it was set. Two callers at different coordinators may both be
-        told so; the later value wins. O(1)."""
+        """Set a field only if it does not exist, and return whether it was set.
+
+        During a node failure or network partition, two callers may both succeed; the later value wins. O(1).
+        """
         return self._call("set_if_absent", [encode_member(field), *self._codec.encode(value)], _plain, **options)
 
     @operation
@@ -79,42 +78,45 @@ class Hash(Handle[ModeT]):
 
     @operation
     def get_many(self, fields: Iterable[Member], **options: Unpack[Reading]) -> Call[dict[Any, Any]]:
-        """Return the values of those fields that are there. O(1) each."""
+        """Return the given fields that exist, with their values. O(1) per field."""
         wanted = listed("fields", fields)
         return self._call("get", [list(map(encode_member, wanted))], self._decoding(_found), wanted, **options)
 
     @operation
     def get_all(self, **options: Unpack[Reading]) -> Call[dict[Any, Any]]:
-        """Return all fields with their values, in no order. O(n), in one answer."""
+        """Return all fields with their values, in arbitrary order. O(n), in one reply."""
         return self._call("get_all", [], self._decoding(_everything), **options)
 
     @operation
     def fields(self, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Return all fields, in no order. O(n)."""
+        """Return all fields, in arbitrary order. O(n)."""
         return self._call("fields", [], _fields, **options)
 
     @operation
     def values(self, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Return all values, in no order. O(n)."""
+        """Return all values, in arbitrary order. O(n)."""
         return self._call("values", [], self._decoding(_values), **options)
 
     @operation
     def size(self, **options: Unpack[Reading]) -> Call[int]:
-        """Return how many fields there are. O(1)."""
+        """Return the number of fields. O(1)."""
         return self._call("size", [], _plain, **options)
 
     @operation
     def contains(self, field: Member, **options: Unpack[Reading]) -> Call[bool]:
-        """Return whether a field is there. O(1)."""
+        """Return whether a field exists. O(1)."""
         return self._call("contains", [[encode_member(field)]], _first, **options)
 
     @operation
     def remove(self, *fields: Member, **options: Unpack[Reading]) -> Call[int]:
-        """Remove fields; return how many were there. A value set at the same time elsewhere stays. O(1) each."""
+        """Remove fields and return how many existed. A concurrent write to a field survives. O(1) per field."""
         return self._call("remove", [list(map(encode_member, fields))], _plain, **options)
 
     @operation
     def increment(self, field: Member, by: int | float = 1, **options: Unpack[Writing]) -> Call[int | float]:
-        """Add to the number in a field, which starts at 0; return its value as its coordinator sees it. Concurrent
-        increments all count. Raises WrongType where the field holds something else. O(1)."""
+        """Add to the number in a field and return its new value.
+
+        A missing field counts as 0, and concurrent increments all count. Raises WrongType if the field does not hold a
+        number. O(1).
+        """
         return self._call("increment", [encode_member(field), by], _plain, **options)

@@ -1,11 +1,6 @@
 """HyperLogLogs: ``cache.hyperloglog("visitors")``.
 
-What: the methods of `HyperLogLog`: about how many different items were added, in 12 KiB at most, with a standard error
-of 0.8 %. Items are members as those of sets.
-
-Invariant: no item is lost or counted twice, however many clients add it, and wherever.
-
-Why the client counts several together: as for sets; and the registers of each are small.
+Operations on several keys are computed in the client, because the keys live on different nodes.
 """
 
 from typing import Unpack
@@ -23,31 +18,36 @@ _plain = returned()
 
 
 class HyperLogLog(Handle[ModeT]):
-    """An estimate of how many different items were added under one key."""
+    """An estimate of the number of distinct items, with a standard error of 0.8 %, in at most 12 KiB.
+
+    An item is a str, bytes, number, None, or a tuple of these.
+    """
 
     __slots__ = ()
     type_name = "hyperloglog"
 
     @operation
     def add(self, *items: Member, **options: Unpack[Writing]) -> Call[bool]:
-        """Add items; return whether the count may have changed. O(1) each; at most 8,192 a call."""
+        """Add items and return whether the estimate may have changed. O(1) per item; at most 8,192 per call."""
         return self._call("add", [list(map(encode_member, items))], _plain, **options)
 
     @operation
     def count(self, **options: Unpack[Reading]) -> Call[int]:
-        """Return about how many different items were added."""
+        """Return the estimated number of distinct items."""
         return self._call("count", [], _plain, **options)
 
     @several
     def count_union(self, *others: Key, **options: Unpack[Reading]) -> Steps[int]:
-        """Return about how many different items were added here or under other keys, each counted once."""
+        """Return the estimated number of distinct items in this and other HyperLogLogs together."""
         calls = [self._call("blocks", [], _plain, key=key, **options) for key in (self.key, *others)]
         return estimate(merged((yield calls))[1::2])
 
     @several
     def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[bool]:
-        """Add all items that were added under other keys; return whether the count may have changed. Done again after
-        an error it does no harm."""
+        """Merge other HyperLogLogs into this one and return whether the estimate may have changed.
+
+        Safe to repeat after an error.
+        """
         blocks = merged((yield [self._call("blocks", [], _plain, key=key, **options) for key in others]))
         changed: list[bool] = yield [self._call("merge_in", [blocks], _plain, ttl=ttl, **options)]
         return changed[0]

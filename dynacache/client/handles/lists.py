@@ -1,10 +1,6 @@
 """Lists: ``cache.list("jobs")``.
 
-What: the methods of `List`. Values are whatever `set` takes; ``start`` and ``stop`` mean what they mean in a slice.
-
-Invariant: a push is never lost, whoever pushes at the same time; all clients see one order.
-
-Why values are looked for by type too: nodes compare bytes. 1 is not 1.0 here; the order of a map's keys is no matter.
+Concurrent pushes are never lost, and all clients see the same order.
 """
 
 from typing import Any, Unpack
@@ -33,93 +29,108 @@ _plain = returned()
 
 
 class List(Handle[ModeT]):
-    """Values in an order under one key. Values are those of `set`, up to 1 MiB each, and are never compressed."""
+    """An ordered sequence of values, stored at one key.
+
+    A value is anything that the client can store, up to 1 MiB. Values are never compressed. Searches compare encoded
+    values, so 1 does not match 1.0. ``start`` and ``stop`` work as in a Python slice.
+    """
 
     __slots__ = ()
     type_name = "list"
 
     @operation
     def push_right(self, *values: Any, **options: Unpack[Writing]) -> Call[int]:
-        """Append values; return the length then. What others push at the same time stands before or after them. O(1)
-        each; at most 8,192 a call."""
+        """Append values and return the new length. O(1) per value; at most 8,192 per call."""
         return self._call("push_right", [list(map(self._codec.encode_element, values))], _plain, **options)
 
     @operation
     def push_left(self, *values: Any, **options: Unpack[Writing]) -> Call[int]:
-        """Put values at the beginning, each before the one given before it; return the length then. Else as
-        `push_right`."""
+        """Prepend values one by one and return the new length.
+
+        The last value given ends up first. O(1) per value; at most 8,192 per call.
+        """
         return self._call("push_left", [list(map(self._codec.encode_element, values))], _plain, **options)
 
     @operation
     def pop_left(self, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
-        """Remove the first value and return it; ``default`` if there is none. While nodes fail or are cut off, two
-        callers may be given the same one; none is passed over. O(log n)."""
+        """Remove and return the first value.
+
+        Returns ``default`` if the list is empty. During a node failure or network partition, two callers may get the
+        same value, but no value is skipped. O(log n).
+        """
         return self._call("pop_left", [1], self._decoding(_first), default, **options)
 
     @operation
     def pop_right(self, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
-        """Remove the last value and return it; else as `pop_left`."""
+        """Remove and return the last value. Otherwise like `pop_left`."""
         return self._call("pop_right", [1], self._decoding(_first), default, **options)
 
     @operation
     def pop_left_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Remove up to ``count`` values from the beginning and return them, the first one first; else as `pop_left`."""
+        """Remove and return up to ``count`` values from the start. Otherwise like `pop_left`."""
         return self._call("pop_left", [count], self._decoding(_values), **options)
 
     @operation
     def pop_right_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Remove up to ``count`` values from the end and return them, the last one first; else as `pop_left`."""
+        """Remove and return up to ``count`` values from the end, last value first. Otherwise like `pop_left`."""
         return self._call("pop_right", [count], self._decoding(_values), **options)
 
     @operation
     def range(self, start: int = 0, stop: int | None = None, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Return a slice of the values. O(log n) and the answer."""
+        """Return a slice of the list. O(log n) plus the size of the result."""
         return self._call("range", [start, stop], self._decoding(_values), **options)
 
     @operation
     def get(self, index: int, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
-        """Return the value at an index, or ``default`` beyond the ends. O(log n)."""
+        """Return the value at an index. Returns ``default`` if the index is out of range. O(log n)."""
         return self._call("get", [index], self._decoding(_one), default, **options)
 
     @operation
     def set(self, index: int, value: Any, **options: Unpack[Reading]) -> Call[None]:
-        """Replace the value at an index. Raises InvalidRequest where there is none. O(log n)."""
+        """Replace the value at an index. Raises InvalidRequest if the index is out of range. O(log n)."""
         return self._call("set", [index, self._codec.encode_element(value)], _plain, **options)
 
     @operation
     def insert_before(self, pivot: Any, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
-        """Put a value directly before the first one that equals ``pivot``; return the length then, None where no value
-        does. O(n)."""
+        """Insert a value before the first occurrence of ``pivot``.
+
+        Returns the new length, or None if the pivot is not found. O(n).
+        """
         return self._call(
             "insert", [self._codec.encode_element(pivot), self._codec.encode_element(value), True], _plain, **options
         )
 
     @operation
     def insert_after(self, pivot: Any, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
-        """Put a value directly after the first one that equals ``pivot``; else as `insert_before`."""
+        """Insert a value after the first occurrence of ``pivot``. Otherwise like `insert_before`."""
         return self._call(
             "insert", [self._codec.encode_element(pivot), self._codec.encode_element(value), False], _plain, **options
         )
 
     @operation
     def remove(self, value: Any, count: int = 0, **options: Unpack[Reading]) -> Call[int]:
-        """Remove values that equal one: the first ``count``, the last ``-count``, or all for 0; return how many. Equal
-        are values of the same type: 1 is not 1.0. O(n). Many go in parts, as with `trim`."""
+        """Remove occurrences of a value and return how many.
+
+        A positive ``count`` removes that many from the start, a negative one from the end, and 0 removes all. Large
+        removals run in steps, as in `trim`. O(n).
+        """
         return self._call("remove", [self._codec.encode_element(value), count], _plain, **options)
 
     @operation
     def trim(self, start: int = 0, stop: int | None = None, **options: Unpack[Reading]) -> Call[int]:
-        """Remove all but a slice; return the length then. What others push at the same time stays. More than 512 values
-        go in parts, each in its own moment; after an `UncertainError` some may be gone, and indexes have moved: do not
-        just repeat it. O(log n) and what goes."""
+        """Keep only a slice of the list and return the new length.
+
+        Concurrent pushes survive. More than 512 values are removed in several steps, so after an `UncertainError`
+        indexes may have shifted: do not simply retry. O(log n) plus the values removed.
+        """
         return self._call("trim", [start, stop], _plain, **options)
 
     @operation
     def size(self, **options: Unpack[Reading]) -> Call[int]:
-        """Return how many values there are. O(1)."""
+        """Return the length of the list. O(1)."""
         return self._call("length", [], _plain, **options)
 
     @operation
     def position(self, value: Any, **options: Unpack[Reading]) -> Call[int | None]:
-        """Return the index of the first value that equals one, None where none does. O(n)."""
+        """Return the index of the first occurrence of a value. Returns None if it is not found. O(n)."""
         return self._call("position", [self._codec.encode_element(value)], _plain, **options)

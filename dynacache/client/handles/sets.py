@@ -1,13 +1,7 @@
 """Sets: ``cache.set_of("tags")``.
 
-What: the methods of `SetOf`. Union, intersection and difference read all members of each set at the same time, and are
-made here.
-
-Invariant: two clients that add and remove at the same time, wherever they are, lose no addition: an add wins over a
-remove that did not see it.
-
-Why sets are put together by the client: their keys live on different nodes, and one of these would have to fetch and
-hold what belongs to others.
+An add wins over a concurrent remove. Union, intersection and difference are computed in the client, because the keys
+live on different nodes.
 """
 
 from collections.abc import Iterable
@@ -29,76 +23,85 @@ _one = returned(lambda result, default: decode_member(result[0]) if result else 
 
 
 class SetOf(Handle[ModeT]):
-    """A set under one key. Its members are text, bytes, numbers, None, and tuples of these; 1, 1.0 and True are one
-    member, as in Python."""
+    """A set of members, stored at one key.
+
+    A member is a str, bytes, number, None, or a tuple of these. As in Python, 1, 1.0 and True are the same member.
+    """
 
     __slots__ = ()
     type_name = "set"
 
     @operation
     def add(self, *members: Member, **options: Unpack[Writing]) -> Call[int]:
-        """Add members; return how many are new. An add survives a concurrent `remove` of the same member. O(1) each;
-        at most 8,192 a call."""
+        """Add members and return how many are new.
+
+        An add wins over a concurrent `remove`. O(1) per member; at most 8,192 per call.
+        """
         return self._call("add", [list(map(encode_member, members))], _number, **options)
 
     @operation
     def remove(self, *members: Member, **options: Unpack[Reading]) -> Call[int]:
-        """Remove members; return how many were there. What others add at the same time stays. O(1) each."""
+        """Remove members and return how many existed. A concurrent add survives. O(1) per member."""
         return self._call("remove", [list(map(encode_member, members))], _number, **options)
 
     @operation
     def contains(self, member: Member, **options: Unpack[Reading]) -> Call[bool]:
-        """Return whether a member is there. O(1)."""
+        """Return whether a member is in the set. O(1)."""
         return self._call("contains", [[encode_member(member)]], _first, **options)
 
     @operation
     def contains_many(self, members: Iterable[Member], **options: Unpack[Reading]) -> Call[set[Any]]:
-        """Return those of some members that are there. O(1) each."""
+        """Return the given members that are in the set. O(1) per member."""
         wanted = listed("members", members)
         return self._call("contains", [list(map(encode_member, wanted))], _present, wanted, **options)
 
     @operation
     def members(self, **options: Unpack[Reading]) -> Call[set[Any]]:
-        """Return all members. O(n), in one answer: for sets that fit one."""
+        """Return all members. O(n), in one reply."""
         return self._call("members", [], _set, **options)
 
     @operation
     def size(self, **options: Unpack[Reading]) -> Call[int]:
-        """Return how many members there are. O(1)."""
+        """Return the number of members. O(1)."""
         return self._call("size", [], _number, **options)
 
     @operation
     def random(self, count: int = 1, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Return up to ``count`` different members, drawn at random. O(count)."""
+        """Return up to ``count`` distinct random members. O(count)."""
         return self._call("random", [count], _list, **options)
 
     @operation
     def pop(self, default: Any = None, **options: Unpack[Reading]) -> Call[Any]:
-        """Remove a member drawn at random and return it; ``default`` if there is none. Two callers at different
-        coordinators may be given the same one (see Clients). O(1)."""
+        """Remove and return a random member.
+
+        Returns ``default`` if the set is empty. During a node failure or network partition, two callers may get the
+        same member. O(1).
+        """
         return self._call("pop", [1], _one, default, **options)
 
     @operation
     def pop_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Any]]:
-        """Remove up to ``count`` members drawn at random and return them; else as `pop`."""
+        """Remove and return up to ``count`` random members. Otherwise like `pop`."""
         return self._call("pop", [count], _list, **options)
 
     @several
     def union(self, *others: Key, **options: Unpack[Reading]) -> Steps[set[Any]]:
-        """Return the members of this set and of those under other keys. Each set is read on its own: together they are
-        no snapshot. O(n) of all of them."""
+        """Return the union of this set and the sets at other keys.
+
+        Each set is read separately, so this is not a snapshot. O(total size).
+        """
         sets: list[set[Any]] = yield self._all(others, options)
         return sets[0].union(*sets[1:])
 
     @several
     def intersection(self, *others: Key, **options: Unpack[Reading]) -> Steps[set[Any]]:
-        """Return the members that this set and all others have; else as `union`."""
+        """Return the members that are in this set and in all the others. Not a snapshot; see `union`."""
         sets: list[set[Any]] = yield self._all(others, options)
         return sets[0].intersection(*sets[1:])
 
     @several
     def difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[set[Any]]:
-        """Return the members of this set that none of the others has; else as `union`."""
+        """Return the members that are in this set and in none of the others. Not a snapshot; see `union`."""
         sets: list[set[Any]] = yield self._all(others, options)
         return sets[0].difference(*sets[1:])
 

@@ -1,12 +1,6 @@
 """Sorted sets: ``cache.sorted_set("board")``.
 
-What: the methods of `SortedSet`. Members have scores and stand in the order of (score, member); every range is a list
-of (member, score), and ``start`` and ``stop`` mean what they mean in a slice of it.
-
-Invariants: concurrent increments all count; of two scores set at the same time the later by the cluster's clock wins.
-
-Why bounds of members need a kind: within text, bytes, numbers or tuples the order is that of the values; between kinds
-it is numbers, text, bytes, tuples.
+Concurrent increments all count. Of concurrently set scores, the latest by the cluster's clock wins.
 """
 
 import math
@@ -59,8 +53,11 @@ def _bound(member: Member) -> bytes | None:
 
 
 class SortedSet(Handle[ModeT]):
-    """Members with scores under one key, in the order of their scores. Members are text, bytes, numbers, None, and
-    tuples of these; scores are floats."""
+    """Members ordered by a float score and then by member, stored at one key.
+
+    A member is a str, bytes, number, None, or a tuple of these. Ranges are lists of (member, score), and ``start`` and
+    ``stop`` work as in a Python slice.
+    """
 
     __slots__ = ()
     type_name = "sorted_set"
@@ -78,9 +75,11 @@ class SortedSet(Handle[ModeT]):
         changed: bool = False,
         **options: Unpack[Writing],
     ) -> Call[bool]:
-        """Give a member a score; return whether it is new, or, with ``changed``, whether it is new or has another score
-        now. ``only_new`` leaves members that are there as they are, ``only_present`` adds none, ``only_higher`` and
-        ``only_lower`` change a score in that direction only; each is judged by one coordinator. O(log n)."""
+        """Set the score of a member and return whether the member is new.
+
+        With ``changed``, also return True if its score changed. ``only_new`` never updates a member, ``only_present``
+        never adds one, and ``only_higher`` and ``only_lower`` move a score only in that direction. O(log n).
+        """
         flags = _flags(only_new, only_present, only_higher, only_lower, changed)
         return self._call("add", [[score, encode_member(member)], flags], _is_one, **options)
 
@@ -96,51 +95,60 @@ class SortedSet(Handle[ModeT]):
         changed: bool = False,
         **options: Unpack[Writing],
     ) -> Call[int]:
-        """Give members scores, all in one change; return how many are new, or changed. Else as `add`. At most 8,192 a
-        call."""
+        """Set several scores in one step and return how many members are new.
+
+        The options are those of `add`. At most 8,192 per call.
+        """
         flags = _flags(only_new, only_present, only_higher, only_lower, changed)
         entries = [part for member, score in scores.items() for part in (score, encode_member(member))]
         return self._call("add", [entries, flags], _plain, **options)
 
     @operation
     def increment(self, member: Member, by: float = 1.0, **options: Unpack[Writing]) -> Call[float]:
-        """Add to the score of a member, which starts at 0; return it as its coordinator sees it. Concurrent increments
-        all count. O(log n)."""
+        """Add to the score of a member and return the new score.
+
+        A missing member starts at 0, and concurrent increments all count. O(log n).
+        """
         return self._call("increment", [encode_member(member), by], _plain, **options)
 
     @operation
     def remove(self, *members: Member, **options: Unpack[Reading]) -> Call[int]:
-        """Remove members; return how many were there. A score given at the same time elsewhere stays. O(log n) each."""
+        """Remove members and return how many existed. A concurrent add survives. O(log n) per member."""
         return self._call("remove", [list(map(encode_member, members))], _plain, **options)
 
     @operation
     def score(self, member: Member, **options: Unpack[Reading]) -> Call[float | None]:
-        """Return the score of a member, None if it is not there. O(1)."""
+        """Return the score of a member. Returns None if it is not in the set. O(1)."""
         return self._call("scores", [[encode_member(member)]], _first, **options)
 
     @operation
     def scores(self, members: Iterable[Member], **options: Unpack[Reading]) -> Call[dict[Any, float]]:
-        """Return the scores of those members that are there. O(1) each."""
+        """Return the given members that exist, with their scores. O(1) per member."""
         wanted = listed("members", members)
         return self._call("scores", [list(map(encode_member, wanted))], _some, wanted, **options)
 
     @operation
     def size(self, **options: Unpack[Reading]) -> Call[int]:
-        """Return how many members there are. O(1)."""
+        """Return the number of members. O(1)."""
         return self._call("size", [], _plain, **options)
 
     @operation
     def rank(self, member: Member, *, reverse: bool = False, **options: Unpack[Reading]) -> Call[int | None]:
-        """Return how many members stand before this one, from the lowest score on or, with ``reverse``, from the
-        highest; None if it is not there. O(log n)."""
+        """Return the zero-based rank of a member.
+
+        Ranks count from the lowest score, or from the highest with ``reverse``. Returns None if it is not in the set.
+        O(log n).
+        """
         return self._call("rank", [encode_member(member), reverse], _rank, **options)
 
     @operation
     def range(
         self, start: int = 0, stop: int | None = None, *, reverse: bool = False, **options: Unpack[Reading]
     ) -> Call[list[Scored]]:
-        """Return a slice of the members by rank, each with its score; ``reverse`` begins with the highest. O(log n) and
-        the answer."""
+        """Return a slice of the members by rank, with their scores.
+
+        ``reverse`` starts from the highest score. O(log n) plus the size of the result.
+        """
         return self._call("range", [start, stop, reverse], _list, **options)
 
     @operation
@@ -156,8 +164,11 @@ class SortedSet(Handle[ModeT]):
         count: int | None = None,
         **options: Unpack[Reading],
     ) -> Call[list[Scored]]:
-        """Return the members with a score between two, each with its score: ``count`` of them from ``offset`` on.
-        ``above`` leaves out the minimum itself, ``below`` the maximum. O(log n) and the answer."""
+        """Return the members in a score range, with their scores.
+
+        ``above`` excludes the minimum and ``below`` the maximum. ``offset`` and ``count`` select a page. O(log n) plus
+        the size of the result.
+        """
         arguments = [minimum, maximum, _exclusive(above, below), reverse, offset, count]
         return self._call("range_by_score", arguments, _list, **options)
 
@@ -174,8 +185,11 @@ class SortedSet(Handle[ModeT]):
         count: int | None = None,
         **options: Unpack[Reading],
     ) -> Call[list[Scored]]:
-        """Return the members between two (None: no bound), whatever their scores, in their own order: text by its code
-        points, bytes by bytes, numbers by value. Else as `range_by_score`."""
+        """Return the members between two members, ignoring scores.
+
+        None means no bound. Numbers sort before strings, then bytes, then tuples. The options are those of
+        `range_by_score`.
+        """
         arguments = [_bound(minimum), _bound(maximum), _exclusive(above, below), reverse, offset, count]
         return self._call("range_by_member", arguments, _list, **options)
 
@@ -189,36 +203,43 @@ class SortedSet(Handle[ModeT]):
         below: bool = False,
         **options: Unpack[Reading],
     ) -> Call[int]:
-        """Return how many members have a score between two, as in `range_by_score`. O(log n)."""
+        """Return the number of members in a score range. The bounds are as in `range_by_score`. O(log n)."""
         return self._call("count", [minimum, maximum, _exclusive(above, below)], _plain, **options)
 
     @operation
     def pop_min(self, **options: Unpack[Reading]) -> Call[Scored | None]:
-        """Remove the member with the lowest score and return both; None if there is none. Two callers at different
-        coordinators may be given the same one. O(log n)."""
+        """Remove and return the member with the lowest score, and its score.
+
+        Returns None if the set is empty. During a node failure or network partition, two callers may get the same
+        member. O(log n).
+        """
         return self._call("pop_min", [1], _one, **options)
 
     @operation
     def pop_max(self, **options: Unpack[Reading]) -> Call[Scored | None]:
-        """Remove the member with the highest score; else as `pop_min`."""
+        """Remove and return the member with the highest score, and its score. Otherwise like `pop_min`."""
         return self._call("pop_max", [1], _one, **options)
 
     @operation
     def pop_min_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Scored]]:
-        """Remove up to ``count`` members with the lowest scores and return them, the lowest first; else as
-        `pop_min`."""
+        """Remove and return up to ``count`` members with the lowest scores, lowest first. Otherwise like `pop_min`."""
         return self._call("pop_min", [count], _list, **options)
 
     @operation
     def pop_max_many(self, count: int, **options: Unpack[Reading]) -> Call[list[Scored]]:
-        """Remove up to ``count`` members with the highest scores and return them, the highest first; else as
-        `pop_min`."""
+        """Remove and return up to ``count`` members with the highest scores, highest first.
+
+        Otherwise like `pop_min`.
+        """
         return self._call("pop_max", [count], _list, **options)
 
     @operation
     def remove_range(self, start: int = 0, stop: int | None = None, **options: Unpack[Reading]) -> Call[int]:
-        """Remove a slice of the members by rank, as in `range`; return how many. A large one goes in parts, each in its
-        own moment; after an `UncertainError` some may be gone, and ranks have moved: do not just repeat it."""
+        """Remove a slice of the members by rank and return how many.
+
+        A large slice is removed in several steps, so after an `UncertainError` ranks may have shifted: do not simply
+        retry.
+        """
         return self._call("remove_range", [start, stop], _plain, **options)
 
     @operation
@@ -231,8 +252,10 @@ class SortedSet(Handle[ModeT]):
         below: bool = False,
         **options: Unpack[Reading],
     ) -> Call[int]:
-        """Remove the members with a score between two, as in `range_by_score`; return how many. Many go in parts, as
-        with `remove_range`."""
+        """Remove the members in a score range and return how many.
+
+        The bounds are as in `range_by_score`. A large range is removed in several steps.
+        """
         return self._call("remove_by_score", [minimum, maximum, _exclusive(above, below)], _plain, **options)
 
 

@@ -1,12 +1,4 @@
-"""How a client makes handles: ``cache.hash("cart:7")`` and its likes.
-
-What: `Typed` gives a client one method for each type. It is a base of every client, of their handles on namespaces, and
-of pipelines.
-
-Invariant: all of them have the same types, with the same operations.
-
-Why ``set_of`` and not ``set``: that name is taken by the plainest operation of a cache, which writes a value.
-"""
+"""The methods that return handles, shared by clients, namespaces, sessions and pipelines."""
 
 from typing import Generic, cast
 
@@ -24,34 +16,34 @@ __all__ = ["Typed"]
 
 
 class Typed(Generic[ModeT]):
-    """The handles of a client."""
+    """Methods that return a handle for each data type."""
 
     __slots__ = ()
 
     def set_of(self, key: Key) -> SetOf[ModeT]:
-        """The set under a key: members that are there or not."""
+        """Return a handle for the set at a key. (The name ``set`` is taken by the method that stores a value.)"""
         return SetOf(cast(Carrier, self), key)
 
     def hash(self, key: Key) -> Hash[ModeT]:
-        """The hash under a key: fields with values."""
+        """Return a handle for the hash at a key: fields with values."""
         return Hash(cast(Carrier, self), key)
 
     def sorted_set(self, key: Key) -> SortedSet[ModeT]:
-        """The sorted set under a key: members in the order of their scores."""
+        """Return a handle for the sorted set at a key: members ordered by score."""
         return SortedSet(cast(Carrier, self), key)
 
     def list(self, key: Key) -> List[ModeT]:
-        """The list under a key: values in an order, a queue or a stack."""
+        """Return a handle for the list at a key, which can serve as a queue or a stack."""
         return List(cast(Carrier, self), key)
 
     def bitmap(self, key: Key) -> Bitmap[ModeT]:
-        """The bitmap under a key: bits at offsets."""
+        """Return a handle for the bitmap at a key."""
         return Bitmap(cast(Carrier, self), key)
 
     def hyperloglog(self, key: Key) -> HyperLogLog[ModeT]:
-        """The HyperLogLog under a key: about how many different items were added."""
+        """Return a handle for the HyperLogLog at a key, which estimates a count of distinct items."""
         return HyperLogLog(cast(Carrier, self), key)
 
     def counter(self, key: Key) -> Counter[ModeT]:
-        """The counter under a key: a number that many add to."""
+        """Return a handle for the counter at a key."""
         return Counter(cast(Carrier, self), key)

@@ -1,13 +1,4 @@
-"""Batches: writes collected first, then done as one, or not at all.
-
-What: inside ``with client.atomic() as batch`` (``async with`` on the asynchronous client) each operation is only noted
-down and returns its place. Leaving the block, or `run`, sends them as one, and `results` has theirs in order.
-
-Invariant: a block that is left by an exception sends nothing. Whatever keeps the batch from being done is raised, once
-for all; where it is a condition, the error is a `ConditionFailed` that names the places.
-
-docs/guides/atomic.md states the guarantees: keys of one hash tag, one coordinator, one step.
-"""
+"""Atomic batches: writes that are queued first and then applied together or not at all."""
 
 import functools
 from collections.abc import Awaitable, Callable
@@ -29,12 +20,12 @@ P = ParamSpec("P")
 
 
 def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Concatenate["_Gathering", P], int]:
-    """The operation of a batch that notes down what `build` builds, and returns its place."""
+    """Make a batch method that queues a call and returns its position."""
 
     def operation(self: "_Gathering", /, *args: P.args, **kwargs: P.kwargs) -> int:
         for name in ("level", "timeout"):
             if kwargs.get(name) is not None:
-                raise InvalidRequest(f"{name}: a batch has one for all its operations, atomic({name}=...)")
+                raise InvalidRequest(f"{name}: applies to the whole batch; use atomic({name}=...)")
         self._calls.append(build(self._requests, *args, **kwargs))
         return len(self._calls) - 1
 
@@ -44,14 +35,14 @@ def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Con
 
 @attrs.define(eq=False)
 class _Gathering:
-    """The operations, noted down."""
+    """The queued writes."""
 
     _requests: Requests = attrs.field(repr=False)
     _level: LevelName | None = None
     _timeout: Duration | None = None
     _calls: list[Call[Any]] = attrs.field(factory=list, init=False, repr=False)
     results: list[Any] = attrs.field(factory=list, init=False)
-    """The result of each operation, once all were done."""
+    """The result of each operation, once the batch has run."""
 
     def __len__(self) -> int:
         return len(self._calls)
@@ -75,12 +66,16 @@ class _Gathering:
 
 @attrs.define(eq=False)
 class Batch(_Gathering):
-    """Writes of the synchronous client, done as one when the ``with`` block ends."""
+    """An atomic batch of writes, from `Client.atomic`.
+
+    Each operation returns its position in ``results``. The batch is applied when the ``with`` block exits, unless it
+    exits with an exception. If the batch fails, one error is raised for all of it.
+    """
 
     _run: Callable[[tuple[Call[Any]]], None] = attrs.field(repr=False, kw_only=True)
 
     def run(self) -> list[Any]:
-        """Do what was noted down, all or nothing, and return the results."""
+        """Apply the queued writes, all or none, and return their results."""
         if self._calls:
             call = self._take()
             self._run((call,))
@@ -99,12 +94,15 @@ class Batch(_Gathering):
 
 @attrs.define(eq=False)
 class AsyncBatch(_Gathering):
-    """Writes of the asynchronous client, done as one when the ``async with`` block ends."""
+    """An atomic batch of writes, from `AsyncClient.atomic`.
+
+    Like `Batch`, with ``async with``; operations are not awaited.
+    """
 
     _run: Callable[[tuple[Call[Any]]], Awaitable[None]] = attrs.field(repr=False, kw_only=True)
 
     async def run(self) -> list[Any]:
-        """Do what was noted down, all or nothing, and return the results."""
+        """Apply the queued writes, all or none, and return their results."""
         if self._calls:
             call = self._take()
             await self._run((call,))

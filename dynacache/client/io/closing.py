@@ -1,11 +1,7 @@
-"""How the clients close a connection.
+"""Closes a socket so that unsent requests are never delivered later.
 
-What: `close_now` closes a socket at once; where calls on it went unanswered, what it has not sent yet is thrown away.
-
-Invariant: bytes that were not sent when a connection was given up are never delivered afterwards.
-
-Why: a call without an answer may be repeated elsewhere under its operation id. Its first attempt, held up by a dead
-network and delivered when that heals, would otherwise be carried out after what was written since.
+An unanswered call may be retried elsewhere. If its first attempt were delivered when the network heals, it would be
+applied after newer writes.
 """
 
 import contextlib
@@ -18,7 +14,7 @@ _AT_ONCE = struct.pack("ii", 1, 0)
 
 
 def close_now(ended: socket.socket, *, discard: bool) -> None:
-    """Close a socket; with ``discard`` the other end sees a reset and unsent bytes are gone."""
+    """Close a socket. With ``discard``, drop unsent bytes and reset the connection."""
     if discard:
         with contextlib.suppress(OSError):
             ended.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _AT_ONCE)

@@ -1,14 +1,6 @@
-"""Pipelines: calls collected first, sent together, answered in order.
+"""Pipelines: operations that are queued first and then sent together.
 
-What: inside ``async with client.pipeline() as pipeline`` (or ``with``, on the synchronous client) each operation is
-only noted down. Leaving the block, or `run`, sends them all and puts their results into `results`, at the position that
-the operation returned.
-
-Invariant: ``results`` has one entry for each operation, in order: its result, or the DynacacheError it ended with,
-which is not raised. A block left by an exception sends nothing. At most `PIPELINE_LIMIT` operations are taken.
-
-What is promised about order: operations on one key are sent in order over one connection while no node fails; a retry
-after a failure may let a later one overtake. Nothing is promised between keys, and a pipeline is no transaction.
+See `dynacache.client.ordering` for their order.
 """
 
 import functools
@@ -28,13 +20,13 @@ from dynacache.errors import DynacacheError, InvalidRequest
 __all__ = ["PIPELINE_LIMIT", "AsyncPipeline", "Pipeline"]
 
 PIPELINE_LIMIT: Final = 65_536
-"""Operations of one pipeline."""
+"""The most operations in one pipeline."""
 
 P = ParamSpec("P")
 
 
 def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Concatenate["_Collector", P], int]:
-    """The operation of a pipeline that notes down what `build` builds, and returns its position."""
+    """Make a pipeline method that queues a call and returns its position."""
 
     def operation(self: "_Collector", /, *args: P.args, **kwargs: P.kwargs) -> int:
         return self.carry(build(self.requests, *args, **kwargs))
@@ -45,7 +37,7 @@ def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Con
 
 @attrs.define(eq=False)
 class _Collector(Typed[Noted]):
-    """The operations, noted down."""
+    """The queued operations."""
 
     requests: Requests = attrs.field(repr=False)
     _calls: list[Call[Any]] = attrs.field(factory=list, init=False)
@@ -56,15 +48,15 @@ class _Collector(Typed[Noted]):
         return len(self._calls)
 
     def carry(self, call: Call[Any]) -> int:
-        """Note a call down; return the position of its result."""
+        """Queue a call and return the position of its result."""
         if len(self._calls) >= PIPELINE_LIMIT:
-            raise InvalidRequest(f"a pipeline takes at most {PIPELINE_LIMIT} operations")
+            raise InvalidRequest(f"a pipeline can hold at most {PIPELINE_LIMIT} operations")
         self._calls.append(call)
         return len(self._calls) - 1
 
     def carry_steps(self, steps: Steps[Any]) -> int:
-        """Refuse what takes several calls."""
-        raise InvalidRequest("an operation over several keys takes more than one step, and no pipeline")
+        """Refuse an operation that needs several round trips."""
+        raise InvalidRequest("an operation on several keys cannot be used in a pipeline")
 
     def _take(self) -> list[Call[Any]]:
         calls, self._calls = self._calls, []
@@ -109,12 +101,20 @@ def _result_or_error(call: Call[Any], wall_ms: int) -> Any:
 
 @attrs.define(eq=False)
 class Pipeline(_Collector):
-    """Operations of the synchronous client, noted down and sent together when the ``with`` block ends."""
+    """Operations sent together, from `Client.pipeline`.
+
+    Each operation returns its position in ``results``, which will hold its result or its `DynacacheError`; these errors
+    are not raised. The pipeline runs when the ``with`` block exits, unless it exits with an exception.
+
+    Operations on one key run in the order given, even across retries, and invalidations are ordered with all
+    operations. There is no order between different keys, and a pipeline is not a transaction. It holds at most 65,536
+    operations.
+    """
 
     _run: Callable[[Sequence[Call[Any]]], None] = attrs.field(repr=False)
 
     def run(self) -> list[Any]:
-        """Send what was noted down and return the results; the pipeline can then be filled again."""
+        """Send the queued operations and return their results. The pipeline can then be reused."""
         calls = self._take()
         self._run(calls)
         return self._finish(calls)
@@ -131,12 +131,15 @@ class Pipeline(_Collector):
 
 @attrs.define(eq=False)
 class AsyncPipeline(_Collector):
-    """Operations of the asynchronous client, noted down and sent together when the ``async with`` block ends."""
+    """Operations sent together, from `AsyncClient.pipeline`.
+
+    Like `Pipeline`, with ``async with``; they are not awaited.
+    """
 
     _run: Callable[[Sequence[Call[Any]]], Awaitable[None]] = attrs.field(repr=False)
 
     async def run(self) -> list[Any]:
-        """Send what was noted down and return the results; the pipeline can then be filled again."""
+        """Send the queued operations and return their results. The pipeline can then be reused."""
         calls = self._take()
         await self._run(calls)
         return self._finish(calls)

@@ -1,12 +1,4 @@
-"""The asynchronous client, for Trio and asyncio.
-
-What: `connect` returns an `AsyncClient`; its operations are those of `dynacache.client.requests`, as coroutines.
-
-Invariant: what an operation takes, means and documents is written down once, in `Requests`; here it is only carried to
-its end by `AsyncSession`.
-
-Why: the synchronous client, this one and the two pipelines then cannot drift apart.
-"""
+"""The asynchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
 
 import functools
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
@@ -43,7 +35,7 @@ _CONNECTIONS, _CONNECTIONS_LIMIT = 1, 64
 def _awaited(
     build: Callable[Concatenate[Requests, P], Call[R]],
 ) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
-    """The operation of the client that carries what `build` builds to its end."""
+    """Make a client method from a function that builds one call."""
 
     async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> R:
         return await self.carry(build(self.requests, *args, **kwargs))
@@ -67,7 +59,7 @@ def _bulk(
 
 
 class AsyncOperations(Typed[Awaited]):
-    """The operations, for whoever builds calls and carries them to their end."""
+    """The operations shared by clients, namespaces and sessions."""
 
     __slots__ = ()
 
@@ -75,20 +67,20 @@ class AsyncOperations(Typed[Awaited]):
 
     @property
     def carrier(self) -> AsyncSession:
-        """Where connections and members are known."""
+        """The object that holds the connections."""
         raise NotImplementedError
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends."""
+        """Run calls until each has a reply or an error."""
         raise NotImplementedError
 
     async def carry(self, call: Call[R]) -> R:
-        """Carry one call to its end and return its result."""
+        """Run one call and return its result."""
         await self.run((call,))
         return call.result(wall_ms_now())
 
     async def carry_steps(self, steps: Steps[R]) -> R:
-        """Carry calls to their ends, one batch after the other, and return what they come to."""
+        """Run an operation that needs several round trips, and return its result."""
         results: Any = None
         while True:
             try:
@@ -143,12 +135,13 @@ class AsyncOperations(Typed[Awaited]):
         count: int | None = None,
         timeout: Duration | None = None,
     ) -> AsyncIterator[bytes]:
-        """Every key of the namespace with a prefix, and of a pattern if one is given (``*``, ``?``, ``[a-z]``, as in
-        Redis), as bytes, in no order that means anything.
+        """Iterate over the namespace's keys, as bytes, in arbitrary order.
 
-        A key that is there throughout is returned, and none twice; one that comes or goes meanwhile may or may not be.
-        ``level``: "one" asks one owner of each partition, "quorum" and "all" ask all and need a majority or every one
-        of them. ``count``: keys asked for at a time. ``timeout``: seconds for one page.
+        ``prefix`` and a glob ``pattern`` (``*``, ``?``, ``[a-z]``, as in Redis) filter the keys. A key that exists
+        throughout the scan is returned exactly once. One that is added or removed meanwhile may or may not be.
+
+        ``level="one"`` asks one replica of each partition; "quorum" and "all" merge the keys of a majority or of all.
+        ``count`` is the page size, and ``timeout`` applies to each page.
         """
         wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
         walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
@@ -169,12 +162,12 @@ class AsyncOperations(Typed[Awaited]):
         changes: Sequence[KeyChange | str] | None = None,
         timeout: Duration | None = None,
     ) -> AsyncSubscription:
-        """Be told of changes to keys with a prefix, at every node; ``changes``: some of "set", "delete", "expire" and
-        "evict" (all by default). The namespace must have key events on.
+        """Subscribe to changes of the keys with a prefix. The namespace must have key events enabled.
 
-        Use it as ``async with client.subscribe("user:") as events:`` and iterate with ``async for``. Each item is a
-        `KeyEvent`, or an `EventsLost` that says how many were not taken in time. ``timeout``: seconds within which to
-        begin. Entering raises Overloaded if a node has no place for another subscription; leaving the block frees them.
+        Use it as ``async with client.subscribe("user:") as events:`` and iterate. Each item is a `KeyEvent`, or an
+        `EventsLost` if some were missed. ``changes`` selects among "set", "delete", "expire" and "evict"; the default
+        is all. ``timeout`` limits the wait for the subscription to start. Raises Overloaded if a node has too many
+        subscribers.
         """
         return AsyncSubscription(
             self.carrier,
@@ -183,81 +176,85 @@ class AsyncOperations(Typed[Awaited]):
         )
 
     def pipeline(self) -> AsyncPipeline:
-        """Collect operations in an ``async with`` block, and send them together at its end."""
+        """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""
         return AsyncPipeline(self.requests, self.run)
 
     def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> AsyncBatch:
-        """Collect writes in an ``async with`` block, and do them as one at its end: all of them, or none.
+        """Return a batch, which queues writes and applies all or none when its ``async with`` block exits.
 
-        The keys have a hash tag in common, as ``{user:7}:cart`` and ``{user:7}:profile`` do, and each comes once.
-        Raises ConditionFailed, with nothing changed, where a condition does not hold.
+        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
+        condition fails, the batch raises ConditionFailed and changes nothing.
         """
         return AsyncBatch(self.requests, level, timeout, run=self.run)
 
     def namespace(self, name: str) -> "AsyncNamespace":
-        """Return the operations on another namespace, "" being the default one; raises InvalidRequest for a name that
-        is none."""
+        """Return the same operations on another namespace; "" is the default one.
+
+        Raises InvalidRequest for a bad name.
+        """
         return AsyncNamespace(self, name)
 
     def session(self, token: str | None = None) -> "AsyncCacheSession":
-        """Return the operations of one user, who always finds what he has written and never sees anything go back.
+        """Return a session, which gives one user read-your-writes and monotonic reads.
 
-        ``token``: what an earlier session of the user, of any process, said of itself (`AsyncCacheSession.token`); None
-        begins a new one. Raises InvalidRequest for a text that is no token.
+        Pass the ``token`` of an earlier session, from any process, to continue it. Raises InvalidRequest for a bad
+        token.
         """
         return AsyncCacheSession(self, SessionMemory() if token is None else parse_token(token))
 
 
 class AsyncNamespace(AsyncOperations):
-    """The operations of a client on the keys of one namespace. It lives as long as its client, and is as easily made as
-    thrown away."""
+    """A client's operations on one namespace.
+
+    It uses the client's connections, is cheap to create and needs no closing.
+    """
 
     __slots__ = ("_client", "name", "requests")
 
     def __init__(self, client: AsyncOperations, name: str) -> None:
-        """Of a client, which may be such a handle itself."""
+        """Use the client's ``namespace`` method instead of calling this."""
         self._client = client
         self.name = name
         self.requests = client.requests.of_namespace(name)
 
     @property
     def carrier(self) -> AsyncSession:
-        """The client's."""
+        """The object that holds the connections."""
         return self._client.carrier
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends over the client's connections."""
+        """Run calls over the client's connections."""
         await self._client.run(calls)
 
 
 class AsyncCacheSession(AsyncOperations):
-    """The operations of a client as one user's session, in the client's namespace or, by `namespace`, in others.
+    """A client's operations with read-your-writes and monotonic reads for one user.
 
-    Reads find what the session has written, and nothing older than what it has read. Writes and reads go at
-    "strict_quorum", but one copy answers alone if it has exactly what the session saw last. A call that names a lower
-    ``level``, or a ``max_staleness``, is outside the promise: what it wrote may be missed, what it read taken back.
+    Operations use level "strict_quorum", but a single replica may answer a read if it has exactly the version that the
+    session saw last. A call with a lower ``level`` or a ``max_staleness`` is outside the guarantee. Tasks can share a
+    session, and `namespace` extends it to other namespaces.
     """
 
     __slots__ = ("_client", "_memory", "requests")
 
     def __init__(self, client: AsyncOperations, memory: SessionMemory) -> None:
-        """Of a client or a handle on one."""
+        """Use the client's ``session`` method instead of calling this."""
         self._client = client
         self._memory = memory
         self.requests = requests_of_session(client.requests)
 
     @property
     def token(self) -> str:
-        """What the session has seen until now, as text for an HTTP header or a URL: at most 1,042 characters."""
+        """The session's state, as at most 1,042 characters that are safe in a URL or an HTTP header."""
         return self._memory.token()
 
     @property
     def carrier(self) -> AsyncSession:
-        """The client's."""
+        """The object that holds the connections."""
         return self._client.carrier
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends over the client's connections."""
+        """Run calls over the client's connections."""
         opened = self._memory.begin(calls)
         try:
             await self._client.run(calls)
@@ -266,11 +263,12 @@ class AsyncCacheSession(AsyncOperations):
 
 
 class AsyncClient(AsyncSession, AsyncOperations):
-    """Operations on the cache, each a coroutine. Any number of tasks may share one client.
+    """The client for asyncio and Trio, from `connect`. Any number of tasks in one event loop can share it.
 
-    Keys are str or bytes of 1 to 1,024 bytes; values are bytes, str, int, float, bool, None, and lists and maps of
-    these. ``level`` and ``timeout`` (seconds) override the client's own for one operation. Every error is one of
-    `dynacache.errors`: one whose ``definite`` is true changed nothing, any other may have.
+    Keys are str or bytes of 1 to 1,024 bytes. Values are bytes, str, int, float, bool, None, datetime, date, time,
+    timedelta, Decimal, UUID, and lists, dicts and sets of these; other types need a ``serializer``. An operation's
+    ``level`` and ``timeout`` override the client's. Errors derive from `DynacacheError`. If an error's ``definite`` is
+    true, nothing was changed.
     """
 
 

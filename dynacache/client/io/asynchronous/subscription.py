@@ -31,12 +31,15 @@ from dynacache.errors import DynacacheError
 
 __all__ = ["AsyncSubscription"]
 
-_Told = list[KeyEvent | EventsLost]
+_Items = list[KeyEvent | EventsLost]
 
 
 @attrs.define(eq=False)
 class AsyncSubscription:
-    """Enter it, then iterate: each item is a `KeyEvent`, or an `EventsLost` where some were."""
+    """A stream of key events, from `AsyncClient.subscribe`.
+
+    Enter it with ``async with``. ``async for`` then yields `KeyEvent` and `EventsLost` items.
+    """
 
     _session: AsyncSession
     _watch: Watch
@@ -47,19 +50,22 @@ class AsyncSubscription:
     _failure: DynacacheError | None = attrs.field(init=False, default=None)
     _moved: anyio.Event = attrs.field(init=False)
     _background: Background | None = attrs.field(init=False, default=None)
-    _sender: MemoryObjectSendStream[_Told] = attrs.field(init=False)
-    _receiver: MemoryObjectReceiveStream[_Told] = attrs.field(init=False)
+    _sender: MemoryObjectSendStream[_Items] = attrs.field(init=False)
+    _receiver: MemoryObjectReceiveStream[_Items] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Prepare for the first conversations."""
         self._conversations = Conversations(self._watch, draw_random())
 
     async def __aenter__(self) -> Self:
-        """Return once every node that can be reached has taken the subscription. Raises Overloaded if one is full,
-        UnavailableError if none could be reached, InvalidRequest if key events are off."""
+        """Wait until every reachable node has accepted the subscription.
+
+        Raises Overloaded if a node has no free slot, UnavailableError if none is reachable, and InvalidRequest if key
+        events are off.
+        """
         if self._session.pool.router.table is None:
             await self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
-        self._sender, self._receiver = anyio.create_memory_object_stream[_Told](0)
+        self._sender, self._receiver = anyio.create_memory_object_stream[_Items](0)
         self._moved = anyio.Event()
         self._background = Background(self._look)
         try:
@@ -122,10 +128,10 @@ class AsyncSubscription:
                 while True:
                     call = one.next_call()
                     await self._session.run((call,))
-                    told = one.answered(call, wall_ms_now())
+                    items = one.answered(call, wall_ms_now())
                     self._move()
-                    if told:
-                        await self._sender.send(told)
+                    if items:
+                        await self._sender.send(items)
                     if one.pause_s:
                         await anyio.sleep(one.pause_s)
             except DynacacheError as error:

@@ -1,12 +1,7 @@
-"""What a task sleeps on until all calls of its batch have ended.
+"""Lets a task wait until all calls of its batch have ended, with one wake-up.
 
-What: a `Waiter` counts the calls that are still out; whoever ends a call says `done_one`, and the last one wakes the
-task. On Trio it parks the task itself; elsewhere it uses an anyio event.
-
-Invariant: one task waits, once. Calls may end before it starts to wait, or after it was cancelled; both are harmless.
-
-Why: one wake-up for a batch instead of one for each call; and parking the task directly costs a third of
-an event, which at one call per batch is a good part of the client's whole cost.
+One task waits, once. Calls may end before it starts waiting or after it was cancelled. On Trio the task is parked
+directly, which costs a third as much as an event.
 """
 
 from typing import Protocol
@@ -59,7 +54,7 @@ class TrioWaiter:
 
 @attrs.define(eq=False)
 class EventWaiter:
-    """For tasks of any library that anyio knows."""
+    """For tasks of asyncio."""
 
     waiting: int
     _event: anyio.Event | None = attrs.field(default=None, init=False)
@@ -78,5 +73,5 @@ class EventWaiter:
 
 
 def waiter_type() -> type[TrioWaiter] | type[EventWaiter]:
-    """The kind of waiter for the library that runs the current task."""
+    """Return the waiter class for the current event loop."""
     return TrioWaiter if trio.lowlevel.in_trio_run() else EventWaiter

@@ -1,13 +1,4 @@
-"""The synchronous client, for threads.
-
-What: `Client` connects when it is made; its operations are those of `dynacache.client.requests`, returning at once with
-their result. Any number of threads may share one client.
-
-Invariant: what an operation takes, means and documents is written down once, in `Requests`; here it is only carried to
-its end by `BlockingSession`.
-
-Why: the asynchronous client, this one and the two pipelines then cannot drift apart.
-"""
+"""The synchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -44,7 +35,7 @@ _CONNECTIONS, _CONNECTIONS_LIMIT = 16, 1024
 def _carried_out(
     build: Callable[Concatenate[Requests, P], Call[R]],
 ) -> Callable[Concatenate["Operations", P], R]:
-    """The operation of the client that carries what `build` builds to its end."""
+    """Make a client method from a function that builds one call."""
 
     def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> R:
         return self.carry(build(self.requests, *args, **kwargs))
@@ -66,7 +57,7 @@ def _bulk(build: Callable[Concatenate[Requests, P], many.Bulk[R]]) -> Callable[C
 
 
 class Operations(Typed[AtOnce]):
-    """The operations, for whoever builds calls and carries them to their end."""
+    """The operations shared by clients, namespaces and sessions."""
 
     __slots__ = ()
 
@@ -74,20 +65,20 @@ class Operations(Typed[AtOnce]):
 
     @property
     def carrier(self) -> BlockingSession:
-        """Where connections and members are known."""
+        """The object that holds the connections."""
         raise NotImplementedError
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends."""
+        """Run calls until each has a reply or an error."""
         raise NotImplementedError
 
     def carry(self, call: Call[R]) -> R:
-        """Carry one call to its end and return its result."""
+        """Run one call and return its result."""
         self.run((call,))
         return call.result(wall_ms_now())
 
     def carry_steps(self, steps: Steps[R]) -> R:
-        """Carry calls to their ends, one batch after the other, and return what they come to."""
+        """Run an operation that needs several round trips, and return its result."""
         results: Any = None
         while True:
             try:
@@ -142,12 +133,13 @@ class Operations(Typed[AtOnce]):
         count: int | None = None,
         timeout: Duration | None = None,
     ) -> Iterator[bytes]:
-        """Every key of the namespace with a prefix, and of a pattern if one is given (``*``, ``?``, ``[a-z]``, as in
-        Redis), as bytes, in no order that means anything.
+        """Iterate over the namespace's keys, as bytes, in arbitrary order.
 
-        A key that is there throughout is returned, and none twice; one that comes or goes meanwhile may or may not be.
-        ``level``: "one" asks one owner of each partition, "quorum" and "all" ask all and need a majority or every one
-        of them. ``count``: keys asked for at a time. ``timeout``: seconds for one page.
+        ``prefix`` and a glob ``pattern`` (``*``, ``?``, ``[a-z]``, as in Redis) filter the keys. A key that exists
+        throughout the scan is returned exactly once. One that is added or removed meanwhile may or may not be.
+
+        ``level="one"`` asks one replica of each partition; "quorum" and "all" merge the keys of a majority or of all.
+        ``count`` is the page size, and ``timeout`` applies to each page.
         """
         wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
         walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
@@ -167,12 +159,12 @@ class Operations(Typed[AtOnce]):
         changes: Sequence[KeyChange | str] | None = None,
         timeout: Duration | None = None,
     ) -> Subscription:
-        """Be told of changes to keys with a prefix, at every node; ``changes``: some of "set", "delete", "expire" and
-        "evict" (all by default). The namespace must have key events on.
+        """Subscribe to changes of the keys with a prefix. The namespace must have key events enabled.
 
-        Use it as ``with client.subscribe("user:") as events:`` and iterate, ``for event in events:``. Each item
-        is a `KeyEvent`, or an `EventsLost` that says how many were not taken in time. ``timeout``: seconds within which
-        to begin. Raises Overloaded if a node has no place for another subscription; leaving the block frees them.
+        Use it as ``with client.subscribe("user:") as events:`` and iterate. Each item is a `KeyEvent`, or an
+        `EventsLost` if some were missed. ``changes`` selects among "set", "delete", "expire" and "evict"; the default
+        is all. ``timeout`` limits the wait for the subscription to start. Raises Overloaded if a node has too many
+        subscribers.
         """
         return Subscription(
             self.carrier,
@@ -181,78 +173,86 @@ class Operations(Typed[AtOnce]):
         )
 
     def pipeline(self) -> Pipeline:
-        """Collect operations in a ``with`` block, and send them together at its end."""
+        """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""
         return Pipeline(self.requests, self.run)
 
     def atomic(self, *, level: LevelName | None = None, timeout: Duration | None = None) -> Batch:
-        """Collect writes in a ``with`` block, and do them as one at its end: all of them, or none.
+        """Return a batch, which queues writes and applies all or none when its ``with`` block exits.
 
-        The keys have a hash tag in common, as ``{user:7}:cart`` and ``{user:7}:profile`` do, and each comes once.
-        Raises ConditionFailed, with nothing changed, where a condition does not hold.
+        The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
+        condition fails, the batch raises ConditionFailed and changes nothing.
         """
         return Batch(self.requests, level, timeout, run=self.run)
 
     def namespace(self, name: str) -> "Namespace":
-        """Return the operations on another namespace, "" being the default one; raises InvalidRequest for a name that
-        is none."""
+        """Return the same operations on another namespace; "" is the default one.
+
+        Raises InvalidRequest for a bad name.
+        """
         return Namespace(self, name)
 
     def session(self, token: str | None = None) -> "CacheSession":
-        """Return the operations of one user, who always finds what he has written and never sees anything go back.
+        """Return a session, which gives one user read-your-writes and monotonic reads.
 
-        ``token``: what an earlier session of the user, of any process, said of itself (`CacheSession.token`); None
-        begins a new one. Raises InvalidRequest for a text that is no token.
+        Pass the ``token`` of an earlier session, from any process, to continue it. Raises InvalidRequest for a bad
+        token.
         """
         return CacheSession(self, SessionMemory() if token is None else parse_token(token))
 
 
 class Namespace(Operations):
-    """The operations of a client on the keys of one namespace. It lives as long as its client, and is as easily made as
-    thrown away."""
+    """A client's operations on one namespace.
+
+    It uses the client's connections, is cheap to create and needs no closing.
+    """
 
     __slots__ = ("_client", "name", "requests")
 
     def __init__(self, client: Operations, name: str) -> None:
-        """Of a client, which may be such a handle itself."""
+        """Use the client's ``namespace`` method instead of calling this."""
         self._client = client
         self.name = name
         self.requests = client.requests.of_namespace(name)
 
     @property
     def carrier(self) -> BlockingSession:
-        """The client's."""
+        """The object that holds the connections."""
         return self._client.carrier
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends over the client's connections."""
+        """Run calls over the client's connections."""
         self._client.run(calls)
 
 
 class CacheSession(Operations):
-    """The operations of a client as one user's session; what `AsyncCacheSession` says holds here. Threads may share
-    it."""
+    """A client's operations with read-your-writes and monotonic reads for one user.
+
+    Operations use level "strict_quorum", but a single replica may answer a read if it has exactly the version that the
+    session saw last. A call with a lower ``level`` or a ``max_staleness`` is outside the guarantee. Threads can share a
+    session, and `namespace` extends it to other namespaces.
+    """
 
     __slots__ = ("_client", "_memory", "requests")
 
     def __init__(self, client: Operations, memory: SessionMemory) -> None:
-        """Of a client or a handle on one."""
+        """Use the client's ``session`` method instead of calling this."""
         self._client = client
         self._memory = memory
         self.requests = requests_of_session(client.requests)
 
     @property
     def token(self) -> str:
-        """What the session has seen until now, as text for an HTTP header or a URL: at most 1,042 characters."""
+        """The session's state, as at most 1,042 characters that are safe in a URL or an HTTP header."""
         with self.carrier.pool.lock:
             return self._memory.token()
 
     @property
     def carrier(self) -> BlockingSession:
-        """The client's."""
+        """The object that holds the connections."""
         return self._client.carrier
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Carry calls to their ends over the client's connections."""
+        """Run calls over the client's connections."""
         with self.carrier.pool.lock:
             opened = self._memory.begin(calls)
         try:
@@ -263,11 +263,12 @@ class CacheSession(Operations):
 
 
 class Client(BlockingSession, Operations):
-    """Operations on the cache. Any number of threads may share one client; close it, or use it in a ``with`` block.
+    """The synchronous client. Threads can share it, and it keeps working after a fork. Close it, or use ``with``.
 
-    Keys are str or bytes of 1 to 1,024 bytes; values are bytes, str, int, float, bool, None, and lists and maps of
-    these. ``level`` and ``timeout`` (seconds) override the client's own for one operation. Every error is one of
-    `dynacache.errors`: one whose ``definite`` is true changed nothing, any other may have.
+    Keys are str or bytes of 1 to 1,024 bytes. Values are bytes, str, int, float, bool, None, datetime, date, time,
+    timedelta, Decimal, UUID, and lists, dicts and sets of these; other types need a ``serializer``. An operation's
+    ``level`` and ``timeout`` override the client's. Errors derive from `DynacacheError`. If an error's ``definite`` is
+    true, nothing was changed.
     """
 
     def __init__(

@@ -45,17 +45,20 @@ class _Line:
     link: Link | None = None
     call: Call[Any] | None = None
     due_s: float = 0.0
-    """When the next question may be asked."""
+    """When the next request may be sent."""
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a question is under way."""
+        """Whether a request is in flight."""
         return self.call is not None and self.call.reply is None and self.call.error is None
 
 
 @attrs.define(eq=False)
 class Subscription:
-    """Iterate over it: each item is a `KeyEvent`, or an `EventsLost` where some were."""
+    """A stream of key events, from `Client.subscribe`. Iterating yields `KeyEvent` and `EventsLost` items.
+
+    Use it from one thread at a time. Until it is closed, it holds one pooled connection to each node.
+    """
 
     _session: BlockingSession
     _watch: Watch
@@ -68,7 +71,7 @@ class Subscription:
     _pool: BlockingPool = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Return once every node that can be reached has taken the subscription."""
+        """Wait until every reachable node has accepted the subscription."""
         self._conversations = Conversations(self._watch, draw_random())
         self._pool = self._session.pool
         until_s = time.monotonic() + self._timeout_s
@@ -83,7 +86,7 @@ class Subscription:
             raise
 
     def get(self, timeout: Duration | None = None) -> KeyEvent | EventsLost | None:
-        """Wait for the next item; None when ``timeout`` (seconds, None: for ever) has passed or it is closed."""
+        """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
         until_s = float("inf") if timeout is None else time.monotonic() + seconds_of(timeout)
         while not self._ready and not self._closed:
             self._turn(until_s)
@@ -101,7 +104,7 @@ class Subscription:
         return item
 
     def close(self) -> None:
-        """End it, also at the nodes: their places for it are free when this returns. Does nothing the second time."""
+        """Unsubscribe at every node. Closing again does nothing."""
         self._closed = True
         lines, self._lines = list(self._lines.values()), {}
         if self._pool.process == os.getpid():  # after a fork, the subscription is still the parent's
