@@ -1,5 +1,6 @@
 """Acceptance tests use dynacache as an application does: real nodes, the public clients and third-party servers."""
 
+import importlib.util
 import subprocess
 
 import pytest
@@ -12,6 +13,8 @@ RELEASED_COMMIT = "777e9a6"
 @pytest.fixture(scope="session")
 def released(tmp_path_factory, missing):
     """A directory with the released package, taken from the Git history."""
+    if importlib.util.find_spec("typed_settings") is None:
+        missing("history", "the released nodes need typed-settings, which is in the dev extra")
     folder = tmp_path_factory.mktemp("released")
     command = ["git", "archive", RELEASED_COMMIT, "dynacache"]
     try:
