@@ -40,10 +40,10 @@ def test_small_payloads_stay_as_they_are() -> None:
 @pytest.mark.parametrize(
     ("payload", "said"),
     [
-        (b"no frame", "no zstandard frame"),
+        (b"no frame", "cannot decompress"),
         (zstandard.ZstdCompressor().compress(bytes(17 * 1024 * 1024)), "expected at most 16777216"),
         (zstandard.ZstdCompressor(write_content_size=False).compress(b"x"), "of -1 bytes"),
-        (zstandard.ZstdCompressor().compress(b"x" * 900)[:-3], "no zstandard frame"),
+        (zstandard.ZstdCompressor().compress(b"x" * 900)[:-3], "cannot decompress"),
     ],
 )
 def test_a_malformed_frame_is_refused_and_bounded(payload: bytes, said: str) -> None:
@@ -57,7 +57,7 @@ def test_without_the_package_values_are_written_as_they_are_and_compressed_ones_
     flags, frame = compress(PAYLOAD_RAW, b"x" * 5_000)
     monkeypatch.setattr(compression, "zstandard", None)
     assert compress(PAYLOAD_RAW, b"x" * 5_000) == (PAYLOAD_RAW, b"x" * 5_000)
-    with pytest.raises(ProtocolError, match="compressed with zstandard, which is not installed here: install"):
+    with pytest.raises(ProtocolError, match="compressed: install zstandard"):
         decode_value(flags, frame)
 
 

@@ -44,7 +44,7 @@ def test_an_unknown_fate_is_told_before_a_definite_refusal() -> None:
     calls[2].error = TimedOut("late")
     with pytest.raises(TimedOut) as caught:
         raise_failed(calls)
-    assert caught.value.__notes__ == ["2 of 3 keys failed; the others were carried out"]
+    assert caught.value.__notes__ == ["2 of 3 keys failed; the others succeeded"]
 
 
 def test_one_key_needs_no_note() -> None:

@@ -67,7 +67,7 @@ def test_kinds_have_an_order() -> None:
     ("member", "match"),
     [
         (math.nan, "NaN"),
-        (2**64, "an integer is between"),
+        (2**64, "an integer must be between"),
         ([1], "got list"),
         ({"a": 1}, "got dict"),
         ("\ud800", "valid Unicode"),
@@ -90,5 +90,5 @@ def test_the_depth_of_tuples_has_a_limit() -> None:
 
 @pytest.mark.parametrize("encoded", [b"", b"\x01x", b"\x06", b"\x03\xff", b"\x02" + b"1" * 20, b"\x05\x09\x00"])
 def test_bytes_of_nobody_are_a_protocol_error(encoded: bytes) -> None:
-    with pytest.raises(ProtocolError, match="no client wrote"):
+    with pytest.raises(ProtocolError, match="cannot decode"):
         decode_member(encoded)

@@ -117,7 +117,7 @@ DECODERS = [
 
 @pytest.mark.parametrize("decode", DECODERS)
 def test_a_reply_of_another_kind_is_refused(decode: Any) -> None:
-    with pytest.raises(ProtocolError, match="does not fit"):
+    with pytest.raises(ProtocolError, match="unexpected reply"):
         decode([12, 1, 0, b""], None, NOW_MS)
 
 

@@ -122,7 +122,7 @@ def test_owners_that_seem_unwell_are_left_out_where_others_are_enough() -> None:
 
 def test_without_a_topology_only_level_one_can_scan() -> None:
     steps = ScanWalk.of(selection(b"", b"", None, None), "quorum", None, lambda _: [])
-    with pytest.raises(UnavailableError, match="who owns what"):
+    with pytest.raises(UnavailableError, match="topology is not available"):
         steps.calls()
     assert len(ScanWalk.of(selection(b"", b"", None, None), None, None, lambda _: []).calls()) == 1
 

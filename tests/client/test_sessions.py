@@ -203,12 +203,12 @@ TOKEN = SessionMemory(77, {1: 2, 3: 4}).token()
 @pytest.mark.parametrize(
     ("token", "wrong"),
     [
-        (b"bytes", "got bytes, expected text"),
+        (b"bytes", "got bytes, expected a string"),
         ("", "got 0 characters"),
         ("x" * (TOKEN_LIMIT + 1), f"expected at most {TOKEN_LIMIT}"),
-        (TOKEN[:-1] + "!", "characters that no token has"),
-        (TOKEN + "\n", "characters that no token has"),
-        (TOKEN[:-4], "cut short"),
+        (TOKEN[:-1] + "!", "invalid characters"),
+        (TOKEN + "\n", "invalid characters"),
+        (TOKEN[:-4], "truncated"),
         ("B" + TOKEN[1:], "got format 5, expected format 1"),
         (TOKEN[:9] + ("A" if TOKEN[9] != "A" else "B") + TOKEN[10:], "checksum"),
     ],

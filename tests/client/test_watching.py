@@ -137,7 +137,7 @@ def test_silent_nodes_are_asked_again_and_told_of_in_the_end() -> None:
     for one in ones:
         fail(one, UnavailableError(f"{one.endpoint.address[0]} is down"))
     assert not many.are_settled
-    with pytest.raises(UnavailableError, match="no node can be reached to subscribe at; n0 is down; n1 is down"):
+    with pytest.raises(UnavailableError, match="no node can be reached for the subscription; n0 is down; n1 is down"):
         many.require_begun()
 
 

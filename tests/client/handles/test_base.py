@@ -118,7 +118,7 @@ def test_wrong_options_are_refused(options: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("options", [{"ttl": 60}, {"tags": ["x"]}])
 def test_a_read_that_shall_change_a_life_is_refused(options: dict[str, Any]) -> None:
-    with pytest.raises(InvalidRequest, match=r"hash\.get: got a ttl or tags"):
+    with pytest.raises(InvalidRequest, match=r"hash\.get: a read does not take a ttl or tags"):
         Built().hash("k").get("f", **options)
 
 

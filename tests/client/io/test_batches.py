@@ -52,7 +52,7 @@ def test_nothing_is_sent_for_a_block_that_fails(shell: str) -> None:
         async def failing_block() -> None:
             async with client.atomic() as batch:
                 batch.set("{t}a", 1)
-                with pytest.raises(InvalidRequest, match="level: a batch has one"):
+                with pytest.raises(InvalidRequest, match="level: applies to the whole batch"):
                     batch.set("{t}a", 1, level="one")
                 raise KeyError("mine")
 

@@ -197,7 +197,7 @@ def test_a_failing_key_among_many(shell: str, cluster: FakeCluster) -> None:
     async def scenario(client: Any) -> None:
         with pytest.raises(TooManySiblings) as caught:
             await client.set_many({"good": 1, "bad": 2, "better": 3})
-        assert caught.value.__notes__ == ["1 of 3 keys failed; the others were carried out"]
+        assert caught.value.__notes__ == ["1 of 3 keys failed; the others succeeded"]
         assert await client.get_many(["good", "better"]) == {"good": 1, "better": 3}
 
     run(shell, cluster.addresses, scenario)
