@@ -10,7 +10,7 @@ import pytest
 
 import dynacache
 from dynacache import ClusterMismatch, InvalidRequest, ProtocolError, RetryPolicy, UnavailableError
-from dynacache.client import endpoints, routing
+from dynacache.client import endpoints, routing, watching
 from dynacache.errors import NotReady
 from dynacache.wire.messages import GET, SET
 from tests.client.io.balancer import balancer
@@ -209,6 +209,21 @@ async def store(client):
 def test_a_slow_lookup_counts_against_the_timeout_only(shell, cluster, names, lazy):
     names["slow.test"] = lambda: time.sleep(1.2) or cluster.addresses[:1]
     run(shell, "slow.test", store, timeout=30, lazy=lazy, retries=RetryPolicy(attempts_limit=1))
+
+
+def test_a_subscription_outlasts_a_slow_lookup(shell, names, monkeypatch):
+    monkeypatch.setattr(watching, "_ANSWER_S", 0.2)
+
+    async def scenario(client):
+        async with subscribed(shell, client), subscribed(shell, client) as take:  # the second needs a new connection
+            cluster.nodes[0].told.append(b"k")
+            while isinstance(event := await take(), dynacache.EventsLost):
+                pass
+            assert event.key == b"k"
+
+    with FakeCluster(1) as cluster:
+        names["slow.test"] = lambda: time.sleep(0.5) or cluster.addresses
+        run(shell, "slow.test", scenario, timeout=30, connections_per_node=2)
 
 
 @pytest.mark.parametrize("lazy", [False, True])

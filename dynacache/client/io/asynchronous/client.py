@@ -74,6 +74,10 @@ class AsyncOperations(Typed[Awaited]):
         """Run calls until each has a reply or an error."""
         raise NotImplementedError
 
+    async def run_one(self, call: Call[Any]) -> None:
+        """Run one call until it has a reply or an error."""
+        await self.run((call,))
+
     async def carry(self, call: Call[R]) -> R:
         """Run one call and return its result."""
         await self.run((call,))

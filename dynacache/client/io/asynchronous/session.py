@@ -41,6 +41,11 @@ class AsyncSession:
         return pool
 
     @property
+    def timeout_s(self) -> float:
+        """The default timeout of an operation, in seconds."""
+        return self.requests.options.timeout_s
+
+    @property
     def carrier(self) -> "AsyncSession":
         """The object that holds the connections."""
         return self

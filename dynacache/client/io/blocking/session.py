@@ -45,6 +45,11 @@ class BlockingSession:
         return pool
 
     @property
+    def timeout_s(self) -> float:
+        """The default timeout of an operation, in seconds."""
+        return self.requests.options.timeout_s
+
+    @property
     def carrier(self) -> "BlockingSession":
         """The object that holds the connections."""
         return self

@@ -189,7 +189,7 @@ class Subscription:
         line.call = None
         if call.reply is not None:
             call.error = error_of(call.reply)
-        if line.link is not None and (line.link.failure is not None or call.reply is None):
+        if line.link is not None and (line.link.failure is not None or line.link.timed_out):
             self._drop(line, discard=True)
         self._ready.extend(line.conversation.answered(call, wall_ms_now()))
         line.due_s = time.monotonic() + line.conversation.pause_s
