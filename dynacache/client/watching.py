@@ -17,6 +17,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint, Misdirected
 from dynacache.client.results import Reply, read_pong
+from dynacache.client.routing import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
 from dynacache.client.values import Key
 from dynacache.errors import (
@@ -111,9 +112,12 @@ def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -
     return Watch(head, qualified_prefix(head, plain), wanted)
 
 
-def rediscovery(timeout_s: float) -> Call[bool]:
-    """Return a ping to send while no member is reachable. It may go to a seed, which conversations never would."""
-    return Call([PING, 0], 0, None, read_pong, False, False, timeout_s, once=True)
+def rediscovery(router: Router, timeout_s: float) -> list[Call[bool]]:
+    """While no member is reachable, return pings to the other seeds, where a new cluster may answer."""
+    seeds = [seed for seed in router.seeds if seed not in router.nodes] if router.lost else []
+    return [
+        Call([PING, 0], 0, None, read_pong, False, False, timeout_s, address=seed.address, once=True) for seed in seeds
+    ]
 
 
 @attrs.define(eq=False)

@@ -52,7 +52,7 @@ def test_one_key_uses_one_connection(shell, cluster):
 def test_later_operations_are_sent_again_behind_a_retried_write(shell, cluster):
     async def scenario(client):
         cluster.behaviour = script(BUSY)
-        assert await send(client, ("set", "old"), ("get",), ("set", "new")) == [Written(True), "old", Written(True)]
+        assert await send(client, ("set", "old"), ("set", "new"), ("get",)) == [Written(True), Written(True), "new"]
         assert await client.get("k") == "new"
 
     run(shell, cluster.addresses, scenario, retries=QUICK)

@@ -114,8 +114,7 @@ class AsyncSubscription:
                     self._scopes.pop(one).cancel()
                 with anyio.move_on_after(LOOK_S):
                     await pool.background.finished.wait()
-                if pool.router.lost:
-                    await self._session.run((rediscovery(self._timeout_s),))
+                await self._session.run(rediscovery(pool.router, self._timeout_s))
         except DynacacheError as error:
             self._fail(error, tasks)
         finally:
@@ -142,7 +141,7 @@ class AsyncSubscription:
                 await self._leave(one)
 
     async def _leave(self, one: Conversation) -> None:
-        """Unsubscribe, even when cancelled. If the client is closed, so is its connection, which unsubscribes too."""
+        """Unsubscribe, even when cancelled. If the client is already closed, the node frees the slot by itself."""
         call = one.farewell()
         if call is not None:
             with anyio.move_on_after(FAREWELL_S, shield=True), contextlib.suppress(DynacacheError):

@@ -130,7 +130,7 @@ class Subscription:
         try:
             for line in lines:
                 if line.call is None and line.due_s <= now_s:
-                    self._ask(line)
+                    self._send(line, line.conversation.next_call())
             due_s = min(
                 (line.due_s if line.call is None else 0.0 for line in lines if not line.is_waiting), default=until_s
             )
@@ -145,38 +145,34 @@ class Subscription:
 
     def _look(self, until_s: float) -> None:
         """Follow changes of membership."""
-        if self._pool.router.lost and self._lines:
-            self._session.run((rediscovery(min(max(until_s - time.monotonic(), LOOK_S), self._timeout_s)),))
+        timeout_s = min(max(until_s - time.monotonic(), LOOK_S), self._timeout_s)
+        self._session.run(rediscovery(self._pool.router, timeout_s))
         self._looked_s = time.monotonic()
         begun, ended = self._conversations.follow(self._pool.nodes())
         self._lines |= {one: _Line(one) for one in begun}
         self._leave([self._lines.pop(one) for one in ended])
 
-    def _ask(self, line: _Line) -> None:
-        line.call = line.conversation.next_call()
+    def _send(self, line: _Line, call: Call[Any]) -> None:
+        line.call = call
+        call.deadline_s = time.monotonic() + (call.timeout_s or self._timeout_s)
         try:
             if line.link is None:
                 until_s = time.monotonic() + self._pool.settings.policy.attempt_timeout_s
                 line.link = self._pool.acquire(line.lease, line.conversation.endpoint, until_s)
-            self._send(line.link, line.call)
         except DynacacheError as error:
-            line.call.error = error
-
-    def _send(self, link: Link, call: Call[Any]) -> None:
-        now_s = time.monotonic()
-        call.deadline_s = now_s + (call.timeout_s or self._timeout_s)
-        link.submit((call,), now_s)
-        link.send()
+            call.error = error
+        else:
+            line.link.submit((call,), time.monotonic())
+            line.link.send()
 
     def _leave(self, lines: list[_Line]) -> None:
-        """Unsubscribe, wait briefly for the replies, and release the links. A closed connection unsubscribes too."""
+        """Unsubscribe, wait briefly for the replies, and release the links."""
         until_s, finished = time.monotonic() + FAREWELL_S, False
         try:
             for line in lines:
-                link = line.link
-                line.call = line.conversation.farewell() if link and link.ready and not link.failure else None
-                if link is not None and line.call is not None:
-                    self._send(link, line.call)
+                line.call = None
+                if call := line.conversation.farewell():
+                    self._send(line, call)
             while any(line.is_waiting for line in lines) and time.monotonic() < until_s:
                 _wait(lines, until_s)
             finished = True
