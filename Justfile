@@ -30,7 +30,7 @@ types:
     {{python}} -m mypy
 
 # Tests that open sockets or start processes.
-outside := "tests/bench tests/cli tests/harness tests/processes tests/server tests/client/io"
+outside := "tests/bench tests/cli tests/gateway tests/harness tests/processes tests/server tests/client/io"
 
 # Run the quick tests, or pass the arguments to pytest.
 test *arguments:

@@ -34,12 +34,13 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("node", "cluster"), 6),
     "entropy": 7,
     **dict.fromkeys(("server", "client.io"), 7.5),
+    "gateway": 7.6,
     "harness": 7.7,
     "cli": 8,
     "bench": 9,
 }
 """A module has the rank of the longest prefix of its name."""
-SHELLS = ("server", "client.io")
+SHELLS = ("server", "client.io", "gateway")
 WORLDLY = ("entropy", *SHELLS, "harness", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""

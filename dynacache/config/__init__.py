@@ -7,6 +7,7 @@ and flags.
 from dynacache.config.cluster import ClusterConfig
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.config.hints import HintConfig
+from dynacache.config.http import HttpConfig
 from dynacache.config.membership import MembershipConfig
 from dynacache.config.memory import MemoryConfig
 from dynacache.config.network import NetworkConfig
@@ -21,6 +22,7 @@ __all__ = [
     "Config",
     "CoordinationConfig",
     "HintConfig",
+    "HttpConfig",
     "MembershipConfig",
     "MemoryConfig",
     "NetworkConfig",

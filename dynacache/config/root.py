@@ -8,9 +8,10 @@ import attrs
 from dynacache.config.cluster import ClusterConfig
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.config.hints import HintConfig
+from dynacache.config.http import HttpConfig
 from dynacache.config.membership import MembershipConfig
 from dynacache.config.memory import MemoryConfig
-from dynacache.config.network import NetworkConfig
+from dynacache.config.network import NetworkConfig, is_loopback
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.repair import RepairConfig
 from dynacache.config.storage import StorageSettings
@@ -34,9 +35,15 @@ class Config:
     repair: RepairConfig = attrs.field(factory=RepairConfig)
     transfer: TransferConfig = attrs.field(factory=TransferConfig)
     observability: ObservabilityConfig = attrs.field(factory=ObservabilityConfig)
+    http: HttpConfig = attrs.field(factory=HttpConfig)
 
     def __attrs_post_init__(self) -> None:
         """Check the rules that span sections."""
+        if self.http.host and not (self.http.secret or self.network.secret or is_loopback(self.http.host)):
+            raise InvalidOption(
+                f"http.host: got {self.http.host!r}, but only loopback addresses are allowed without a secret;"
+                " set http.secret or a cluster secret"
+            )
         latest_hint_ms = (
             self.hints.lifetime_ms + self.coordination.longest_timeout_ms + self.coordination.max_clock_skew_ms
         )

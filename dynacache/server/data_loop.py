@@ -58,6 +58,7 @@ from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_messag
 __all__ = [
     "EVENT_LIMIT",
     "LAG_NOTICE_S",
+    "SHARE_S",
     "SWEEP_INTERVAL_S",
     "THROTTLED_BYTES",
     "Core",
@@ -70,6 +71,7 @@ EVENT_LIMIT: Final = 256
 """Sockets served in one turn."""
 THROTTLED_BYTES: Final = 16 * 1024
 """What all clients together bring in one turn of a loop that is throttled; each has an even part."""
+SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
 """A wake-up later than this is reported to the core."""
@@ -130,6 +132,7 @@ class DataLoop:
     _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
     _sweep_interval_s: float = attrs.field(init=False)
     _finish_by_s: float = attrs.field(default=math.inf, init=False)
+    _shared_until_s: float = attrs.field(default=0.0, init=False)
     _pauses: PauseWatch = attrs.field(factory=PauseWatch, init=False)
     _turns: int = attrs.field(default=0, init=False)
     _received_bytes: int = attrs.field(default=0, init=False)
@@ -177,6 +180,10 @@ class DataLoop:
         self.transport.inputs.append(item)
         self._sleep.cancel()
 
+    def share(self) -> None:
+        """Do not linger for the next `SHARE_S` seconds, because other tasks of this process have work to do."""
+        self._shared_until_s = monotonic_now() + SHARE_S
+
     def replace_core(self, core: Core) -> None:
         """Hand the loop to another core, and report to it every connection that is open."""
         self.core = core
@@ -204,7 +211,7 @@ class DataLoop:
     async def run(self) -> None:
         """Serve until `finish` is called and output has left; every socket is closed at the end, however it comes."""
         poller, inputs = self.transport.poller, self.transport.inputs
-        poll, descriptor, linger_s = poller.poll, poller.fileno(), self.linger_s
+        poll, descriptor = poller.poll, poller.fileno()
         wait_readable, checkpoint = trio.lowlevel.wait_readable, trio.lowlevel.checkpoint
         self._due_s = monotonic_now()
         yield_due_s = math.inf
@@ -212,7 +219,9 @@ class DataLoop:
             while self._finish_by_s == math.inf or not self._drained():
                 with trio.CancelScope() as self._sleep:
                     while self._finish_by_s == math.inf or not self._drained():
-                        patience_s = 0.0 if inputs else min(linger_s, self._due_s - monotonic_now())
+                        now_s = monotonic_now()
+                        linger_s = self.linger_s if now_s >= self._shared_until_s else 0.0
+                        patience_s = 0.0 if inputs else min(linger_s, self._due_s - now_s)
                         events = poll(EVENT_LIMIT, max(0.0, patience_s))
                         now_s = monotonic_now()
                         if not events and not inputs and now_s < self._due_s:

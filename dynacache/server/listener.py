@@ -32,6 +32,7 @@ __all__ = [
     "UNACKNOWLEDGED_LIMIT_MS",
     "Listener",
     "bind",
+    "bind_stream",
     "prepare_stream",
 ]
 
@@ -121,16 +122,33 @@ def bind(host: str, port: int) -> tuple[Listener, GossipSocket]:
             raise AddressInUse(f"cannot listen on {format_address(host, port)}: {_reason(error)}") from error
 
 
-def _bind_once(host: str, port: int) -> tuple[Listener, GossipSocket]:
+def bind_stream(host: str, port: int) -> Socket:
+    """Listen on TCP only; raises AddressInUse."""
+    try:
+        return _listen(host, port)
+    except (OSError, UnicodeError) as error:
+        raise AddressInUse(f"cannot listen on {format_address(host, port)}: {_reason(error)}") from error
+
+
+def _listen(host: str, port: int) -> Socket:
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
     stream = Socket(family, socket.SOCK_STREAM)
-    datagrams = Socket(family, socket.SOCK_DGRAM)
     try:
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         stream.bind(address)
         stream.listen(BACKLOG)
+    except OSError:
+        stream.close()
+        raise
+    return stream
+
+
+def _bind_once(host: str, port: int) -> tuple[Listener, GossipSocket]:
+    stream = _listen(host, port)
+    datagrams = Socket(stream.family, socket.SOCK_DGRAM)
+    try:
         datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, GOSSIP_BUFFER_BYTES)
-        datagrams.bind((address[0], stream.getsockname()[1], *address[2:]))
+        datagrams.bind(stream.getsockname())
     except OSError:
         stream.close()
         datagrams.close()

@@ -16,9 +16,10 @@ the node down instead of leaving half of it alive.
 import resource
 import signal
 import threading
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Final
+from typing import Final, Protocol
 
 import attrs
 import trio
@@ -64,7 +65,7 @@ from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
 
-__all__ = ["FINISH_GRACE_S", "HOUSEKEEPING_INTERVAL_S", "LINGER_S", "Server", "run", "serve"]
+__all__ = ["FINISH_GRACE_S", "HOUSEKEEPING_INTERVAL_S", "LINGER_S", "Server", "Service", "run", "serve"]
 
 HOUSEKEEPING_INTERVAL_S: Final = 1.0
 LINGER_S: Final = 0.005
@@ -74,11 +75,21 @@ _WILDCARDS: Final = frozenset({"0.0.0.0", "::", ""})
 _HALTS: Final = (AddressInUse, AuthenticationFailed, ClusterMismatch, VersionMismatch)
 
 
-def run(config: Config, log_level: str = "info") -> int:
+class Service(Protocol):
+    """Something that runs beside the node in its event loop, such as the HTTP server."""
+
+    async def run(self) -> None:
+        """Serve until drained or cancelled."""
+
+    async def drain(self) -> None:
+        """Finish the work in flight, within a bounded time. The node stops afterwards."""
+
+
+def run(config: Config, log_level: str = "info", services: Sequence[Callable[["Server"], Service]] = ()) -> int:
     """Be a node until SIGTERM or SIGINT; return the exit code 0. Raises an error of the tree when it cannot start."""
     log = LogWriter(level=log_level)
     try:
-        trio.run(partial(serve, config, log, owns_process=True))
+        trio.run(partial(serve, config, log, owns_process=True, services=services))
     finally:
         log.close()
     return 0
@@ -89,6 +100,7 @@ async def serve(
     log: LogWriter,
     *,
     owns_process: bool = False,
+    services: Sequence[Callable[["Server"], Service]] = (),
     task_status: "trio.TaskStatus[Server]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Run one node until it is stopped.
@@ -99,6 +111,7 @@ async def serve(
     needs them, and the data loop may block for a millisecond (see `DataLoop`).
     """
     server = Server.bound(config, log, owns_process=owns_process)
+    server.services += [service(server) for service in services]
     task_status.started(server)
     await server.run()
 
@@ -117,6 +130,7 @@ class Server:
     ready: trio.Event = attrs.field(factory=trio.Event, init=False)
     """Set once the member table is known and clients are served."""
     node: Node | None = attrs.field(default=None, init=False)
+    services: list[Service] = attrs.field(factory=list, init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -183,6 +197,8 @@ class Server:
                     await nursery.start(self._watch_signals)
                 nursery.start_soon(self._run_loop)
                 nursery.start_soon(self._stop_when_asked)
+                for service in self.services:
+                    nursery.start_soon(service.run)
                 await self._begin(nursery)
         if self.node is not None:
             # A start that failed is told by whoever started the process, in one sentence.
@@ -298,6 +314,8 @@ class Server:
 
     async def _stop_when_asked(self) -> None:
         await self._stop.wait()
+        for service in self.services:
+            await service.drain()
         self.loop.stop_listening()
         if self.node is None:
             self._scope.cancel()

@@ -29,6 +29,8 @@ class ServeOptions:
     """Address to listen on. Any address but loopback requires a cluster secret. Default: 127.0.0.1."""
     port: int | None = None
     """TCP and UDP port; 0 picks a free one. Default: 7400."""
+    http_port: int | None = None
+    """Serve the HTTP API, metrics and dashboard on this port; 0 picks a free one. Default: off."""
     advertise_host: str | None = None
     """Address at which clients and other nodes reach this node. Default: --host."""
     join: Flag = False
@@ -61,6 +63,7 @@ class ServeOptions:
             "cluster.join": self.join or None,
             "network.host": self.host,
             "network.port": self.port,
+            "http.port": self.http_port,
             "network.advertise_host": self.advertise_host,
             "network.name": self.name,
             "network.zone": self.zone,
@@ -88,7 +91,12 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     from dynacache.server.server import run
     from dynacache.server.settings import load_config
 
-    return run(load_config(options.config, options.overrides()))
+    config = load_config(options.config, options.overrides())
+    if config.http.port is None:
+        return run(config)
+    from dynacache.gateway.http.service import HttpService
+
+    return run(config, services=[HttpService])
 
 
 def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:
@@ -96,7 +104,7 @@ def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:
     for number, text in enumerate(settings, 1):
         name, equals, value = text.partition("=")
         # The text is not quoted, since it may hold the secret.
-        if not equals or not re.fullmatch(r"[\w-]+\.[\w-]+", name.strip()) or "network.secret" in value:
+        if not equals or not re.fullmatch(r"[\w-]+\.[\w-]+", name.strip()) or ".secret" in value:
             raise InvalidOption(f"--set number {number}: expected section.option=value, one option per --set")
         pairs.append((name.strip(), value.strip()))
     return pairs

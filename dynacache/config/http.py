@@ -1,0 +1,45 @@
+"""The ``http`` section."""
+
+import attrs
+
+from dynacache.errors import InvalidOption
+from dynacache.parsing import parse_host
+
+__all__ = ["HttpConfig"]
+
+
+def _host(text: str) -> str:
+    return parse_host(text, "http.host") if text else ""
+
+
+@attrs.frozen
+class HttpConfig:
+    """The HTTP API, metrics and dashboard."""
+
+    port: int | None = None
+    """Port to serve HTTP on; 0 picks a free one. HTTP is off unless this is set."""
+
+    host: str = attrs.field(default="", converter=_host)
+    """Address to serve HTTP on; ``network.host`` if empty."""
+
+    secret: str = attrs.field(default="", repr=False)
+    """Bearer token that HTTP clients must send; ``network.secret`` if empty. Without either, only loopback addresses
+    are allowed.
+    """
+
+    body_limit_bytes: int = 2 * 1024 * 1024
+    """Maximum size of a request body."""
+
+    connection_limit: int = 256
+    """Maximum HTTP connections. Further ones get status 503 and are closed."""
+
+    client_timeout_s: float = 10.0
+    """Time allowed for a client to send the headers of its next request, to send a body, or to read a response."""
+
+    def __attrs_post_init__(self) -> None:
+        """Check ranges."""
+        if self.port is not None and not 0 <= self.port <= 65_535:
+            raise InvalidOption(f"http.port: got {self.port}, expected a number between 0 and 65535")
+        for name in ("body_limit_bytes", "connection_limit", "client_timeout_s"):
+            if not getattr(self, name) > 0:
+                raise InvalidOption(f"http.{name}: got {getattr(self, name)}, expected more than 0")

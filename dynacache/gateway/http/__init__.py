@@ -1,0 +1,1 @@
+"""The HTTP API, metrics and dashboard. A node imports this package only if HTTP is on."""

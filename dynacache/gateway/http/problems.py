@@ -1,0 +1,64 @@
+"""Errors as RFC 9457 problem documents."""
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final
+
+from starlette.responses import Response
+
+from dynacache import errors
+from dynacache.gateway.http.endpoints import json_response
+
+__all__ = ["MEDIA_TYPE", "Problem", "problem_of"]
+
+MEDIA_TYPE: Final = "application/problem+json"
+_STATUSES: Final[dict[type, int]] = {
+    errors.WrongType: 409,
+    errors.TooManySiblings: 409,
+    errors.ConditionFailed: 412,
+    errors.FrameTooLarge: 413,
+    errors.RequestError: 400,
+    errors.UnavailableError: 503,
+    errors.UncertainError: 504,
+    errors.DynacacheError: 502,
+}
+
+
+class Problem(Exception):
+    """An error response. ``error`` names the kind of error for programs, and ``members`` extend the document."""
+
+    def __init__(
+        self,
+        status: int,
+        error: str,
+        detail: str,
+        *,
+        may_have_applied: bool = False,
+        headers: Mapping[str, str] | None = None,
+        **members: object,
+    ) -> None:
+        super().__init__(detail)
+        self.status = status
+        self.headers = {
+            "content-type": MEDIA_TYPE,
+            **({"retry-after": "1"} if status == 503 else {}),
+            **(headers or {}),
+        }
+        self.document = {
+            "title": HTTPStatus(status).phrase,
+            "status": status,
+            "error": error,
+            "detail": detail,
+            "may_have_applied": may_have_applied,
+            **members,
+        }
+
+    def response(self) -> Response:
+        """Return the response that reports this problem."""
+        return json_response(self.document, self.status, self.headers)
+
+
+def problem_of(error: errors.DynacacheError, *, is_write: bool) -> Problem:
+    """Return the problem for an error of the client or the node."""
+    status = next(_STATUSES[kind] for kind in type(error).__mro__ if kind in _STATUSES)
+    return Problem(status, type(error).__name__, str(error), may_have_applied=is_write and not error.definite)

@@ -1,0 +1,11 @@
+"""Every route of the HTTP server."""
+
+from typing import Final
+
+from dynacache.gateway.http import health
+
+__all__ = ["ENDPOINTS"]
+
+ENDPOINTS: Final = [
+    *health.ENDPOINTS,
+]

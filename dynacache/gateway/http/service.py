@@ -1,0 +1,163 @@
+"""Accepts HTTP connections in the node's event loop and hands each to Hypercorn.
+
+Hypercorn's own accept loop has no connection limit, and it shields its writes from cancellation, so one client that
+stops reading would keep the node from stopping. Owning the sockets solves both.
+"""
+
+import contextlib
+import sys
+import traceback
+from typing import Any, Final, cast
+
+import attrs
+import trio
+from hypercorn.app_wrappers import ASGIWrapper
+from hypercorn.config import Config as HypercornConfig
+from hypercorn.trio.tcp_server import TCPServer
+from hypercorn.trio.worker_context import WorkerContext
+from hypercorn.typing import ConnectionState
+
+from dynacache.client.io.asynchronous.client import connect
+from dynacache.config import HttpConfig
+from dynacache.events import Note
+from dynacache.gateway.http.app import App
+from dynacache.gateway.http.endpoints import Gateway
+from dynacache.gateway.http.problems import MEDIA_TYPE, Problem
+from dynacache.parsing import format_address
+from dynacache.server.listener import bind_stream
+from dynacache.server.server import Server
+
+__all__ = ["DRAIN_S", "HEADERS_LIMIT_BYTES", "HttpService"]
+
+DRAIN_S: Final = 1.0
+"""Time for requests in flight to finish when the node stops."""
+HEADERS_LIMIT_BYTES: Final = 64 * 1024
+_REFUSAL_S: Final = 0.25
+
+
+def _hypercorn_config(settings: HttpConfig) -> HypercornConfig:
+    config = HypercornConfig()
+    config.include_server_header = False
+    config.keep_alive_timeout = settings.client_timeout_s
+    config.keep_alive_max_requests = sys.maxsize
+    config.h11_max_incomplete_size = HEADERS_LIMIT_BYTES
+    config.h2_max_concurrent_streams = 1
+    # A full queue deadlocks a connection whose body was refused. The application always reads or closes at once.
+    config.max_app_queue_size = sys.maxsize
+    return config
+
+
+class HttpService:
+    """The HTTP server of one node."""
+
+    def __init__(self, server: Server) -> None:
+        """Listen. Raises AddressInUse."""
+        config = server.config
+        self._settings = config.http
+        self._socket = bind_stream(config.http.host or config.network.host, config.http.port or 0)
+        self.address: tuple[str, int] = self._socket.getsockname()[:2]
+        client = connect(format_address(*server.address), secret=config.network.secret or None, lazy=True)
+        self.gateway = Gateway(server, client)
+        self._app = ASGIWrapper(cast(Any, App(self.gateway)))
+        self._config = _hypercorn_config(config.http)
+        self._context = WorkerContext(None)
+        self._streams: set[trio.SocketStream] = set()
+        self._accepting = trio.CancelScope()
+        self._drained = trio.Event()
+        server.log.write(Note("http.listening", {"url": f"http://{format_address(*self.address)}/"}))
+
+    async def run(self) -> None:
+        """Serve until drained or cancelled."""
+        listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket))
+        async with listener, self.gateway.client, trio.open_nursery() as connections:
+            try:
+                with self._accepting:
+                    await trio.serve_listeners(self._serve, [listener], handler_nursery=connections)
+            except BaseException:
+                self._abort()
+                raise
+            await self._context.terminated.set()
+            try:
+                with trio.move_on_after(DRAIN_S):
+                    while self._streams:  # noqa: ASYNC110
+                        await trio.sleep(0.01)
+            finally:
+                self._abort()
+                connections.cancel_scope.cancel()
+        self._drained.set()
+
+    async def drain(self) -> None:
+        """Stop accepting, and wait until the requests in flight have finished or run out of time."""
+        self.gateway.stopping.set()
+        self._accepting.cancel()
+        await self._drained.wait()
+
+    def _abort(self) -> None:
+        for stream in self._streams:
+            stream.socket.close()
+
+    async def _serve(self, stream: trio.SocketStream) -> None:
+        counts = self.gateway.counts
+        if len(self._streams) >= self._settings.connection_limit:
+            counts.refused += 1
+            await self._refuse(stream)
+            return
+        self._streams.add(stream)
+        counts.accepted += 1
+        counts.connections += 1
+        try:
+            with trio.CancelScope() as scope:
+                watched = cast(Any, _Stream(stream, self.gateway, scope))
+                await TCPServer(self._app, self._config, self._context, ConnectionState({}), watched).run()
+        except* Exception:
+            self.gateway.server.log.write(Note("http.failed", {"traceback": traceback.format_exc()}, "error"))
+        finally:
+            self._streams.remove(stream)
+            counts.connections -= 1
+
+    async def _refuse(self, stream: trio.SocketStream) -> None:
+        detail = f"this node has reached its limit of {self._settings.connection_limit} HTTP connections"
+        body = bytes(Problem(503, "Overloaded", detail).response().body)
+        head = f"HTTP/1.1 503 \r\ncontent-type: {MEDIA_TYPE}\r\ncontent-length: {len(body)}\r\n"
+        with trio.move_on_after(_REFUSAL_S), contextlib.suppress(trio.BrokenResourceError):
+            await stream.send_all(f"{head}retry-after: 1\r\nconnection: close\r\n\r\n".encode() + body)
+            await stream.send_eof()
+            async for _ in stream:  # closing on unread data would reset the connection
+                pass
+
+
+@attrs.define(eq=False)
+class _Stream:
+    """A connection as Hypercorn uses it, with byte counts and a deadline for writes."""
+
+    _stream: trio.SocketStream
+    _gateway: Gateway
+    _scope: trio.CancelScope
+
+    @property
+    def socket(self) -> trio.socket.SocketType:
+        return self._stream.socket
+
+    async def receive_some(self, limit_bytes: int) -> bytes:
+        data = await self._stream.receive_some(limit_bytes)
+        self._gateway.server.loop.share()
+        self._gateway.counts.received_bytes += len(data)
+        return data
+
+    async def send_all(self, data: bytes) -> None:
+        if not data:
+            return
+        self._gateway.server.loop.share()
+        with trio.move_on_after(self._gateway.server.config.http.client_timeout_s):
+            await self._stream.send_all(data)
+            self._gateway.counts.sent_bytes += len(data)
+            return
+        self._stream.socket.close()
+        self._scope.cancel()
+        raise trio.BrokenResourceError
+
+    async def send_eof(self) -> None:
+        await self._stream.send_eof()
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()
