@@ -128,7 +128,7 @@ class ConditionFailed(RequestError):
 
 
 class LevelNotAvailable(RequestError):
-    """The namespace does not support this consistency level."""
+    """The operation is not supported at this consistency level."""
 
     code = 15
 

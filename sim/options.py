@@ -117,6 +117,8 @@ class Options:
     pipelines_per_s: float = 0.0
     counter_ttls_per_s: float = 0.0
     """Operations a second on counters whose TTL is set, changed and removed (``counter_ttls``)."""
+    strong_per_s: float = 0.0
+    """Gets, sets and deletes a second at level strong (``strong``)."""
     churn_keys_per_s: float = 0.0
     """New short-lived keys a second (``churn``)."""
     storage_limit_bytes: int = 64 * 1024 * 1024

@@ -45,7 +45,7 @@ def _parameter(parse: Callable[[str, str], object], name: str) -> Parameter:
 
 def _level(kind: Any, tokens: Sequence[Token]) -> Any:
     """Normalise the spelling, then let cyclopts check it against the levels that this option offers."""
-    token = tokens[0]
+    token = tokens[0].evolve(value=tokens[0].value.lower())
     with contextlib.suppress(InvalidOption):
         token = token.evolve(value=str(parse_level(token.value, "level")))
     return cyclopts.convert(kind, [token])
@@ -60,9 +60,9 @@ Flag = Annotated[bool, Parameter(negative=(), show_default=False)]
 Repeated = Annotated[tuple[str, ...], Parameter(negative=(), show_default=False)]
 LevelName = Literal["one", "quorum", "strict_quorum", "all"]
 LevelOption = Annotated[
-    LevelName | None,
+    Literal["one", "quorum", "strict_quorum", "all", "strong", "eventual"] | None,
     LEVEL,
-    Parameter(help="Consistency level. Default: the namespace's, normally one for reads and quorum for writes."),
+    Parameter(help="Consistency level. Default: eventual, the namespace's (one for reads, quorum for writes)."),
 ]
 TtlOption = Annotated[
     float | None,

@@ -3,6 +3,7 @@
 ``max_staleness`` is how old a value the caller accepts, in seconds. With None or 0, the consistency level decides and a
 read goes to the node that coordinates the key's writes. Above 0, reads use level ONE and rotate among the owners. The
 bound itself is not enforced: a replica can lag for as long as replication, hinted handoff and repair take.
+Level ``strong`` ignores it.
 """
 
 import math
@@ -35,7 +36,7 @@ LEVEL_DEFAULT: Final = 0
 """On the wire: the namespace's own default level."""
 TIMEOUT_LIMIT_S: Final = 3600.0
 _TTL_LIMIT_S: Final = 2.0**30
-_BY_NAME: Final = {level.name.lower(): level for level in Level}
+_BY_NAME: Final = {level.name.lower(): int(level) for level in Level} | {"eventual": LEVEL_DEFAULT}
 
 
 def seconds_of(duration: object) -> Any:
@@ -52,7 +53,7 @@ def level_of(level: object) -> int:
     found = _BY_NAME.get(level.lower().replace("-", "_")) if isinstance(level, str) else None
     if found is None:
         raise InvalidRequest(f"level: got {level!r}, expected one of {', '.join(_BY_NAME)}")
-    return int(found)
+    return found
 
 
 def checked_timeout_s(timeout: object) -> float:
@@ -104,9 +105,8 @@ class Options:
             max_staleness = self.max_staleness
         else:
             _check_staleness(seconds_of(max_staleness))
-        if max_staleness:
-            return Level.ONE.value, True
-        return (self.read_level if level is None else level_of(level)), False
+        chosen = self.read_level if level is None else level_of(level)
+        return (Level.ONE.value, True) if max_staleness and chosen != Level.STRONG else (chosen, False)
 
     def write(self, level: Level | str | None) -> int:
         """Return the wire level of a write."""

@@ -56,7 +56,7 @@ CLIENT_ID_BYTES: Final = 8
 DELTA_LIMIT: Final = 2**63 - 1
 """The largest magnitude of an increment."""
 LevelName = Level | str
-"""A `Level`, or its name: one, quorum, strict_quorum, all, strong."""
+"""A `Level`, or its name: one, quorum, strict_quorum, all, strong. ``eventual`` names the namespace's default."""
 
 _NO_TIMEOUT: Final = 0
 _TAIL_FIELDS: Final = 5
@@ -219,6 +219,7 @@ class Requests:
             payload_flags, payload = compress(payload_flags, payload)
         payload_flags |= PAYLOAD_SLIDING if sliding else 0
         ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
+        write_level = self.options.write(level)
         if only_if_absent or only_if_present or version is not None or previous:
             condition = condition_of(only_if_absent, only_if_present, version)
             flags = FLAG_METADATA | (FLAG_PREVIOUS if previous else 0) | (FLAG_RECEIPT if receipt else 0)
@@ -226,10 +227,10 @@ class Requests:
             repeatable = False
         else:
             flags = FLAG_METADATA | FLAG_RECEIPT if receipt else 0
-            tail = [ttl_ms, flags, 0, None, self.next_id() if fill is None else None]
-            repeatable = fill is None
+            repeatable = fill is None and write_level != Level.STRONG
+            tail = [ttl_ms, flags, 0, None, self.next_id() if repeatable else None]
         tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
-        message = [SET, 0, encoded, payload_flags, payload, self.options.write(level), 0, *tail]
+        message = [SET, 0, encoded, payload_flags, payload, write_level, 0, *tail]
         return Call(
             message,
             _SET_TIMEOUT,
@@ -260,9 +261,10 @@ class Requests:
         flags = FLAG_PREVIOUS if previous else 0
         if receipt or condition:
             flags |= FLAG_METADATA | (FLAG_RECEIPT if receipt else 0)
-        repeatable = not condition and not previous
+        write_level = self.options.write(level)
+        repeatable = not condition and not previous and write_level != Level.STRONG
         tail = [flags, condition.value, version, self.next_id() if repeatable else None]
-        message = [DELETE, 0, encoded, self.options.write(level), 0, *tail]
+        message = [DELETE, 0, encoded, write_level, 0, *tail]
         return Call(
             message,
             _DELETE_TIMEOUT,

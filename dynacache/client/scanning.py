@@ -147,7 +147,7 @@ class ScanWalk:
         numbers: Callable[[bytes], range] = _any_number,
     ) -> "ScanWalk":
         """Start a scan. Raises InvalidRequest for an unsupported level."""
-        chosen = Level(level_of(level)) if level is not None else Level.ONE
+        chosen = Level(level_of(level) or Level.ONE)
         if chosen not in _LEVELS:
             expected = ", ".join(each.name.lower() for each in _LEVELS)
             raise InvalidRequest(f"level: got {chosen.name.lower()}, expected one of {expected}")

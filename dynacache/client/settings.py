@@ -12,6 +12,7 @@ from dynacache.client.serializers import Codec, codec_of
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name
 from dynacache.parsing import Address, parse_bool, parse_duration, parse_level, parse_target
+from dynacache.types import Level
 
 __all__ = ["Settings", "parse_settings"]
 
@@ -96,11 +97,15 @@ def _count(text: str, *_: object) -> int | str:
     return int(text) if re.fullmatch(r"[0-9]{1,9}", text) else text
 
 
+def _level(text: str, *given: Any) -> Level | None:
+    return None if text.lower() == "eventual" else parse_level(text, *given)
+
+
 _URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "timeout": parse_duration,
     "max_staleness": parse_duration,
-    "read_level": parse_level,
-    "write_level": parse_level,
+    "read_level": _level,
+    "write_level": _level,
     "connections_per_node": _count,
     "lazy": parse_bool,
     "fail_fast": parse_bool,

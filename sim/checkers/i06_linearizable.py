@@ -22,12 +22,17 @@ from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
+from .conditions import Conditions
+from .exemptions import exempt
+from .invalidations import INVALIDATORS, concerns, namespace_of
 
 __all__ = ["ANY", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
 
 STATE_LIMIT = 300_000
 """States after which a search gives up."""
 
+_GLANCE_LIMIT = 5_000
+"""States spent on finding out whether an exemption was needed."""
 _NEVER = float("inf")
 
 
@@ -84,9 +89,43 @@ def inconclusive(evidence: Evidence) -> list[bytes]:
 def _verdicts(evidence: Evidence) -> dict[bytes, Verdict]:
     """Return the verdict of each key's search; those of the last evidence are remembered, as a search may be long."""
     if not _last or _last[0][0] is not evidence:
-        found = {key: search(steps_of(operations)) for key, operations in sorted(_strong(evidence).items())}
+        found = {key: _verdict(evidence, operations) for key, operations in sorted(_strong(evidence).items())}
         _last[:] = [(evidence, found)]
     return _last[0][1]
+
+
+def _verdict(evidence: Evidence, operations: Sequence[OperationRecord]) -> Verdict:
+    """Search one key's history, without the reads that the guarantee does not cover."""
+    conditions = Conditions.of(evidence)
+    wide = [each for each in evidence.history if not each.key and _may_remove(each, operations[0].key)]
+    first = min(operations, key=lambda each: each.call_sequence)
+    reasons = {each.number: _uncovered(each, first, wide, conditions) for each in operations}
+    verdict = search(steps_of([each for each in operations if not reasons[each.number]]))
+    used = sorted(set(filter(None, reasons.values())))
+    if used and verdict is Verdict.HELD and search(steps_of(operations), limit=_GLANCE_LIMIT) is not Verdict.HELD:
+        exempt("I6", used[0])
+    return verdict
+
+
+def _may_remove(operation: OperationRecord, key: bytes) -> bool:
+    """Return whether an operation without a key may invalidate this one, or give its values a TTL."""
+    if operation.kind is OperationKind.CONFIGURE:
+        names_ttl = any(operation.arguments["settings"].get(name) for name in ("default_ttl_ms", "maximum_ttl_ms"))
+        return names_ttl and operation.arguments.get("namespace", b"") == namespace_of(key)[0]
+    return operation.kind in INVALIDATORS and concerns(operation, key, ())
+
+
+def _uncovered(
+    read: OperationRecord, first: OperationRecord, wide: Sequence[OperationRecord], conditions: Conditions
+) -> str:
+    """Return why a read may deviate, or an empty string. Only a fault outside the model excuses an older value."""
+    if read.kind is not OperationKind.GET or read.outcome is not Outcome.OK:
+        return ""
+    if read.result is None and conditions.may_evict(read):
+        return "miss after eviction"
+    if read.result is None and any(each.call_sequence < (read.return_sequence or 0) for each in wide):
+        return "miss after expiry or invalidation"
+    return conditions.outside_fault_model(first, read)
 
 
 def search(steps: Sequence[Step], initial: Any = None, limit: int | None = None) -> Verdict:
@@ -156,10 +195,16 @@ def _search(steps: Sequence[Step], initial: Any, limit: int) -> Verdict:
             return Verdict.INCONCLUSIVE
         seen.add((done, value))
         first_return = min(step.returned for index, step in enumerate(ordered) if not done >> index & 1)
+        # Deletes of unknown outcome are interchangeable, and useless where there is no value.
+        may_delete = value is not None
         for index, step in enumerate(ordered):
             if step.call > first_return:
                 break
             if not done >> index & 1:
+                if step.kind == "delete" and not step.known:
+                    if not may_delete:
+                        continue
+                    may_delete = False
                 left.extend((done | 1 << index, after) for after in _outcomes(step, value))
     return Verdict.VIOLATED
 

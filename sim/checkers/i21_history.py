@@ -25,7 +25,7 @@ from .invalidations import INVALIDATORS, concerns, namespace_of
 
 __all__ = ["check"]
 
-_STRICT = (Level.STRICT_QUORUM, Level.ALL)
+_STRICT = (Level.STRICT_QUORUM, Level.ALL, Level.STRONG)
 _NO_ROOM = ("OutOfMemory", "ReplicasFull")
 _REPLACING = (SETTERS | DELETERS) - {OperationKind.FILL, OperationKind.INVALIDATE_VERSION}
 """A fill yields to other writes, and invalidating a version removes that version only."""

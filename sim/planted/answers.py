@@ -19,7 +19,7 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS", "WITHOUT_READ"]
+__all__ = ["BUGS", "WITHOUT_READ", "skewed_sets"]
 
 _STRICT = Level.STRICT_QUORUM.value
 
@@ -55,17 +55,17 @@ def _pipeline() -> Scenario:
     return script.scenario()
 
 
-def _skewed_sets() -> Scenario:
+def skewed_sets(level: int = _STRICT, **options: Any) -> Scenario:
     """An owner whose clock is ahead takes a set. Just afterwards, an owner that has not heard of it takes the next."""
-    script = Script.of(hint_settle_s=40.0, healing=False)
+    script = Script.of(hint_settle_s=40.0, healing=False, **options)
     behind, ahead, last = script.owners()
     script.fault(0.2, "clock_offset", node=ahead, offset_ms=400, duration_s=9.0)
     script.hide(0.0, 6.0, 0, [behind])
     script.get(1.2)  # the client learns to avoid the owner that it cannot reach
     script.cut(2.9, 3.2, [ahead, last], [behind])
-    script.set(3.0, level=_STRICT)
-    script.set(3.05, client=1, level=_STRICT)
-    script.get(7.0, client=1, level=_STRICT)
+    script.set(3.0, level=level)
+    script.set(3.05, client=1, level=level)
+    script.get(7.0, client=1, level=level)
     return script.scenario()
 
 
@@ -85,7 +85,7 @@ BUGS = (
     Bug(
         "strict writes do not read first", "I21",
         "a write at strict_quorum supersedes only what its coordinator holds",
-        (WITHOUT_READ,), _skewed_sets,
+        (WITHOUT_READ,), skewed_sets,
     ),
     Bug(
         "deletes are refused for lack of room", "I21",

@@ -31,6 +31,7 @@ from . import (
     sessions,
     settings,
     storage,
+    strong,
     tags,
     versions,
 )
@@ -61,6 +62,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *settings.BUGS,
         *reports.BUGS,
         *answers.BUGS,
+        *strong.BUGS,
     )
 }
 """Every planted bug, by name."""

@@ -31,7 +31,7 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
-from ..workload import churn, collection_calls, counter_ttls, pipelines
+from ..workload import churn, collection_calls, counter_ttls, pipelines, strong
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
 from ..workload.operations import THINK_LIMIT_S, Operation
@@ -96,7 +96,15 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
     """Return the options, workload and faults of a seed, some options fixed."""
     options = draw_options(seed, **fixed)
     draws = Draws(options.seed)
-    parts = (draw_workload, collection_calls.draw, draw_batches, pipelines.draw, counter_ttls.draw, churn.draw)
+    parts = (
+        draw_workload,
+        collection_calls.draw,
+        draw_batches,
+        pipelines.draw,
+        counter_ttls.draw,
+        churn.draw,
+        strong.draw,
+    )
     operations = tuple(sorted((each for part in parts for each in part(options, draws)), key=lambda each: each.at_s))
     return Scenario(options, operations, fault_draw.draw(options, draws))
 

@@ -55,7 +55,9 @@ async def use_everything(client: Any, prefix: str) -> None:
     with pytest.raises(WrongType):
         await client.increment(text)
     with pytest.raises(LevelNotAvailable):
-        await client.set(k, 1, level=Level.STRONG)
+        await client.increment(k, level=Level.STRONG)
+    assert await client.set(k, 1, level="strong")
+    assert await client.get(k, level=Level.STRONG) == 1
 
     assert await client.set(short, 1, ttl=30)
     assert 20 < await client.ttl(short) <= 31

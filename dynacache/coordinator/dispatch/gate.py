@@ -74,8 +74,7 @@ __all__ = ["Gate", "Handler"]
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
 
-_HIGHEST_LEVEL = int(Level.ALL)
-"""Above it is `strong`, which is refused."""
+_HIGHEST_LEVEL = int(max(Level))
 _QUORUM = int(Level.QUORUM)
 _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)

@@ -23,7 +23,9 @@ from dynacache.versioning.marks import parse_mark
 from dynacache.wire.messages import (
     CALL,
     DELETE,
+    FLAG_APPEND,
     FLAG_LENGTH,
+    FLAG_PREVIOUS,
     GET,
     INCREMENT,
     KEY_LIMIT_BYTES,
@@ -55,7 +57,10 @@ NOTHING_SLIDES = (
 )
 """Why a value that asks to slide and would live for ever is refused."""
 
-NO_STRONG_LEVEL = "level strong is not in this release, expected one of one, quorum, strict_quorum, all"
+NO_STRONG_LEVEL = (
+    "level strong supports only get, and set and delete without a condition; use strict_quorum for this operation,"
+    " which is not linearizable"
+)
 OPERATION_ID_LIMIT_BYTES = 32
 TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
 """A time to live is at most a hundred years, so that instants fit their 64-bit field."""
@@ -149,8 +154,6 @@ def parse(message: Message, default_level: int, default_timeout_ms: int, longest
             raise InvalidRequest("call: got no operation or no list of arguments, expected both")
         fields["arguments"] = OPERATIONS[fields["call"]].check(fields["arguments"])
     level = fields.pop("level", 0) or default_level
-    if level == Level.STRONG:
-        raise LevelNotAvailable(NO_STRONG_LEVEL)
     timeout_ms = fields.pop("timeout_ms", 0) or default_timeout_ms
     if timeout_ms > longest_timeout_ms:
         raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {longest_timeout_ms}")
@@ -163,7 +166,19 @@ def parse(message: Message, default_level: int, default_timeout_ms: int, longest
     request = Request(operation, rid, key, level, timeout_ms, names_ttl=bool(fields.get("ttl_ms")), **fields)
     if request.condition == WriteCondition.IF_VERSION and request.context is None:
         raise InvalidRequest("context: got nothing, expected the version that condition 3 demands")
+    if level == Level.STRONG and operation != GET:
+        _check_strong_write(request)
     return request
+
+
+def _check_strong_write(request: Request) -> None:
+    """Accept only the writes of an atomic register. A read-modify-write would need consensus."""
+    is_conditional = request.condition or request.flags & (FLAG_PREVIOUS | FLAG_APPEND)
+    if request.operation not in (SET, DELETE) or is_conditional or request.context or request.fill:
+        raise LevelNotAvailable(NO_STRONG_LEVEL)
+    if request.operation_id is not None:
+        # Its sender would retry it, and a second version of one write could undo a write made in between.
+        raise LevelNotAvailable("a write at level strong must not be retried; name the level, using a current client")
 
 
 def timeout_of_write_ms(message: Message) -> int:

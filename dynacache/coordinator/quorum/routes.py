@@ -218,7 +218,7 @@ class _Reachable:
     def needed(self, owner_sets: tuple[tuple[NodeId, ...], ...]) -> tuple[int, ...]:
         """Return, per level, the answers needed from others in the set that needs most; -1 where they cannot come."""
         by_level = [-1] * (max(Level) + 1)
-        for level in (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
+        for level in Level:
             sloppy = level in (Level.ONE, Level.QUORUM)
             own = self.own if (sloppy or self.is_owner) and (self.counts_self or level == Level.ONE) else set()
             able = self.others | own | (self.stood_for if sloppy else set())

@@ -42,7 +42,7 @@ __all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "Concluded", "Questioner", "ReadOp
 RESTARTS_LIMIT = 3
 """Times a read begins again because the owners have changed under it; then it ends with what it knows."""
 
-STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL})
+STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
 """Levels that count owners only."""
 
 

@@ -71,7 +71,7 @@ def is_enough(request: Request, route: Route, held: bytes | None) -> bool:
 
 def level_of_read(request: Request) -> int:
     """Return the consistency level of the read before an update."""
-    if request.operation == TOUCH and request.level != Level.ALL:
+    if request.level == Level.STRONG or (request.operation == TOUCH and request.level != Level.ALL):
         return Level.STRICT_QUORUM
     if request.level == Level.ALL and request.operation in (SET, INCREMENT, CALL) and not _is_conditional(request):
         return Level.STRICT_QUORUM  # a replica that is still receiving its data takes writes, but answers no read
@@ -81,11 +81,12 @@ def level_of_read(request: Request) -> int:
 def may_be_blind(request: Request, record: bytes | None, confirms: bool) -> bool:
     """Return whether an update may be applied to ``record`` after its read failed.
 
-    An unconditional delete may, because its tombstone competes by timestamp. A cache fill may, because it yields to
-    every version it has not seen. At level ``one``, so may an addition to a counter or collection, and the removal of
-    the last known member (``confirms``). An emptied collection also takes additions at ``quorum``, but no counter.
+    Below ``strong``, an unconditional delete may, because its tombstone competes by timestamp. A cache fill may,
+    because it yields to every version it has not seen. At level ``one``, so may an addition to a counter or collection,
+    and the removal of the last known member (``confirms``). An emptied collection also takes additions at ``quorum``,
+    but no counter.
     """
-    if request.condition or request.flags & FLAG_PREVIOUS:
+    if request.condition or request.flags & FLAG_PREVIOUS or request.level == Level.STRONG:
         return False
     if request.operation == DELETE or request.fill is not None:
         return True

@@ -238,7 +238,7 @@ class WriteGroup(Pending):
             self._send(tuple(waiting), None)
 
     def _send_to_fallbacks(self) -> None:
-        if self.level in (Level.STRICT_QUORUM, Level.ALL):
+        if self.level > Level.QUORUM:
             return
         self.turn.counters.sloppy_writes += len(self.replies)
         for target in self.route.fallbacks:
@@ -252,7 +252,7 @@ class WriteGroup(Pending):
 
     def _stand_in(self, lost: Target) -> bool:
         """Ask the next fallback to acknowledge for ``lost``'s owner; False if there is none or the level forbids it."""
-        if self.answered or self.level in (Level.STRICT_QUORUM, Level.ALL) or not self.partitions:
+        if self.answered or self.level > Level.QUORUM or not self.partitions:
             return False
         owners = self.route.owners
         for node in self.cluster.routes.placement.preference(self.partitions[0])[len(owners) :]:

@@ -37,7 +37,7 @@ def test_the_plain_path_and_the_parsed_path_give_the_same_errors() -> None:
     reply = CLUSTER.ask("n1", [SET, b"", RAW, b"value"])
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert "key: got 0 bytes" in reply[3]
-    reply = CLUSTER.ask("n1", [GET, b"key", Level.STRONG])
+    reply = CLUSTER.ask("n1", [SET, b"key", RAW, b"value", Level.STRONG, 0, 0, 0, 1])
     assert (reply[0], reply[2]) == (ERROR, LevelNotAvailable.code)
 
 

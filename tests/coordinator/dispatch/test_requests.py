@@ -3,7 +3,7 @@
 import pytest
 
 from dynacache.coordinator.dispatch.requests import parse
-from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable
+from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, GET, INCREMENT, SET, TOUCH
 
@@ -51,9 +51,3 @@ def test_a_bad_field_is_named(message: list[object], named: str) -> None:
         parse(message, Level.ONE, 1_000, 60_000)
     assert named in str(caught.value)
     assert "expected" in str(caught.value)
-
-
-def test_strong_names_the_mode() -> None:
-    with pytest.raises(LevelNotAvailable, match="not in this release"):
-        parse([GET, 1, b"key", int(Level.STRONG)], Level.ONE, 1_000, 60_000)
-    assert issubclass(LevelNotAvailable, DynacacheError)
