@@ -11,7 +11,8 @@ drives the node core and the client core, and knows nothing above them.
 
 import ast
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 
 import attrs
@@ -151,6 +152,20 @@ def import_ranks(module: Module) -> list[str]:
         elif own and rank >= own_rank:
             breaches.append(f"line {line}: {own} (rank {own_rank}) imports {other} (rank {rank})")
     return breaches
+
+
+def import_cycle(modules: Sequence[Module]) -> list[str]:
+    """Return modules that import each other, or nothing. Imports inside functions and for type checking count."""
+    names = {module.name for module in modules}
+    graph = {
+        module.name: {name if name in names else name.rpartition(".")[0] for _, name in imported_names(module)} & names
+        for module in modules
+    }
+    try:
+        TopologicalSorter(graph).prepare()
+    except CycleError as error:
+        return list(error.args[1])
+    return []
 
 
 def simulator_imports(module: Module) -> list[str]:

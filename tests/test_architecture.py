@@ -21,6 +21,7 @@ from tests.architecture_rules import (
     Rule,
     documented_names,
     export_order,
+    import_cycle,
     import_ranks,
     module_docstring,
     no_ambient_world,
@@ -59,6 +60,19 @@ def test_simulator(rule: Rule) -> None:
 @pytest.mark.parametrize("rule", TEST_RULES, ids=lambda rule: rule.__name__)
 def test_tests(rule: Rule) -> None:
     assert breaches(rule, TESTS) == {}
+
+
+def test_the_product_has_no_import_cycles() -> None:
+    assert import_cycle(PRODUCT) == []
+
+
+@pytest.mark.parametrize(
+    "back", ["import p.a", "from p import a", "if TYPE_CHECKING:\n    from p.a import A", "def f():\n    import p.a"]
+)
+def test_import_cycles_are_found(back: str) -> None:
+    first = Module.parse("p/a.py", "from p.b import B")
+    assert import_cycle([first, Module.parse("p/b.py", "")]) == []
+    assert set(import_cycle([first, Module.parse("p/b.py", back)])) == {"p.a", "p.b"}
 
 
 def test_there_is_something_to_check() -> None:

@@ -47,6 +47,7 @@ from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.clock_pruner import ClockPruner
 from dynacache.coordinator.update.fills import FillLimits
 from dynacache.coordinator.update.operations import Operations
+from dynacache.coordinator.update.sliced_calls import ITSELF
 from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.coordinator.write.writer import Writer
@@ -270,20 +271,21 @@ class Node:
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""
-        self.turn.effects = effects = Effects()
-        self.turn.reply_bytes = 0
+        turn = self.turn
+        turn.effects = effects = Effects()
+        turn.reply_bytes = 0
         self.local.orders.next_turn()
         self.key_order.turn += 1
         if (now.monotonic_s - self._next_tick_s) * 1000 > self.config.coordination.replica_timeout_ms:
             self.lag.paused()
-        self.turn.now_s = now.monotonic_s
-        clock = self.turn.clock
-        if not 0 <= now.wall_ms - self.turn.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
+        turn.now_s = now.monotonic_s
+        clock = turn.clock
+        if not 0 <= now.wall_ms - turn.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
             self._next_tick_s = now.monotonic_s
-        self.turn.wall_ms = now.wall_ms
-        clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if self.turn.clock_safe else 0)
-        self.turn.now_ms = clock.last >> 16
-        if self.turn.now_ms >= self.exchange.stale_due_ms:
+        turn.wall_ms = now.wall_ms
+        clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if turn.clock_safe else 0)
+        turn.now_ms = clock.last >> 16
+        if turn.now_ms >= self.exchange.stale_due_ms:
             self.exchange.mark_stale()
         if not self._started:
             self._started = True
@@ -300,10 +302,13 @@ class Node:
                 self._serve_client(connection, messages)
         self._act_on_time(now, bool(received))
         while True:
-            self.slider.flush()
-            self.pruner.flush()
+            if turn.sliding:
+                self.slider.flush()
+            if self.local.long_clocks:
+                self.pruner.flush()
             self.writer.flush()
-            self.updater.parts.end_turn()
+            if ITSELF in effects.sends:
+                self.updater.parts.end_turn()
             if not self.gate.advance():
                 break
         self.asker.flush()
@@ -315,9 +320,10 @@ class Node:
 
     def next_deadline(self) -> float:
         """Return the monotonic second at which ``handle`` must be called even if nothing arrives."""
+        in_flight = self.in_flight
         return min(
-            self.in_flight.deadlines.next_due(self.in_flight.pending),
-            self.in_flight.attention.next_due(self.in_flight.pending),
+            in_flight.deadlines.next_due(in_flight.pending),
+            in_flight.attention.next_due(in_flight.pending),
             self.members.swim_due_s,
             self.cleaning.due_s,
             self._next_tick_s,

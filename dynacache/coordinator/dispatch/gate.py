@@ -81,6 +81,7 @@ _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
 """Payload flags that say nothing to a node."""
+_LARGE_BYTES = BULK_BYTES // 2
 _AGE_SLACK_MS = 250
 """Nothing younger is late, however short its timeout: a client knows this node's time only so well."""
 
@@ -191,8 +192,7 @@ class Gate:
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
             or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or (count > 5 and message[5])
-            or count > 6
+            or (count > 5 and (message[5] or count > 6))
             or cluster.is_stopping
             or not self.turn.clock_safe
         ):
@@ -272,7 +272,7 @@ class Gate:
             self.writer.set(
                 connection, rid, key, partition, route, payload_flags, payload, level, timeout_ms, ttl_ms, operation_id
             )
-            if len(key) + len(payload) > BULK_BYTES // 2:  # later requests could overtake it on the other connection
+            if len(key) + len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
                 self.key_order.begin(connection, rid, (message[2],), WRITING)
         else:
             self._forward(connection, message, key, timeout_ms, hops)

@@ -33,6 +33,9 @@ from dynacache.wire.messages import MISS, PAYLOAD_FLAGS, VALUE
 
 __all__ = ["Reader"]
 
+_ONE = int(Level.ONE)
+"""Looking up an enum member is too slow for the hot path."""
+
 
 @attrs.define(eq=False)
 class Reader:
@@ -62,7 +65,7 @@ class Reader:
                     if record[2] & SLIDING:
                         turn.sliding[key] = record
                 turn.reply_bytes += len(record)
-                if level == Level.ONE or (len(route.readers) == 1 and len(route.owner_sets) == 1):
+                if level == _ONE or (len(route.readers) == 1 and len(route.owner_sets) == 1):
                     turn.counters.hits += 1
                     turn.effects.send(connection, (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:]))
                     return False
@@ -125,7 +128,7 @@ class Reader:
         raise Overloaded(f"the reads sent together ask for more than {limit_bytes} bytes; send fewer at once")
 
     def _one_more_is_enough(self, route: Route, level: int) -> bool:
-        if level != Level.ONE and (
+        if level != _ONE and (
             required_answers(level, len(route.readers)) != 2
             or (len(route.owner_sets) > 1 and level not in (Level.ONE, Level.QUORUM))
         ):

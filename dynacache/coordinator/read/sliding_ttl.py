@@ -80,8 +80,6 @@ class Slider:
 
     def flush(self) -> None:
         """Look at what this turn has read."""
-        if not self.turn.sliding:
-            return
         records, self.turn.sliding = self.turn.sliding, {}
         self._forget_old()
         self._renew(records.items())

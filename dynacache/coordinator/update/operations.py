@@ -163,8 +163,9 @@ class Operations:
         record = change.replicated
         if not is_plain and record and self.local.store.has_just_ended(request.key, record, self.turn.clock.last):
             raise JustInvalidated("what this would write has just been invalidated; try again within a second")
-        # Only the delta of a collection reaches a quorum, so a session has not seen the whole record.
-        change.reply = (*change.reply, *self._metadata(update, route, record, is_seen=request.operation != CALL))
+        if request.flags or request.seen is not None:
+            # Only the delta of a collection reaches a quorum, so a session has not seen the whole record.
+            change.reply = (*change.reply, *self._metadata(update, route, record, is_seen=request.operation != CALL))
         return change
 
     def refusal(self, update: Update, route: Route) -> Message:

@@ -110,11 +110,9 @@ class Updater:
         """Load the local record. Return False if a quorum must be read first."""
         request = update.request
         must_read = always_reads(request, route, self.cluster.is_lagging)
-        was_read = (  # by an earlier request of the same pipeline
-            not job.is_batch
-            and request.fill is None
-            and self.key_order.read_level(job.connection, job.rid) >= level_of_read(request)
-        )
+        # An earlier request of the same pipeline may have read the key for this one too.
+        read_level = 0 if job.is_batch or update.fill else self.key_order.read_level(job.connection, job.rid)
+        was_read = read_level > 0 and read_level >= level_of_read(request)
         if must_read and not was_read:
             return False
         update.held = held = self.local.load(route, update.partition, request.key)

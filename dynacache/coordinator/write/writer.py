@@ -67,8 +67,11 @@ class Writer:
         turn, local, in_flight = self.turn, self.local, self.in_flight
         if route.write_needed[level] < 0 or len(in_flight.pending) >= in_flight.settings.pending_limit:
             self.check(route, level)
-        seen = operation_id is not None and self.operations.recall(operation_id, key)
-        if seen and self.repeat(connection, rid, key, partition, route, level, timeout_ms):
+        if (
+            operation_id is not None
+            and self.operations.recall(operation_id, key)
+            and self.repeat(connection, rid, key, partition, route, level, timeout_ms)
+        ):
             return
         store, clock, now_ms = local.store, turn.clock, turn.now_ms
         old = store.peek(partition, key) if route.is_owner else local.hints.find(key, now_ms)
@@ -169,9 +172,7 @@ class Writer:
                 group.rewrite = self.rewrite
         group.replies.append(reply)
         group.partitions.append(partition)
-        payload = group.payload
-        payload.append(key)
-        payload.append(record)
+        group.payload += (key, record)
         group.size_bytes += size
         if group.size_bytes > _GROUP_LIMIT_BYTES or len(group.partitions) >= GROUP_LIMIT_KEYS:
             del self._groups[group_key]
