@@ -484,33 +484,29 @@ class Requests:
     def invalidate_tag(
         self, tag: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """Invalidate every value in this namespace that has been written with a tag. Return True.
+        """Invalidate every value of this namespace that has been written with a tag, and return True.
 
-        The cost does not depend on the number of values.
-
-        With ``strict=True``, the coordinator asks every member for its clock, so that all earlier writes and no later
-        ones are invalidated. If a member does not answer, the invalidation extends into the future by the maximum clock
-        skew (half a second by default). ``strict=False`` skips this, and may miss a recent write by a node whose clock
-        is ahead.
+        It takes the same time for one value and for a million. Values written before the call are invalid, and values
+        written after it returns are stored. ``strict=False`` saves one round trip between the nodes, but may miss a
+        value that a node with a fast clock has written just before.
         """
         return self._invalidation(TAG, tag_bytes(tag), strict, level, timeout)
 
     def invalidate_pattern(
         self, pattern: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """Invalidate every value in this namespace whose key matches a glob pattern, as `invalidate_tag` does for a
-        tag.
+        """Invalidate every value of this namespace whose key matches a glob pattern; otherwise as `invalidate_tag`.
 
-        ``*`` matches any bytes, ``?`` one byte and ``[a-z]`` one of a set; a backslash escapes the next byte. Nodes
-        check every key against recent patterns, so a namespace keeps at most 128, and one more raises Overloaded. Use
-        tags for frequent invalidations.
+        ``*`` matches any bytes, ``?`` one byte and ``[a-z]`` one of a set; a backslash escapes the next byte. At most
+        128 patterns per namespace are in force at a time, not counting prefixes such as ``user:7:*``. A further one
+        raises Overloaded until older ones have been retired, which takes a few seconds.
         """
         return self._invalidation(PATTERN, pattern_bytes(pattern), strict, level, timeout)
 
     def flush(
         self, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None
     ) -> Call[bool]:
-        """Invalidate every value in this namespace. ``strict`` is as in `invalidate_tag`."""
+        """Invalidate every value of this namespace; otherwise as `invalidate_tag`."""
         return self._invalidation(FLUSH, b"", strict, level, timeout)
 
     def scan_page(

@@ -67,18 +67,18 @@ class CoordinationConfig:
     """How long the fill token of a miss stays valid. Capped at ``storage.gc_grace_min_ms``."""
 
     tag_epochs_limit: int = 50_000
-    """Maximum tag invalidations remembered individually. Beyond it, the oldest quarter is merged into one timestamp per
-    namespace, which invalidates every older tagged value.
+    """Tag invalidations that each node remembers. Older ones are retired; a node that has missed retired ones evicts
+    its older tagged values.
     """
 
     prefix_epochs_limit: int = 10_000
-    """Maximum prefix invalidations (patterns such as ``user:*``) remembered per namespace. Beyond it, every value as
-    old as the oldest quarter of them is invalidated.
+    """Prefix invalidations (patterns such as ``user:*``) remembered per namespace. Older ones are retired; a node that
+    has missed retired ones evicts its older values in that namespace.
     """
 
     pattern_epochs_limit: int = 128
-    """Maximum other pattern invalidations remembered per namespace. Further ones are refused until the oldest expires,
-    after ``storage.gc_grace_max_ms``.
+    """Maximum other pattern invalidations in force per namespace. Further ones are refused for the few seconds that it
+    takes to retire the oldest.
     """
 
     default_read_level: int = 1

@@ -35,6 +35,9 @@ class Pending:
     def slow(self) -> None:
         """Handle a replica that is slow to reply, by hedging or asking a fallback node."""
 
+    def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
+        """Stop using the records for which ``is_suspect(key, record)`` holds; they may have been invalidated."""
+
     def overdue(self) -> None:
         """Finish, because the deadline has passed."""
 

@@ -13,7 +13,7 @@ from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.orders import Orders
 from dynacache.datatypes.reading import read
-from dynacache.errors import NeedsWhole, OutOfMemory
+from dynacache.errors import JustInvalidated, NeedsWhole, OutOfMemory
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -44,6 +44,11 @@ class LocalStore:
             return self.store.get(partition, key, self.turn.now_ms)
         hinted = self.hints.find(key, self.turn.now_ms)
         return None if hinted is None else self.store.left(key, hinted)
+
+    def require_valid(self, key: bytes, record: bytes) -> None:
+        """Refuse a new version that is invalid already. Nodes of protocol version 1 date epochs in the future."""
+        if self.store.has_just_ended(key, record, self.turn.clock.last):
+            raise JustInvalidated("the key has just been invalidated; retry within a second")
 
     def put(self, route: Route, partition: int, key: bytes, record: bytes) -> None:
         """Store a version that this node created. Raises ``OutOfMemory`` with nothing changed."""

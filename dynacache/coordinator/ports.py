@@ -7,14 +7,12 @@ Invariant: packages of one rank never import each other; ``node.core`` hands the
 Why: the coordinator can then be tested on a store of ten lines, and storage can change without it.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import Protocol
 
 from pyroaring import BitMap
 
-from dynacache.cluster.metadata.catalogue import Entry
-from dynacache.errors import DynacacheError
 from dynacache.types import MissReason, NodeId
 
 __all__ = [
@@ -189,20 +187,4 @@ class CataloguePort(Protocol):
 
     def wait(self, node_id: NodeId, sequence: int, waiter: CatalogueWaiter) -> None:
         """Call the waiter once, later, when that much was pulled, or cannot be."""
-        ...
-
-    def change(
-        self,
-        entries: Sequence[Entry],
-        level: int,
-        timeout_ms: int,
-        finished: Callable[[DynacacheError | None], None],
-    ) -> None:
-        """Set entries here and everywhere; ``finished`` is called once with None when the level is reached, else with
-        what stands in its way (the change is kept and spreads on). Raises an error of the tree with nothing changed."""
-        ...
-
-    def hear_clocks(self, timeout_ms: int, finished: Callable[[DynacacheError | None], None]) -> None:
-        """Have this node's clock follow those of all members. ``finished`` is called once: with None when it is past
-        every time that any of them had issued before this call, else with what stands in the way."""
         ...

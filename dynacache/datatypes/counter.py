@@ -15,7 +15,7 @@ next cell starts at zero. Where the actor had not heard of it and counted on, th
 it (``fates``). After riak_dt's embedded counter and Almeida et al.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import reduce
 
 import attrs
@@ -27,7 +27,7 @@ from dynacache.datatypes.sums import Number, bounded, bounded_total, check_incre
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
-from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, united, value_start
+from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, united, value_start
 from dynacache.versioning.collected import member_count
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.fates import oldest_of
@@ -78,11 +78,13 @@ def increment(
     *,
     persist: bool = False,
     protocol: int = 2,
+    invalidated_until: Callable[[tuple[bytes, ...]], int] = lambda tags: 0,
 ) -> tuple[bytes, bytes, int | float]:
     """Add ``delta`` and return (record to keep, record to send, value after it).
 
     ``expire_ms`` 0 keeps the key's expiry, or removes it with ``persist``. Under ``protocol`` 1, digits are not a
-    number and only a counter with a single cell can have its TTL shortened.
+    number and only a counter with a single cell can have its TTL shortened. ``invalidated_until`` returns the
+    key's newest epoch for some tags.
 
     Raises InvalidRequest if ``delta`` is not an int or a finite float or the result leaves 64 signed bits, WrongType if
     the visible value is not a number; then nothing changed.
@@ -112,6 +114,9 @@ def increment(
         )
     # Rounded up: what was invalidated in the same millisecond, before this cell began, must not end it.
     began_ms = time >> 16 if own is None else -(-oldest_of(own) >> 16)
+    if own is not None and tags and tags != packed_tags(own.flags, own.payload):
+        # The cell gains tags, whose earlier invalidations must not cover it.
+        began_ms = max(began_ms, (invalidated_until(tags_of(TAGGED, tags)) >> 16) + 1)
     if len(seen.parts) < len(state.dots):  # what is visible has not expired
         state = kernel.expire(state, now_ms)
     if any(state.dots[part].expire_ms != expire_ms for part in parts):

@@ -1,61 +1,48 @@
-"""A change of the catalogue that waits until enough nodes hold it.
+"""Counts the acknowledgements of a catalogue change.
 
-What: ``Change`` counts the acknowledgements of one push, ``Levels`` says when they are enough.
+``one``: this node has it. ``quorum`` and ``strict_quorum``: a write quorum of every replica set of the namespaces
+concerned has it, so every quorum read meets a node that does. ``all``: every member has it. A change that misses its
+consistency level is kept and continues to spread, so its error is an uncertain one.
 
-Invariant: the author hears exactly once. `one`: this node holds it. `quorum` (and `strict_quorum`): in every set of
-owners of every partition that it may concern a write quorum holds it, so that every quorum read asks somebody who does:
-the partitions of the replication factors of the namespaces that the change is about. `all`: every member
-that is not gone. A change that misses its level is kept and spreads on: the error is an uncertain one.
-
-An acknowledgement counts only from a node that holds our member table: else a node that gains a partition by a table
-that we have not seen might be filled by one that lacks the change, and read without ever asking one that has it.
-Whoever holds another table takes the change all the same, and is told again once the tables are equal.
-
-Why sets of owners and not a majority of the members: an invalidation concerns keys of every partition, and what a read
-at `quorum` must meet is one of the partition's own owners. With three copies any one node may be missing, and two
-that own no partition together. A namespace of one copy needs every owner, and others do not wait for that.
+Only a node with the same member table counts. Otherwise a node that gains a partition under a table unknown here could
+receive it from a node that lacks the change, and serve it without ever asking one that has it.
 """
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 import attrs
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState
+from dynacache.coordinator.in_flight import Pending
 from dynacache.coordinator.quorum.tally import required_answers
 from dynacache.errors import DynacacheError, TimedOut
 from dynacache.events import ConnectionId, Message
+from dynacache.node.members import Members
 from dynacache.types import Level, NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
-
-if TYPE_CHECKING:
-    from dynacache.node.members import Members
 
 __all__ = ["GONE", "Change", "Levels"]
 
 GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
-"""Members that are not told of anything any more."""
+"""States of nodes that are no longer members."""
 _RESEND_LIMIT = 16
 
 
-def _send_nothing(connections: tuple[ConnectionId, ...]) -> None:
-    """There is nobody to tell."""
-
-
 @attrs.define(eq=False)
-class Change:
-    """A change made here that waits for its level."""
+class Change(Pending):
+    """A change made on this node that waits for its consistency level. ``finished`` is called exactly once."""
 
     levels: "Levels"
     level: int
     finished: Callable[[DynacacheError | None], None]
     factors: frozenset[int] = frozenset({0})
-    """Replication factors of the namespaces concerned, 0 for the cluster's."""
+    """The replication factors of the namespaces concerned; 0 is the cluster's."""
     clock: HybridClock | None = None
-    """Where clocks are what is asked for, the one that is to follow them: an answer counts only if it has."""
-    send: Callable[[tuple[ConnectionId, ...]], None] = attrs.field(default=_send_nothing)
-    """Pushes the change to some connections."""
+    """If given, an acknowledgement counts only if this clock has accepted its timestamp."""
+    awaited: frozenset[NodeId] = frozenset()
+    """Peers to wait for even after the level is reached, until ``slow`` is called."""
+    send: Callable[[tuple[ConnectionId, ...]], None] = attrs.field(default=lambda connections: None)
     waiting: dict[ConnectionId, NodeId] = attrs.field(factory=dict)
     holders: set[NodeId] = attrs.field(factory=set)
     request_id: int = 0
@@ -63,21 +50,23 @@ class Change:
     is_over: bool = False
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Count one that holds it."""
+        """Count an acknowledgement."""
         node_id = self.waiting.pop(connection, None)
         if node_id is not None and (self.clock is None or message[2] <= self.clock.last):
             self.holders.add(node_id)
         return self.step()
 
     def lost(self, connection: ConnectionId) -> bool:
-        """A link ended."""
+        """Stop waiting for a closed connection."""
         return self.waiting.pop(connection, None) is not None and self.step()
 
     def slow(self) -> None:
-        """Patience."""
+        """Wait only for the consistency level from now on."""
+        self.awaited = frozenset()
+        self.step()
 
     def refused(self, connection: ConnectionId) -> bool:
-        """Tell a node again that held another member table; False when that has been tried often enough."""
+        """Resend to a node that had another member table, a limited number of times."""
         if connection not in self.waiting or self.resends >= _RESEND_LIMIT:
             return False
         self.resends += 1
@@ -85,20 +74,20 @@ class Change:
         return True
 
     def overdue(self) -> None:
-        """Time is over."""
+        """Stop waiting."""
         self.waiting.clear()
         self.step()
 
     def step(self) -> bool:
-        """Tell the author when the level is reached or cannot be; True when nobody is waited for."""
-        if not self.is_over:
+        """Finish if the level is reached or can no longer be. Return True if no reply is outstanding."""
+        if not self.is_over and self.awaited.isdisjoint(self.waiting.values()):
             lacking = self.levels.lacking(self.level, self.holders, self.factors)
             if lacking is None:
                 self._end(None)
             elif not self.waiting:
-                level, count = Level(self.level).name.lower(), len(self.holders)
-                some = ", ".join(lacking[:4])
-                self._end(TimedOut(f"level {level}: {count} nodes hold the change, and not yet {some}; it spreads on"))
+                level, count, some = Level(self.level).name.lower(), len(self.holders), ", ".join(lacking[:4])
+                text = f"level {level}: {count} nodes have the change, but not yet {some}; it continues to spread"
+                self._end(TimedOut(text))
         return not self.waiting
 
     def _end(self, error: DynacacheError | None) -> None:
@@ -108,21 +97,21 @@ class Change:
 
 @attrs.define(eq=False)
 class Levels:
-    """Judges who holds a change against the members and owners of the moment."""
+    """Decides consistency levels for the current members and placement."""
 
-    members: "Members"
+    members: Members
     _known: tuple[Placement | None, frozenset[int], frozenset[frozenset[NodeId]]] = (None, frozenset(), frozenset())
+
+    def others(self, holders: set[NodeId]) -> list[NodeId]:
+        """Return the members that are not among ``holders``."""
+        entries = self.members.table.entries.values()
+        return [each.node_id for each in entries if each.state not in GONE and each.node_id not in holders]
 
     def lacking(
         self, level: int, holders: set[NodeId], factors: frozenset[int] = frozenset({0})
     ) -> list[NodeId] | None:
-        """Return None when the level is reached by these holders, else the members that lack the change, which is about
-        namespaces of some replication factors (0: the cluster's)."""
-        if level == Level.ONE:
-            return None
-        entries = self.members.table.entries.values()
-        lacking = [each.node_id for each in entries if each.state not in GONE and each.node_id not in holders]
-        if not lacking:
+        """Return None if ``holders`` satisfy the level for these replication factors, else the other members."""
+        if level == Level.ONE or not (lacking := self.others(holders)):
             return None
         if level == Level.ALL:
             return lacking
@@ -133,7 +122,7 @@ class Levels:
         return None
 
     def _owner_sets(self, factors: frozenset[int]) -> frozenset[frozenset[NodeId]]:
-        """Return every set of owners in which a write needs a quorum; looked through once for each placement."""
+        """Return the distinct replica sets, cached per placement."""
         placement = self.members.placement
         if self._known[0] is not placement or self._known[1] != factors:
             concerned = [each for each in placement.partitions if each.start // placement.partition_count in factors]

@@ -1,112 +1,113 @@
-"""How the catalogue reaches every node: pushed when it changes, pulled where something is missing.
+"""Replicates the catalogue: changes are pushed at once, and whatever a push missed is pulled.
 
-What: a change made here goes to every linked peer at once (``CATALOGUE``), and those that hold it say so
-(``CATALOGUE_TAKEN``): the change is acknowledged to its author at a level. Whatever a push did not reach is pulled
-(``CATALOGUE_PULL``, ``CATALOGUE_PAGE``): when a link comes up, every few seconds from one peer in turn, and when a read
-finds that a peer knows of changes that this node does not.
+A node pulls from a peer when their link comes up, every few seconds from one peer in turn, and when a read finds that
+the peer has changes which this node lacks. So connected nodes converge within seconds, and a quorum read knows all that
+its replicas knew when they answered.
 
-Invariant: ``pulled`` of a peer says that this node has taken everything up to that number of the peer's journal, of the
-process that ``incarnation`` names. Until a link that has just come up has been asked once it counts as nothing, because
-the peer may have started anew. A push moves it on only if it follows without a gap. So two nodes that can talk hold
-equal maps within a few seconds, and a quorum read that asked a peer knows what that peer knew when it answered.
+``pulled`` says that this node has everything up to that position in the journal of one process of the peer. It counts
+only once a new link has been confirmed by a pull, because the peer may have restarted. A push advances it only without
+a gap. If two catalogues keep differing although no position is missing, the whole journal is pulled again.
 
-Where maps differ though nothing is missing by number (a node dropped what another still holds, or a wrong clock's
-entries were removed) everything is pulled once more, rarely: ``_FULL_EVERY`` comparisons. An entry stamped so far ahead
-that its author's clock must be wrong is not taken, and a page that holds one does not count as pulled.
+Pulls and their pages also carry each side's ``EpochLog``, which reveals invalidations that one side has retired and the
+other never applied. An entry dated so far ahead that its author's clock must be wrong is refused, and so is its page.
 """
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Collection, Sequence
+from math import inf
+from typing import Any, Final
 
 import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry, check_entry
-from dynacache.cluster.metadata.namespaces import namespace_concerned
+from dynacache.cluster.metadata.epoch_log import EpochLog, Report, parse_report, parse_watermarks
+from dynacache.cluster.metadata.namespaces import Namespaces, namespace_concerned
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.ports import CatalogueWaiter
-from dynacache.coordinator.quorum.timeline import timeout_class_ms
-from dynacache.coordinator.shared import Shared
+from dynacache.coordinator.turn import Turn
 from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.node.catalogue_change import GONE, Change, Levels
+from dynacache.node.members import Members
 from dynacache.node.questions import Questions
 from dynacache.types import Level, NodeId
+from dynacache.wire.epoch_names import EPOCH_PREFIX
 from dynacache.wire.messages import CATALOGUE, CATALOGUE_PAGE, CATALOGUE_PULL, CATALOGUE_TAKEN
-
-if TYPE_CHECKING:
-    from dynacache.node.members import Members
 
 __all__ = ["COMPARE_S", "PAGE_LIMIT_BYTES", "CatalogueSync"]
 
 COMPARE_S: Final = 3.0
-"""Seconds between two comparisons with a peer, each time another one."""
+"""Seconds between two periodic pulls, each from the next peer."""
 PAGE_LIMIT_BYTES: Final = 256 * 1024
 _PULL_TIMEOUT_MS = 1_000
+_PATIENCE_MS = 100
+"""How long an invalidation waits for a reachable peer that its consistency level does not need."""
 _FULL_EVERY = 4
-_ALL_BYTES = 1 << 62
 
 
 @attrs.define(eq=False)
 class _Peer:
-    """What is known of one peer's journal. ``waiters``: the number waited for, the question whose complete answer is
-    enough whatever the number (``asked`` counts questions), and who waits. ``knows``: it does not wait itself to hear
-    of namespaces. ``heard_ms``: when it last gave us all that we lacked, by its clock."""
+    """What is known of one peer's journal."""
 
     incarnation: int = 0
     pulled: int = 0
     confirmed: bool = False
     asking: bool = False
     knows: bool = True
+    """It is not itself waiting to learn the namespaces' settings."""
     asked: int = 0
+    """The number of pulls sent."""
     mismatches: int = 0
     heard_ms: int = 0
+    """When a pull was last complete, by the peer's clock."""
     waiters: list[tuple[int, int, CatalogueWaiter]] = attrs.field(factory=list)
+    """Each waits for a journal position, or for the completion of a pull with at least the given number."""
+    report: Report | None = attrs.field(factory=dict)
+    """Its progress with invalidations; None under protocol version 1."""
+    behind_s: float = -inf
+    """When it last replaced a report that lacked invalidations retired here."""
 
 
 @attrs.define(eq=False)
 class _Pull:
-    """One question under way."""
-
     sync: "CatalogueSync"
     node_id: NodeId
     after: int
     number: int
 
     def answered(self, message: Message) -> None:
-        """Take the page."""
         self.sync.page(self, message)
 
     def failed(self) -> None:
-        """The peer cannot be asked: whoever waits must do without it."""
         self.sync.pull_failed(self.node_id)
 
 
 @attrs.define(eq=False)
 class CatalogueSync:
-    """The protocol of one node's catalogue."""
+    """The catalogue protocol of one node. ``missed`` is called after the log has adopted a peer's watermarks."""
 
-    shared: Shared
-    port: Questions
-    members: "Members"
-    incarnation: int
+    turn: Turn
+    cluster: ClusterView
+    in_flight: InFlight
+    questions: Questions
+    members: Members
+    catalogue: Catalogue
+    namespaces: Namespaces
+    log: EpochLog
+    missed: Callable[[], None]
     pushes: int = 0
     pulls: int = 0
     full_pulls: int = 0
     refused: int = 0
     _peers: dict[NodeId, _Peer] = attrs.field(factory=dict)
     _next_compare_s: float = 0.0
-    _turn: int = 0
+    _compared: int = 0
     _levels: Levels = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Levels are counted among the members."""
         self._levels = Levels(self.members)
 
-    @property
-    def catalogue(self) -> Catalogue:
-        """The map."""
-        return self.shared.catalogue  # type: ignore[no-any-return]
-
-    # Changes made here
+    # Changes made on this node
 
     def change(
         self,
@@ -115,177 +116,223 @@ class CatalogueSync:
         timeout_ms: int,
         finished: Callable[[DynacacheError | None], None],
     ) -> None:
-        """Set entries here and everywhere; see ``CataloguePort.change``."""
-        shared, catalogue = self.shared, self.shared.catalogue
-        if not shared.clock_safe:
-            raise ClockUnsafe("this node's clock differs from its peers'; what it dates now would be wrong")
-        if level not in (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
-            raise InvalidRequest(f"level: got {level!r}, expected one, quorum, strict_quorum or all")
+        """Set entries on all nodes, and call ``finished`` once. Raises ``DynacacheError`` with nothing changed."""
+        self._publish(Change(self._levels, level, finished), entries, timeout_ms)
+
+    def announce(
+        self,
+        entries: Sequence[Entry],
+        level: int,
+        timeout_ms: int,
+        silent: Collection[NodeId],
+        finished: Callable[[DynacacheError | None, Collection[NodeId]], None],
+    ) -> None:
+        """As ``change``, but wait briefly for all reachable peers that are not known to be ``silent``.
+
+        ``finished`` also gets the members that have not acknowledged.
+        """
+        holders: set[NodeId] = set()
+        change = Change(self._levels, level, lambda error: finished(error, self._levels.others(holders)))
+        change.holders, change.awaited = holders, self._reachable().difference(silent)
+        self._publish(change, entries, timeout_ms)
+
+    def hear_clocks(self, finished: Callable[[Collection[NodeId]], None]) -> None:
+        """Advance this node's clock past its peers' clocks, then report the members that did not answer."""
+        holders: set[NodeId] = set()
+        change = Change(self._levels, Level.ONE, lambda _: finished(self._levels.others(holders)))
+        change.holders, change.awaited, change.clock = holders, self._reachable(), self.turn.clock
+        peers = [each for each in self._linked() if each[0] in change.awaited]
+        self._push_out(change, peers, self.catalogue.sequence, [], _PATIENCE_MS)
+
+    def _publish(self, change: Change, entries: Sequence[Entry], timeout_ms: int) -> None:
+        catalogue, namespaces = self.catalogue, self.namespaces
+        if not self.turn.clock_safe:
+            raise ClockUnsafe("this node's clock differs from its peers' clocks, so it cannot date a change")
+        if change.level not in (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
+            raise InvalidRequest(f"level: got {change.level!r}, expected one, quorum, strict_quorum or all")
         for entry in entries:
             check_entry(*entry)
         catalogue.require_room(sum(name not in catalogue.entries for name, _, _ in entries))
         before = catalogue.sequence
         concerned = [namespace_concerned(name) for name, _, _ in entries]
-        factors = {shared.namespaces.factor(each) for each in concerned}
+        factors = {namespaces.factor(each) for each in concerned}
         for entry in entries:
             catalogue.merge(*entry)
-        factors.update(shared.namespaces.factor(each) for each in concerned)
-        if not shared.namespaces.is_known:
+        factors.update(namespaces.factor(each) for each in concerned)
+        if not namespaces.is_known:
             factors.update(factor for factor, _ in self.members.table.factors)
-        # With what listeners made of it: an entry that was folded away at once is not known to who lacks the fold.
-        _, made = catalogue.after(before, _ALL_BYTES)
-        names = dict.fromkeys(name for name, _, _ in (*entries, *made))
-        held = [(name, *catalogue.entries[name]) for name in names if name in catalogue.entries]
-        change = Change(self._levels, level, finished, factors=frozenset(factors))
-        self._push_out(change, before, held, timeout_ms)
+        change.factors = frozenset(factors)
+        held = [(name, *catalogue.entries[name]) for name, _, _ in entries if name in catalogue.entries]
+        self._push_out(change, self._linked(), before, held, timeout_ms)
 
-    def hear_clocks(self, timeout_ms: int, finished: Callable[[DynacacheError | None], None]) -> None:
-        """Have this node's clock follow those of all members; see ``CataloguePort.hear_clocks``."""
-        change = Change(self._levels, Level.ALL, finished, clock=self.shared.clock)
-        self._push_out(change, self.catalogue.sequence, [], timeout_ms)
-
-    def _push_out(self, change: Change, before: int, held: Sequence[Entry], timeout_ms: int) -> None:
-        """Send entries to every linked peer, and let the change wait for as many answers as its level asks for."""
-        shared, linked = self.shared, self._linked()
+    def _push_out(
+        self,
+        change: Change,
+        peers: Sequence[tuple[NodeId, ConnectionId]],
+        before: int,
+        held: Sequence[Entry],
+        timeout_ms: int,
+    ) -> None:
         payload = [field for entry in held for field in entry]
-        numbers = (self.incarnation, before, self.catalogue.sequence)
+        numbers = (self.log.incarnation, before, self.catalogue.sequence)
 
         def send(connections: tuple[ConnectionId, ...]) -> None:
             self.pushes += 1
-            message = (CATALOGUE, change.request_id, shared.clock.last, *numbers, payload, shared.digest)
-            shared.effects.shared.append((connections, message))
+            message = (CATALOGUE, change.request_id, self.turn.clock.last, *numbers, payload, self.cluster.digest)
+            self.turn.effects.shared.append((connections, message))
 
         change.send = send
-        change.holders.add(shared.node_id)
-        if change.level != Level.ONE and linked:
-            change.waiting.update({connection: node_id for node_id, connection in linked})
-            timeout_ms = timeout_class_ms(timeout_ms)
-            change.request_id = shared.new_request(change, timeout_ms, timeout_ms)
-        if linked:
-            send(tuple(connection for _, connection in linked))
-        if change.step():
-            shared.pending.pop(change.request_id, None)
+        change.holders.add(self.cluster.node_id)
+        if peers and (change.level != Level.ONE or change.awaited):
+            change.waiting.update({connection: node_id for node_id, connection in peers})
+            change.request_id = self.in_flight.add(change, timeout_ms, _PATIENCE_MS if change.awaited else None)
+        if peers:
+            send(tuple(connection for _, connection in peers))
+        change.step()
 
-    # What peers send
+    # Messages from peers
 
     def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Take a push, or answer a pull. Raises what a malformed one raises."""
+        """Handle a push or a pull. Raises if it is malformed."""
         if not self._clock_accepted(message[2]):
             return
         if message[0] == CATALOGUE:
             self._push(connection, node_id, message)
         else:
-            self._answer(connection, message)
+            self._answer(connection, node_id, message)
 
     def _push(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         _, request_id, _, incarnation, before, newest, payload = message[:7]
         refused = self.refused
-        if not self.shared.clock_safe or not self._take(payload) or self.refused != refused:
+        if not self.turn.clock_safe or not self._take(payload) or self.refused != refused:
             return
         peer = self._peer(node_id)
         if peer.confirmed and peer.incarnation == incarnation and peer.pulled == before:
             peer.pulled = newest
             self._release(peer)
-        if request_id and len(message) > 7 and message[7] != self.shared.digest:
+        if request_id and len(message) > 7 and message[7] != self.cluster.digest:
             self.members.refuse_stale(connection, request_id)
         elif request_id:
-            self.shared.effects.send(connection, (CATALOGUE_TAKEN, request_id, self.shared.clock.last))
+            self.turn.effects.send(connection, (CATALOGUE_TAKEN, request_id, self.turn.clock.last))
 
-    def _answer(self, connection: ConnectionId, message: Message) -> None:
+    def _answer(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         _, request_id, _, incarnation, after, digest = message[:6]
-        catalogue = self.catalogue
+        catalogue, log = self.catalogue, self.log
         if type(after) is not int:
-            raise TypeError("a number of a change")
-        if incarnation != self.incarnation or after > catalogue.sequence:
+            raise TypeError("a journal position is a whole number")
+        report = self._reported(self._peer(node_id), message[6:7])
+        if incarnation != log.incarnation or after > catalogue.sequence:
             after = 0
         reached, entries = catalogue.sequence, list[Entry]()
         if digest != catalogue.digest:
             reached, entries = catalogue.after(after, PAGE_LIMIT_BYTES)
         payload = [field for entry in entries for field in entry]
-        clock = self.shared.clock.last
+        watermarks = list(log.watermarks.items()) if log.is_missed_by(report) else []
         reply = (
-            CATALOGUE_PAGE, request_id, clock, self.incarnation, reached, catalogue.sequence, catalogue.digest, payload,
-            self.shared.namespaces.is_known,
+            CATALOGUE_PAGE, request_id, self.turn.clock.last, log.incarnation, reached, catalogue.sequence,
+            catalogue.digest, payload, self.namespaces.is_known, log.rows(), watermarks,
         )  # fmt: skip
-        self.shared.effects.send(connection, reply)
+        self.turn.effects.send(connection, reply)
+        if log.has_missed(report):
+            self.pull(node_id)
 
     def page(self, pull: _Pull, message: Message) -> None:
-        """Take what a peer answered to a pull."""
-        peer = self._peer(pull.node_id)
+        """Handle the answer to a pull."""
+        peer, refused = self._peer(pull.node_id), self.refused
         peer.asking = False
         if not self._clock_accepted(message[2]) or not self._take(message[7]):
             self._fail(peer)
             return
         _, _, _, incarnation, reached, newest, digest = message[:7]
+        report = self._reported(peer, message[9:10])
+        has_missed, is_complete = self.log.has_missed(report), reached >= newest
+        if has_missed:
+            self.log.adopt_retired(report, parse_watermarks(message[10]))
+            self.missed()
+        if is_complete and self.refused == refused:
+            self.log.adopt_applied(report)
         anew = peer.incarnation != incarnation
         peer.incarnation, peer.confirmed = incarnation, True
         peer.pulled = reached if anew else max(peer.pulled, reached)
-        self._release(peer, pull.number if reached >= newest else 0)
-        if reached >= newest:
+        self._release(peer, pull.number if is_complete else 0)
+        if is_complete:
             peer.heard_ms = message[2] >> 16
             self._heard_all(peer, knows=len(message) <= 8 or message[8] is True)
-        if reached < newest or peer.waiters:
+        if not is_complete or peer.waiters:
             self._ask(pull.node_id, reached)
-        elif digest == self.catalogue.digest:
-            peer.mismatches = 0
+        elif has_missed and not self.log.has_missed(report):
+            self.pull_all()  # the pulls report that this node has caught up
+        elif digest == self.catalogue.digest or self.log.watermarks or any(each.retired for each in report.values()):
+            peer.mismatches = 0  # nodes retire epochs at different times, so their digests may differ
         elif pull.after == newest and not message[7]:
             self._differ(pull.node_id, peer)
 
     def pull_failed(self, node_id: NodeId) -> None:
-        """No page came."""
+        """Handle a pull that got no answer."""
         peer = self._peer(node_id)
         peer.asking = False
         self._fail(peer)
 
-    # What reads ask
+    # Questions from other parts
 
     def is_behind(self, node_id: NodeId, sequence: int) -> bool:
-        """Tell whether a peer has changes up to ``sequence`` that were not pulled yet."""
+        """Return whether a peer's journal up to ``sequence`` has changes that were not pulled yet."""
         peer = self._peer(node_id)
         return not peer.confirmed or peer.pulled < sequence
 
-    def has_heard(self, node_id: NodeId, since_ms: int) -> bool:
-        """Tell whether we have pulled all that a peer had at some time since then; if not, it is asked."""
+    def is_caught_up(self, node_id: NodeId, for_s: float = 0.0) -> bool:
+        """Return whether a peer has applied all invalidations that were retired here, at least ``for_s`` ago."""
         peer = self._peer(node_id)
-        if peer.heard_ms < since_ms and not peer.asking:
-            self._ask(node_id, peer.pulled)
-        return peer.heard_ms >= since_ms
+        if peer.report is not None and self.log.is_missed_by(peer.report):
+            return False
+        return self.turn.now_s >= peer.behind_s + for_s
+
+    def has_heard(self, node_id: NodeId, since_ms: int) -> bool:
+        """Return whether a pull from a peer was complete since then; if not, start one."""
+        if self._peer(node_id).heard_ms >= since_ms:
+            return True
+        self.pull(node_id)
+        return False
 
     def wait(self, node_id: NodeId, sequence: int, waiter: CatalogueWaiter) -> None:
-        """Call the waiter once, later, when that much was pulled, or cannot be."""
+        """Call the waiter once, later, when a peer's journal has been pulled up to ``sequence`` or cannot be."""
         peer = self._peer(node_id)
         peer.waiters.append((sequence, peer.asked + 1, waiter))
+        self.pull(node_id)
+
+    def pull(self, node_id: NodeId) -> None:
+        """Pull from a peer, unless a pull is under way."""
+        peer = self._peer(node_id)
         if not peer.asking:
             self._ask(node_id, peer.pulled)
 
-    # Time
+    def pull_all(self) -> None:
+        """Pull from every linked peer."""
+        for node_id, _ in self._linked():
+            self.pull(node_id)
+
+    # Events
 
     def linked(self, node_id: NodeId) -> None:
-        """A link has come up: what was known of the peer's journal may be of the process before."""
-        peer = self._peer(node_id)
-        peer.confirmed = False
-        if not peer.asking:
-            self._ask(node_id, peer.pulled)
+        """Handle a new link. The peer may have restarted."""
+        self._peer(node_id).confirmed = False
+        self.pull(node_id)
 
     def tick(self) -> None:
-        """Compare with the next peer, when it is time."""
-        if self.shared.now_s < self._next_compare_s:
+        """Pull from the next peer if that is due."""
+        if self.turn.now_s < self._next_compare_s:
             return
-        self._next_compare_s = self.shared.now_s + COMPARE_S
-        linked = self._linked()
-        if linked:
-            self._turn += 1
-            node_id = linked[self._turn % len(linked)][0]
-            peer = self._peer(node_id)
-            if not peer.asking:
-                self._ask(node_id, peer.pulled)
+        self._next_compare_s = self.turn.now_s + COMPARE_S
+        if linked := self._linked():
+            self._compared += 1
+            self.pull(linked[self._compared % len(linked)][0])
 
     def next_due_s(self) -> float:
-        """Return when ``tick`` has something to do."""
+        """Return when ``tick`` next has work."""
         return self._next_compare_s
 
     def forget_after(self, stamp: int) -> None:
-        """Drop what a wrong clock has dated beyond a hybrid timestamp, and compare with everybody from the start."""
+        """Drop the entries that a wrong clock dated after ``stamp``, and pull all journals from the start."""
         for name in [name for name, entry in self.catalogue.entries.items() if entry[0] > stamp]:
             self.catalogue.drop(name)
         for peer in self._peers.values():
@@ -304,53 +351,60 @@ class CatalogueSync:
             "catalogue_refused": self.refused,
         }
 
-    # Inside
-
     def _ask(self, node_id: NodeId, after: int) -> None:
         peer = self._peer(node_id)
         peer.asking = True
         peer.asked += 1
         self.pulls += 1
-        fields = (peer.incarnation, after, self.catalogue.digest)
-        self.port.ask(node_id, CATALOGUE_PULL, fields, _Pull(self, node_id, after, peer.asked), _PULL_TIMEOUT_MS)
+        fields = (peer.incarnation, after, self.catalogue.digest, self.log.rows())
+        self.questions.ask(node_id, CATALOGUE_PULL, fields, _Pull(self, node_id, after, peer.asked), _PULL_TIMEOUT_MS)
+
+    def _reported(self, peer: _Peer, field: Sequence[object]) -> Report:
+        """Record the progress that a peer reports in an optional field, and return it."""
+        if peer.incarnation and peer.report is not None and self.log.is_missed_by(peer.report):
+            peer.behind_s = self.turn.now_s
+        peer.report = parse_report(field[0]) if field else None
+        return peer.report or {}
 
     def _heard_all(self, peer: _Peer, *, knows: bool) -> None:
-        """A node that began without memory knows of namespaces from then on, unless the peer began so as well; where
-        that is true of most members, nobody is left to wait for."""
-        namespaces, entries = self.shared.namespaces, self.members.table.entries.values()
+        """A node that started empty learns the namespaces from a peer that knows them, or finds that most do not."""
+        entries = self.members.table.entries.values()
         peer.knows = knows
         ignorant = 1 + sum(each.confirmed and not each.knows for each in self._peers.values())
         if knows or 2 * ignorant > sum(entry.state not in GONE for entry in entries):
-            namespaces.is_known = True
+            self.namespaces.is_known = True
 
     def _differ(self, node_id: NodeId, peer: _Peer) -> None:
-        """Nothing is missing by number, and still the maps differ: if that lasts, look at everything once more."""
         peer.mismatches += 1
         if peer.mismatches % _FULL_EVERY == 0:
             self.full_pulls += 1
             self._ask(node_id, 0)
 
     def _take(self, payload: Any) -> bool:
-        """Merge entries that came; False if one is dated further ahead than any sound clock could have."""
+        """Merge received entries. Return False if one is dated further ahead than a correct clock allows."""
         if type(payload) is not list or len(payload) % 3:
-            raise ValueError("entries of a catalogue")
-        limit = (self.shared.now_ms + 4 * self.shared.clock.max_skew_ms) << 16
+            raise ValueError("catalogue entries are a list of names, stamps and values")
+        limit = (self.turn.now_ms + 4 * self.turn.clock.max_skew_ms) << 16
         sound = True
         for index in range(0, len(payload), 3):
             name, stamp, value = payload[index : index + 3]
             check_entry(name, stamp, value)
+            is_epoch = name[:1] == EPOCH_PREFIX
             if stamp > limit:
                 self.refused += 1
                 sound = False
-                continue
-            try:
-                self.catalogue.merge(name, stamp, value)
-            except Overloaded:
-                self.refused += 1
+            elif not (is_epoch and self.log.was_retired(value)):
+                try:
+                    self.catalogue.merge(name, stamp, value)
+                except Overloaded:
+                    self.refused += 1
+                    continue
+                if is_epoch:
+                    self.log.receive(stamp, value)
         return sound
 
     def _release(self, peer: _Peer, complete: int = 0) -> None:
-        """Let those go on that waited for no more than was pulled, or for the complete answer to a question."""
+        """Resume the waiters whose position has been pulled, or whose pull is complete."""
         waiters, peer.waiters = peer.waiters, []
         for sequence, question, waiter in waiters:
             if sequence <= peer.pulled or question <= complete:
@@ -364,22 +418,22 @@ class CatalogueSync:
             waiter.caught_up(False)
 
     def _peer(self, node_id: NodeId) -> _Peer:
-        peer = self._peers.get(node_id)
-        if peer is None:
-            peer = self._peers[node_id] = _Peer()
-        return peer
+        return self._peers.get(node_id) or self._peers.setdefault(node_id, _Peer())
 
     def _linked(self) -> list[tuple[NodeId, ConnectionId]]:
-        links, entries = self.shared.links.by_node, self.members.table.entries
+        links, entries = self.cluster.links.by_node, self.members.table.entries
         return [
             (node_id, links[node_id].connection)
             for node_id in sorted(links)
             if links[node_id].connection and node_id in entries and entries[node_id].state not in GONE
         ]
 
+    def _reachable(self) -> frozenset[NodeId]:
+        return frozenset(node_id for node_id, link in self.cluster.links.by_node.items() if link.usable())
+
     def _clock_accepted(self, clock: object) -> bool:
-        if type(clock) is int and self.shared.clock.observe(clock, self.shared.wall_ms):
-            self.shared.now_ms = self.shared.clock.last >> 16
+        if type(clock) is int and self.turn.clock.observe(clock, self.turn.wall_ms):
+            self.turn.now_ms = self.turn.clock.last >> 16
             return True
-        self.shared.counters.skewed_messages += 1
+        self.turn.counters.skewed_messages += 1
         return False

@@ -46,6 +46,8 @@ CALM_PEERS_PER_ROUND = 1
 SAMPLES_LIMIT = 4
 """Answers of each peer that are kept."""
 
+_ROUNDING_MS = 2
+"""Both clocks are read in whole milliseconds."""
 _SAMPLE_LIFE_S = 60.0
 _ROUND_TRIP_LIMIT_S = 2.0
 _UNSURE_LIMIT_S = 1.0
@@ -83,6 +85,8 @@ class ClockWatch:
     _moved_ms: float = 0.0
     """By how much the wall clock has moved since it became ``UNSURE``."""
     _samples: dict[NodeId, deque[_Sample]] = attrs.field(factory=dict)
+    _latest: dict[NodeId, _Sample] = attrs.field(factory=dict)
+    """Each peer's best recent sample. Unlike ``_samples``, it is kept while the peer is unreachable."""
     _asked: dict[int, tuple[NodeId, float]] = attrs.field(factory=dict)
     _sequence: int = 0
     _place: int = 0
@@ -100,6 +104,7 @@ class ClockWatch:
             return False
         self._moved_ms += self.offset_ms - before
         self._samples.clear()
+        self._latest.clear()
         self._asked.clear()
         self.next_round_s = now.monotonic_s
         self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
@@ -135,6 +140,7 @@ class ClockWatch:
         if any(abs(each.base_ms - sample.base_ms) > each.error_ms + sample.error_ms + 1 for each in kept):
             kept.clear()
         kept.append(sample)
+        self._latest[node_id] = min(kept, key=lambda each: each.error_ms)
         contradicts = abs(sample.base_ms - self.offset_ms) - sample.error_ms > self.max_skew_ms
         if contradicts and (self.doubtful or self.lead_ms) and self.trust is Trust.SAFE:
             self.trust = Trust.UNSURE
@@ -175,6 +181,16 @@ class ClockWatch:
                 best = min(fresh, key=lambda sample: sample.error_ms)
                 found[node_id] = best.base_ms - self.offset_ms, best.error_ms
         return found
+
+    def offset_bounds_ms(self, node_id: NodeId) -> tuple[float, float]:
+        """Return the least and the most that a member's clock is ahead of ours, by the last measurement.
+
+        A clock that this process has never measured is taken to agree with ours.
+        """
+        sample = self._latest.get(node_id)
+        ahead, error = (0.0, 0.0) if sample is None else (sample.base_ms - self.offset_ms, sample.error_ms)
+        low, high = (max(-self.max_skew_ms, min(self.max_skew_ms, ahead + each)) for each in (-error, error))
+        return low - _ROUNDING_MS, high + _ROUNDING_MS
 
     def _all_agree(self, now: Instant, linked: Sequence[NodeId]) -> bool:
         """Tell whether every linked peer's clock is certainly within the allowed skew of ours."""

@@ -11,12 +11,13 @@ answer is an error message or a closed connection, never an exception.
 Why a turn and not a request: many requests share one decode, one tally, one encode and one send.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from random import Random
 from typing import assert_never
 
 from dynacache.cluster.bootstrap.core import Birth
 from dynacache.cluster.metadata.catalogue import Catalogue
+from dynacache.cluster.metadata.epoch_log import EpochLog
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_shift
 from dynacache.cluster.placement.placement import Placement
@@ -74,10 +75,13 @@ from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
 from dynacache.node.clock_watch import ClockWatch
 from dynacache.node.closing import Closing
+from dynacache.node.epoch_retirement import Retirement
+from dynacache.node.epochs import EpochKeeper
 from dynacache.node.lag import LagWatch
 from dynacache.node.members import Members
 from dynacache.node.observed import Observed
 from dynacache.node.peer_messages import Peer, PeerMessages
+from dynacache.node.peer_screen import PeerScreen
 from dynacache.node.quarantine import Quarantine
 from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
@@ -146,7 +150,11 @@ class Node:
         self.members = Members(
             turn, cluster, self.namespaces, table, swim, birth, self._owners_changed, self.begin_warming
         )
-        self.catalogue_sync = CatalogueSync(self.shared, self.questions, self.members, incarnation)
+        self.epoch_log = EpochLog(incarnation)
+        self.catalogue_sync = CatalogueSync(
+            turn, cluster, self.in_flight, self.questions, self.members, self.catalogue, self.namespaces,
+            self.epoch_log, lambda: self.retirement.catch_up(),
+        )  # fmt: skip
         self.observed = Observed(turn, cluster, self.namespaces, config.observability, self.engine, random)
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self._build_repair()
@@ -222,7 +230,13 @@ class Node:
         self.namespace_admin = NamespaceAdmin(
             turn, cluster, self.namespaces, self.catalogue, engine, self.members, retention_ms
         )
-        self.invalidator = Invalidator(self.shared, engine, retention_ms)
+        settings, sync, watch = config.coordination, self.catalogue_sync, ClockWatch.starting(skew_ms, now)
+        self.retirement = Retirement(
+            turn, cluster, settings, self.catalogue, self.epoch_log, engine, self.hints, sync.pull_all,
+            self._abort_requests,
+        )  # fmt: skip
+        self.epochs = EpochKeeper(turn, self.catalogue, self.epoch_log, engine, self.retirement, retention_ms)
+        self.invalidator = Invalidator(turn, self.in_flight, settings, sync, self.epochs, watch.offset_bounds_ms)
         self.rehoming = Rehoming(turn, cluster, self.local, self.namespaces, engine)
         self.cleaning = Cleaning(turn, engine, config.memory, now.monotonic_s)
         self.quarantine = Quarantine(
@@ -231,7 +245,7 @@ class Node:
             self.local.issuer,
             engine,
             self.hints,
-            ClockWatch.starting(skew_ms, now),
+            watch,
             self.begin_warming,
             self.catalogue_sync.forget_after,
             self.writer.give_up,
@@ -240,7 +254,7 @@ class Node:
     def _build_admin(self) -> Commands:
         turn, cluster, members, exchange = self.turn, self.cluster, self.members, self.exchange
         explainer = Explainer(turn, cluster, members, self.engine, self.hints, exchange, self.quarantine.watch)
-        sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator
+        sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator, self.retirement
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
             self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.operations,
@@ -248,7 +262,7 @@ class Node:
         )  # fmt: skip
         return Commands(
             turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,
-            self.namespace_admin, self.catalogue_sync, self.reports,
+            self.namespace_admin, self.catalogue_sync, self.invalidator, self.reports,
         )  # fmt: skip
 
     def _build_entry_points(self, commands: Commands) -> None:
@@ -264,9 +278,11 @@ class Node:
             turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,
             self.updater, caller, self.forwarder, handlers, commands.run,
         )  # fmt: skip
+        pause_s = settings.max_message_age_ms / 1000
+        screen = PeerScreen(turn, self.catalogue_sync, self.engine.invalidation.is_suspect, pause_s)
         self.peer_messages = PeerMessages(
             turn, cluster, in_flight, settings, self.members, self.replica, self.gate, self.upkeep, self.quarantine,
-            self.catalogue_sync, self.lag,
+            self.catalogue_sync, self.lag, screen,
         )  # fmt: skip
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
@@ -408,7 +424,7 @@ class Node:
             self.replay.tick()
             self.upkeep.tick()
             self.catalogue_sync.tick()
-            self.invalidator.tick()
+            self.epochs.tick()
             self.namespace_admin.tick()
             self.rehoming.tick()
         self.closing.tick(now)
@@ -417,7 +433,7 @@ class Node:
 
     def _pause_s(self) -> float:
         """Return how long housekeeping may rest: an idle node should cost nothing."""
-        is_busy = self.closing.is_busy or self.rehoming.is_walking or self.invalidator.is_forgetting
+        is_busy = self.closing.is_busy or self.rehoming.is_walking or self.epochs.is_busy
         if is_busy or self.hints.targets() or self.links.any_avoided():
             return _TICK_S
         due_s = min(self.upkeep.next_due_s(), self.catalogue_sync.next_due_s())
@@ -428,6 +444,12 @@ class Node:
     def begin_warming(self, reason: str) -> None:
         """Have everything this node owns filled anew from the other owners."""
         self.transfer.begin(self.members.placement.owned_by(self.node_id), reason)
+
+    def _abort_requests(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
+        self.writer.flush()
+        self.asker.flush()
+        for request in list(self.in_flight.pending.values()):
+            request.distrust(is_suspect)
 
     def _owners_changed(self, before: Placement, after: Placement) -> None:
         for factor, _ in after.table.factors:

@@ -24,6 +24,7 @@ from dynacache.events import Close, ConnectionId, Message
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.lag import LagWatch
 from dynacache.node.members import Members
+from dynacache.node.peer_screen import PeerScreen
 from dynacache.node.quarantine import Quarantine
 from dynacache.node.upkeep import Upkeep
 from dynacache.types import Instant, NodeId, Role
@@ -88,6 +89,7 @@ class PeerMessages:
     quarantine: Quarantine
     catalogue: CatalogueSync
     lag: LagWatch
+    screen: PeerScreen
     handlers: dict[int, _Handler] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -114,12 +116,15 @@ class PeerMessages:
 
     def serve(self, connection: ConnectionId, peer: Peer, messages: list[Message], now: Instant) -> None:
         """Take a batch from one peer; a malformed message closes its connection and ends the batch."""
+        is_screened = self.screen.applies_to(peer.node_id)
         for message in messages:
             handler = self.handlers.get(message[0])
             try:
                 if handler is None:
                     raise ValueError(f"message kind {message[0]!r} from a peer")
-                handler(connection, peer, message, now)
+                passed = self.screen.filter(connection, peer.node_id, message) if is_screened else message
+                if passed is not None:
+                    handler(connection, peer, passed, now)
             except (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError) as error:
                 self.turn.counters.malformed_messages += 1
                 self.turn.note(

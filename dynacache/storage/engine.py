@@ -78,7 +78,7 @@ class Engine:
         self.absence = absence = Absence(store, store.ghosts, store.ghosts.watermarks)
         self.tombstones = tombstones = TombstoneCollector(store, absence)
         self.expirer = expirer = Expirer(store, tombstones)
-        self.invalidation = invalidation = Invalidation(store)
+        self.invalidation = invalidation = Invalidation(store, absence)
         self.evictor = evictor = Evictor(store, expirer, invalidation)
         self.admission = admission = Admission(store, store.budget, evictor)
         self.cleanup = cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
@@ -142,7 +142,8 @@ class Engine:
         (expire_ms,) = read_expiry(record)
         if expire_ms and expire_ms <= now_ms:
             self.misses += 1
-            return self._expire(partition, key, record, now_ms)
+            left = self._expire(partition, key, record, now_ms)
+            return self.invalidation.check(partition, key, left) if left and self.invalidation.unswept else left
         if self.invalidation.unswept and (left := self.invalidation.check(partition, key, record)) is not record:
             self.misses += 1
             return left
@@ -161,6 +162,8 @@ class Engine:
 
     def peek(self, partition: int, key: bytes) -> bytes | None:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""
+        if self.invalidation.distrusted:
+            self.invalidation.evict_suspects(partition)
         record = self._tables[partition].entries.get(key)
         return self._deleted[partition].entries.get(key) if record is None else record
 

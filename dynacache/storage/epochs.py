@@ -1,24 +1,14 @@
-"""Epochs: up to when everything of a kind has been invalidated.
+"""Epochs: the hybrid timestamps up to which a namespace, a tag, a pattern or all tagged values are invalidated.
 
-What: an epoch is a hybrid time beside what it concerns: a namespace, a tag in it, the keys that match a pattern, or all
-that is tagged. A version ends when its own time is not above an epoch that concerns it. ``left`` says what an epoch
-leaves of a record; the store asks it of whatever comes in, of what is read until the sweep has passed, and in the
-sweep.
+``left`` returns what the epochs leave of a record. It depends only on the record and the epochs, so replicas that know
+the same epochs hold the same data, in whatever order they received them. It costs one dictionary lookup per tag, one
+per distinct prefix length (patterns such as ``user:7:*``), and one match per other pattern that is newer than the
+record.
 
-Invariants: epochs only rise until they retire, and ``left`` depends on the record and the epochs alone, so replicas
-that know the same epochs hold the same, in whatever order versions and epochs came; a late hint, a repair or a transfer
-cannot bring back what has ended. Invalidating costs one entry here however many values have the tag.
-A look costs one dictionary's entry a tag, one for each length of the prefixes (patterns such as ``user:7:*``), and a
-match for each other pattern that is newer than the record.
-
-What an ended version leaves (``versioning.invalidating``). By a tag: nothing, unless a version that it superseded may
-lack the tag (MAY_BE_OUTLIVED, set when it was written) and would come back from a replica that missed it; then the
-tombstone that its expiry would leave. By a namespace or pattern everything that it superseded ends with it, for that is
-older, except that a client may carry a version from one coordinator to another whose clock is behind: within ``margin``
-of the epoch a tombstone stays in any case (GUARDED), below it nothing does, and even deletes go (WIPED). A touch keeps
-the time of a version and so never revives it. Counter cells have times of their own: one that has ended is not visible
-to its actor's next increment, which starts at zero; an increment that has not heard of the invalidation and is later
-than it is concurrent with it and brings along what its actor had added, as it would beside a delete.
+A version invalidated by a tag leaves nothing, unless it superseded one that may lack the tag (``MAY_BE_OUTLIVED``).
+Then it leaves a tombstone, so that the older version cannot return from another replica. A flush or a pattern covers
+the older versions too, so it removes even tombstones (``WIPED``). Within ``margin`` of the epoch it leaves a tombstone
+(``GUARDED``), because a version there may have superseded one that a faster clock dated above the epoch.
 """
 
 import struct
@@ -43,12 +33,11 @@ from dynacache.wire.patterns import compile_pattern, whole_prefix
 __all__ = ["Epochs"]
 
 _PAGES_COUNT = 16_384
-"""So many pages of members are remembered to have outlasted all tags, but for those of one collection more."""
+"""About this many pages of members are cached as unaffected by any tag."""
 
 _BLOCKS_COUNT = 2_048
 _BLOCK_BYTES = 128
-"""So many blocks of tags, none longer than this, are remembered with their epoch: values have few different ones, and
-to take a block apart costs more than all else of a look."""
+"""The epochs of this many packed tag lists, up to this size, are cached. Parsing one dominates the cost of a check."""
 
 _unpack_time = struct.Struct(">5xQ").unpack_from
 
@@ -61,18 +50,18 @@ class _Space:
     all_tags: int = 0
     tags: dict[bytes, int] = attrs.field(factory=dict)
     patterns: dict[bytes, tuple[Callable[[bytes], object], int]] = attrs.field(factory=dict)
-    """But for prefixes."""
+    """Matcher and epoch of each pattern that is not a prefix."""
     prefixes: dict[bytes, int] = attrs.field(factory=dict)
-    """Those of patterns that are nothing but one and a star."""
+    """By prefix, the epochs of patterns that are a prefix followed by a star."""
     lengths: Counter[int] = attrs.field(factory=Counter)
     """How many prefixes there are of each length."""
     newest_tag: int = 0
     newest_pattern: int = 0
     """Of patterns and prefixes."""
     by_block: dict[bytes, int] = attrs.field(factory=dict)
-    """What ``until`` has found."""
+    """The cache of ``until``."""
     outlasting: Outlasting = attrs.field(factory=Outlasting)
-    """Pages of members in which no tag has ended anything: every write of a collection asks again."""
+    """Pages of members that no tag affects. Every write to a collection checks them."""
 
     def measure(self) -> None:
         """Find the newest of each kind again."""
@@ -97,7 +86,7 @@ class _Space:
         return epoch
 
     def until(self, block: bytes) -> int:
-        """Return the newest epoch of a block of tags, as it stands before a value, 0 for none."""
+        """Return the newest epoch of a packed list of tags, or 0."""
         epochs = self.tags
         tags = tags_of(TAGGED, block)
         newest = self.newest_tag if ANY_TAG in tags else max(self.all_tags, *[epochs.get(tag, 0) for tag in tags])
@@ -112,7 +101,7 @@ class _Space:
 class Epochs:
     """The epochs that a node knows. False while there are none.
 
-    ``margin``: hybrid time within which clocks of coordinators may differ, twice over. ``newest``: the latest epoch.
+    ``margin`` is twice the allowed clock skew, in hybrid time. ``newest`` is the latest epoch.
     """
 
     margin: int = 0
@@ -129,11 +118,11 @@ class Epochs:
 
     @property
     def look_cost(self) -> int:
-        """What holding a record against all this costs, at most, where it costs 1 with a few epochs."""
+        """The most that checking one record costs, in units of a check against a few epochs."""
         return 1 + max([len(space.lengths) + len(space.patterns) for space in self._spaces.values()], default=0) // 8
 
     def raise_to(self, kind: int, namespace: bytes, argument: bytes, epoch: int) -> bool:
-        """Take an epoch; False if one as late is known. Raises InvalidRequest for a pattern that cannot be one."""
+        """Set an epoch unless one as late is known, and return whether it was set. Raises ``InvalidRequest``."""
         space = self._spaces.get(namespace)
         if space is None:
             if kind == PATTERN:
@@ -173,7 +162,7 @@ class Epochs:
         return True
 
     def drop(self, kind: int, namespace: bytes, argument: bytes) -> None:
-        """Forget an epoch whose time has passed, or that another one includes."""
+        """Remove an epoch."""
         if not self.get(kind, namespace, argument):
             return
         space = self._spaces[namespace]
@@ -199,7 +188,7 @@ class Epochs:
                 self._default = None
 
     def measure(self) -> None:
-        """After epochs were dropped, find what is the newest now."""
+        """Recompute the newest epochs after some were dropped."""
         for space in self._spaces.values():
             space.measure()
         self.newest = max((space.newest for space in self._spaces.values()), default=0)
@@ -224,7 +213,7 @@ class Epochs:
         return {} if space is None else space.tags
 
     def patterns(self, namespace: bytes) -> dict[bytes, int]:
-        """Return the epochs of patterns that are no mere prefixes."""
+        """Return the epochs of patterns that are not prefixes."""
         space = self._spaces.get(namespace)
         return {} if space is None else {glob: epoch for glob, (_, epoch) in space.patterns.items()}
 
@@ -237,11 +226,8 @@ class Epochs:
         """Return the namespaces that have epochs, in order."""
         return sorted(self._spaces)
 
-    # Judging.
-
     def left(self, key: bytes, record: bytes) -> bytes | None:
-        """Return what is left of a record under a qualified key: the record itself if no epoch ends anything in it,
-        None if it goes without a trace."""
+        """Return what is left of a record: the same object if nothing in it is invalidated, None if nothing remains."""
         kind = record[1]
         (time,) = _unpack_time(record)
         if time > self.newest and kind != MANY:
@@ -274,12 +260,12 @@ class Epochs:
         return record
 
     def is_dead(self, key: bytes, record: bytes) -> bool:
-        """Tell whether epochs leave no value of a record."""
+        """Return whether the epochs leave no value in a record."""
         left = self.left(key, record)
         return left is None or (left is not record and is_tombstone(left))
 
     def key_epoch(self, key: bytes) -> int:
-        """Return the newest epoch of its namespace, or of a pattern that it matches, of a qualified key."""
+        """Return the newest flush or pattern epoch that applies to a qualified key."""
         namespace, key = (b"", key) if key[0] else _split(key)
         space = self._spaces.get(namespace)
         return 0 if space is None else space.of_key(key, 0)

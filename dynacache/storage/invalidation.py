@@ -6,19 +6,25 @@ leave no ghost and do not mark their leaves as changed, because every replica re
 
 An index from tags to keys would cost each entry more than its tags do, and would make an invalidation as slow as its
 tag is large. A sweep costs a microsecond or two per entry and can run later.
+
+A node that has missed retired epochs *distrusts* its records below their watermarks (``node.epoch_retirement``). It
+evicts them one shard at a time, before the shard is next used or when the sweep reaches it.
 """
 
 from array import array
+from collections.abc import Mapping
 
 import attrs
 
+from dynacache.storage.absence import Absence
 from dynacache.storage.changes import Cause
 from dynacache.storage.epochs import Epochs
-from dynacache.storage.merkle.contributions import PLAIN_HEADS
-from dynacache.storage.records import HEAD, is_tombstone
+from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
+from dynacache.storage.records import HEAD, due_of, is_tombstone, read_times
 from dynacache.storage.store import Store
 from dynacache.types import MissReason
 from dynacache.versioning import packed
+from dynacache.wire.epoch_names import parse_epoch_name
 
 __all__ = ["REMOVAL_COST", "SWEEP_REST_MS", "Invalidation"]
 
@@ -27,6 +33,8 @@ SWEEP_REST_MS = 10_000
 
 REMOVAL_COST = 3
 """Work units for removing an entry. Examining one costs at least 1."""
+
+_EVICTION_COST = 8
 
 _PART = 256
 """Entries swept between two checks of the budget."""
@@ -37,7 +45,11 @@ class Invalidation:
     """Applies ``epochs`` to the store. Call ``epochs_risen`` or ``epochs_dropped`` after each change to them."""
 
     _store: Store
+    _absence: Absence
     epochs: Epochs = attrs.field(factory=Epochs)
+    distrusted: set[int] = attrs.field(factory=set)
+    """Shards that may hold records which a missed epoch has invalidated."""
+
     active: bool = False
     """Whether there are any epochs."""
 
@@ -47,6 +59,9 @@ class Invalidation:
     invalidated: int = 0
     sweeps: int = 0
     swept: int = 0
+    _retired: Epochs = attrs.field(factory=Epochs)
+    """The watermarks of retired epochs, as namespace-wide epochs."""
+
     _generation: int = 0
     _sweeping: int = 0
     """The generation of the running sweep, or 0."""
@@ -72,10 +87,14 @@ class Invalidation:
 
     def epochs_dropped(self) -> None:
         """Note that epochs were dropped. This needs no sweep."""
-        self.active = bool(self.epochs)
+        self.active = bool(self.epochs or self.distrusted)
         if not self.active:
             self.unswept, self._sweeping, self._clean_generation = False, 0, self._generation
             self._left_in_shard, self._shard_listed = [], False
+
+    def hurry(self) -> None:
+        """Start the next sweep without the usual rest."""
+        self._next_sweep_ms = 0
 
     @property
     def is_sweeping(self) -> bool:
@@ -91,13 +110,62 @@ class Invalidation:
         return self.active and time <= self.epochs.newest and self.epochs.left(key, record) is not record
 
     def ended_until(self, key: bytes, tags: tuple[bytes, ...]) -> int:
-        """Return the newest epoch that applies to a key with these tags, or 0."""
-        return max(self.epochs.key_epoch(key), self.epochs.tags_epoch(key, tags)) if self.active else 0
+        """Return the newest epoch that applies to a key with these tags, or may have applied and was retired, or 0."""
+        known = (epochs for epochs in (self.epochs, self._retired) if epochs)
+        return max((max(epochs.key_epoch(key), epochs.tags_epoch(key, tags)) for epochs in known), default=0)
+
+    # Retired epochs.
+
+    def set_retired(self, watermarks: Mapping[bytes, int]) -> None:
+        """Set the watermarks of retired epochs, by the names of namespace-wide epochs."""
+        self._retired = Epochs()
+        for name, stamp in watermarks.items():
+            self._retired.raise_to(*parse_epoch_name(name), stamp)
+
+    def is_suspect(self, key: bytes, record: bytes) -> bool:
+        """Return whether a retired epoch may have invalidated some of a record."""
+        return self._retired.left(key, record) is not record
+
+    def distrust(self) -> bool:
+        """Schedule the eviction of all suspect records. Return False if there are no records or it was scheduled."""
+        was_scheduled = bool(self.distrusted)
+        self.distrusted = {shard for shard in self._store.live.occupied if self._store.tables[shard].entries}
+        if self.distrusted:
+            self.epochs_risen()
+            self.hurry()
+        return bool(self.distrusted) and not was_scheduled
+
+    def evict_suspects(self, shard: int) -> int:
+        """Evict a shard's suspect records if it is distrusted; return the work done."""
+        if shard not in self.distrusted:
+            return 0
+        self.distrusted.remove(shard)
+        entries = self._store.tables[shard].entries
+        suspects = [(key, record) for key, record in entries.items() if self.is_suspect(key, record)]
+        for key, record in suspects:
+            self._evict(shard, key, record)
+        return len(entries) + _EVICTION_COST * len(suspects)
+
+    def _evict(self, shard: int, key: bytes, record: bytes) -> None:
+        """Evict a whole record, because removing a part of it would spread to replicas where that part is valid.
+
+        Its ghost hides older versions. A plain value's ghost gets another hash, so that anti-entropy sees a difference
+        and brings the value back if it is valid. ``noeviction`` is no exception.
+        """
+        store, is_plain = self._store, record[1] == packed.VALUE
+        number = store.index.fingerprint(key)
+        contribution = store.index.contribution(key, record) ^ (number & CONTRIBUTION_MASK if is_plain else 0)
+        second = max(due_of(record), store.now_ms // 1000 + 1) if is_plain and read_times(record)[1] else 0
+        store.reduce(shard, key, None, Cause.EVICT)
+        store.gone_keys.add(key, MissReason.EVICTED)
+        self._absence.witness(shard, (number, read_times(record)[0], contribution, second))
 
     # Held records.
 
     def check(self, shard: int, key: bytes, record: bytes) -> bytes | None:
         """Replace a held record or tombstone by what the epochs leave of it, and return that."""
+        if self.distrusted and self.evict_suspects(shard) and self._store.peek(shard, key) is None:
+            return None
         left = self.epochs.left(key, record)
         if left is not record:
             self._reduce(shard, key, left)
@@ -147,6 +215,7 @@ class Invalidation:
     def sweep_shard(self, shard: int) -> None:
         """Sweep one shard now, before it is listed or compared."""
         if self.unswept and not self._is_clean(shard, self._generation):
+            self.evict_suspects(shard)
             self._sweep_keys(shard, self._keys_of(shard))
             self._finish_shard(shard, self._generation)
 
@@ -158,16 +227,17 @@ class Invalidation:
 
     def _sweep_part(self, shard: int, looks: int) -> int:
         """Sweep the next keys of a shard; return the work done, which is about ``looks`` at most."""
+        evicting = self.evict_suspects(shard)
         if not self._shard_listed:
             if self._is_clean(shard, self._sweeping):
-                return 0
+                return evicting
             self._left_in_shard, self._shard_listed = self._keys_of(shard), True
         cost = self.epochs.look_cost
         keys, count = self._left_in_shard, max(1, min(looks // cost, _PART))
         taken = keys[-count:]
         del keys[-count:]
         self.swept += len(taken)
-        return 1 + cost * len(taken) + REMOVAL_COST * self._sweep_keys(shard, taken)
+        return 1 + evicting + cost * len(taken) + REMOVAL_COST * self._sweep_keys(shard, taken)
 
     def _sweep_keys(self, shard: int, keys: list[bytes]) -> int:
         """Check some keys against the epochs; return how many were invalidated."""

@@ -1,13 +1,7 @@
-"""Names of invalidation epochs, as they stand in the catalogue and on the wire.
+"""Names of invalidation epochs in the catalogue and on the wire.
 
-What: an epoch concerns a namespace as a whole, one tag in it, the keys that match a pattern, or all tagged values of a
-namespace (what single tags are folded into when there are too many). Its name is ``E``, the kind, the length of the
-namespace's name, that name, and the tag or pattern.
-
-Invariant: names of different things differ, and ``parse_epoch_name`` gives back what ``epoch_name`` was made of.
-
-Why names and not messages: an epoch is one entry of the replicated catalogue, whose merge (the larger stamp wins) is
-exactly the merge of epochs, so that spreading them needs nothing of its own.
+A name is ``E``, the kind, the length of the namespace, the namespace, and the tag or pattern. The catalogue's merge
+(the larger timestamp wins) is the merge of epochs, so they need no replication of their own.
 """
 
 from typing import Final

@@ -106,10 +106,12 @@ CATALOGUE             request_id (0: no answer is waited for), clock, incarnatio
                       once; without any it asks for their clocks
 CATALOGUE_TAKEN       request_id, clock
 CATALOGUE_PULL        request_id, clock, incarnation that the asker knows of the answerer, number of the change up to
-                      which it has all, digest of the asker's catalogue
+                      which it has all, digest of the asker's catalogue, the asker's progress with invalidations
+                      ([[author, applied, retired, stamp], ...], see ``cluster.metadata.epoch_log``; version 2)
 CATALOGUE_PAGE        request_id, clock, incarnation, number up to which the asker then has all, newest number,
                       digest of the answerer's catalogue, [name, stamp, value, ...], whether the answerer knows of
-                      all namespaces itself (it may have begun without memory a moment ago)
+                      all namespaces itself (it may have begun without memory a moment ago), the answerer's progress
+                      (version 2), its watermarks ([[name, stamp], ...]) if the asker has missed retired epochs
 TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...]; never answered
 LAG                   number; asks whether the sender has missed writes that the receiver coordinated (version 2)
 LAG_REPLY             number, whether it has; also sent unasked, with number 0, at the next missed write

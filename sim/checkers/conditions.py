@@ -3,7 +3,7 @@
 The history checker (I21) may use these, and nothing else, to excuse a finding.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import attrs
 
@@ -12,7 +12,7 @@ from ..options import Options, write_quorum
 from ..recording.evidence import Evidence, MachineEvent
 from ..recording.history import OperationRecord
 from .i03_resurrection import clock_slack_s
-from .invalidations import namespace_of
+from .invalidations import namespace_of, settled_at_s
 
 __all__ = ["Conditions"]
 
@@ -33,6 +33,8 @@ class Conditions:
     exits: Sequence[MachineEvent]
     skew_s: float
     """The most that clocks may disagree."""
+    settled_s: Mapping[int, float]
+    """By the number of each invalidation, the time after which it must spare a write that begins."""
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Conditions":
@@ -42,7 +44,7 @@ class Conditions:
             for fault in evidence.faults
         ]
         exits = [event for event in evidence.machines if event.kind in _EXITS]
-        return cls(evidence.options, faults, exits, clock_slack_s(evidence))
+        return cls(evidence.options, faults, exits, clock_slack_s(evidence), settled_at_s(evidence))
 
     def fault_during(self, operation: OperationRecord) -> bool:
         """Return whether any fault was active during an operation."""
@@ -53,6 +55,11 @@ class Conditions:
         """Return whether a store may have had to evict before a read returned."""
         is_small = self.options.storage_limit_bytes < _AMPLE_BYTES or self._had("memory", read) > 0
         return is_small and self.options.eviction != "noeviction"
+
+    def may_miss_tags(self, read: OperationRecord) -> bool:
+        """Return whether a fault may have made replicas miss more tag invalidations than their peers remember."""
+        had_fault = any(begin_s <= (read.return_s or 0.0) for begin_s, _, _ in self.faults)
+        return had_fault and self.options.tags > self.options.tag_epochs_limit
 
     def outside_fault_model(self, write: OperationRecord, read: OperationRecord) -> str:
         """Return why nothing guarantees that a write survived until a read, or an empty string."""

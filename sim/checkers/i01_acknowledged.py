@@ -29,15 +29,14 @@ from .exemptions import exempt
 
 __all__ = ["check"]
 
-_AHEAD_S = 2.0
-"""So long after an invalidation a write may still be stamped below its epoch: the skew that it lies ahead, and twice
-what clocks may differ by."""
+_EXPIRY_SLACK_S = 2.0
+"""Replicas may disagree for this long about whether a counter has expired."""
 
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each acknowledged update that is gone without a reason."""
     case = Case.of(evidence)
-    return [*_versions(case), *_counters(case), *_uncounted(case)]
+    return [*_versions(case), *_spared(case), *_counters(case), *_uncounted(case)]
 
 
 def _versions(case: Case) -> list[Violation]:
@@ -54,7 +53,7 @@ def _versions(case: Case) -> list[Violation]:
             continue
         if mints:
             text = f"{_named(operation)}: version {mints[-1].dot} is gone from every node for no lawful reason"
-        elif exempt("I1", "invalidated as it was written", _ended_as_it_came(case, operation)):
+        elif exempt("I1", "invalidated as it was written", _may_be_invalidated(case, operation)):
             continue
         elif operation.kind in SETTERS:
             text = f"{_named(operation)}: no node ever stored it"
@@ -64,11 +63,22 @@ def _versions(case: Case) -> list[Violation]:
     return found
 
 
-def _ended_as_it_came(case: Case, operation: OperationRecord) -> bool:
-    """Return whether an epoch that was ahead of the clocks may have ended a write in the moment of its mint."""
-    tags = tuple(operation.arguments.get("tags") or ())
-    end_s = operation.return_s if operation.return_s is not None else case.evidence.end_s
-    return case.invalidations.known_between(operation.key, tags, operation.call_s - _AHEAD_S, end_s)
+def _may_be_invalidated(case: Case, operation: OperationRecord) -> bool:
+    return case.invalidations.may_cover(operation, tuple(operation.arguments.get("tags") or ()))
+
+
+def _spared(case: Case) -> list[Violation]:
+    """Find writes, at any consistency level, that an epoch covers although no client's invalidation may."""
+    found = []
+    for operation, mints in case.acknowledged(Level.ONE) if case.invalidations.epochs else ():
+        if operation.kind not in SETTERS - {OperationKind.FILL} or not mints:
+            continue
+        if all(case.invalidated(operation.key, each.dot) for each in mints) and not _may_be_invalidated(
+            case, operation
+        ):
+            text = f"{_named(operation)}: it is invalid, but every invalidation that concerns it had returned before"
+            found.append(Violation("I1", operation.key, text, (operation.call_sequence, mints[-1].event.sequence)))
+    return found
 
 
 def _uncounted(case: Case) -> list[Violation]:
@@ -133,7 +143,7 @@ def _last_loss(case: Case, key: bytes) -> tuple[str, float]:
         for expiry_ms in ledger.expiries_ms[key, dot]
         if 0 < expiry_ms <= case.end_ms or (expiry_ms and ledger.left_by(key, dot, StoreCause.EXPIRE))
     ]
-    return "undercount after expiry", max(expiries_s, default=-inf) + _AHEAD_S
+    return "undercount after expiry", max(expiries_s, default=-inf) + _EXPIRY_SLACK_S
 
 
 def _final_total(case: Case, key: bytes) -> int:

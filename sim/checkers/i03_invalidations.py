@@ -1,24 +1,16 @@
-"""I3, as far as invalidations go: what was invalidated stays so, and no slow fill brings it back.
+"""I3 for invalidations: what was invalidated stays invalid, and no slow cache fill brings it back.
 
-What: seven things are breaches. A read at quorum or above returns what an invalidation, acknowledged at quorum or above
-before the read began, had ended; or a write on condition of a version is applied over it. A final read returns it, or a
-store or a hint holds it when all is at rest. A version that was invalidated by name lives on, and nothing has replaced
-it. A read returns what a fill brought that had not seen a delete, or a write of a value that lasts, which was
-acknowledged at quorum before the read: whatever the times, a fill never hides what somebody wrote or deleted. Somebody
-is told what he found or counted by a write that was over when it was minted, and whose coordinator could know.
+These are violations:
 
-Ended is what was minted before the invalidation was called, or began to be filled before it: its epoch is past all
-clocks. What was minted while it was under way may be ended or not.
+- After an invalidation was acknowledged at ``quorum`` or above, a read at that level or a final read returns a value
+  from before it, or a compare-and-set is applied over one.
+- A store or a hint holds an invalidated version when the cluster is at rest.
+- A version that was invalidated by name lives on.
+- A read returns a fill that had not seen an acknowledged delete or a lasting write.
+- A conditional write or an increment is applied below an epoch that its coordinator knew.
 
-Left out: runs with a clock beyond the skew that is borne, where stamps mean little; reads for which somebody stood in
-(the receipt says so), since who stands in for an owner need not know what the owner knows; and an invalidation of which
-as many nodes lost their memory as make a quorum, which is beyond the fault model. Nor can a store be held against an
-epoch that died with all who had heard of it: a node that was cut off took an invalidation, which it could not
-acknowledge, and crashed (seed 16). Where it was acknowledged all the same, the final reads tell.
-
-Members of collections are judged beside this (``i03_members``).
-
-Invariant kept by: ``storage.epochs``, ``storage.invalidation``, ``node.catalogue_sync``, ``versioning.kernel.resolve``.
+Not checked: runs with a clock beyond the allowed skew, reads that a fallback node answered, and invalidations that were
+lost with the memory of a quorum. ``i03_members`` checks the members of collections.
 """
 
 from collections.abc import Iterator, Mapping
@@ -34,7 +26,8 @@ from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..recording.ledger import Mint
 from . import i03_members
 from .case import SETTERS, Case, value_of
-from .invalidations import applies, concerns, lost_while_spreading
+from .exemptions import exempt
+from .invalidations import applies, clock_doubt_s, concerns, lost_while_spreading
 
 __all__ = ["check"]
 
@@ -64,9 +57,23 @@ def _reads(case: Case) -> Iterator[Violation]:
             if (each.return_sequence or 0) >= read.call_sequence or not concerns(each, read.key, tags):
                 continue
             if mints and all(_began(case, mint, value) < each.call_sequence for mint in mints):
+                if exempt("I3", "an unreachable node's clock moved", _was_unheard(case, each, value, mints)):
+                    continue
                 text = f"found {value[:40]!r}, which operation {each.number} ({each.kind.value}) had invalidated"
                 yield _violation(read, text, (each.return_sequence or 0, *(mint.event.sequence for mint in mints)))
                 break
+
+
+def _was_unheard(case: Case, invalidation: OperationRecord, value: bytes, mints: list[Mint]) -> bool:
+    """Return whether a value may be dated by a clock that an invalidation could neither ask nor estimate."""
+    writer = next(each for each in case.evidence.history if each.arguments.get("value") == value)
+    is_replicated = (
+        writer.outcome is Outcome.OK
+        and writer.level >= Level.QUORUM
+        and (writer.return_sequence or 0) < invalidation.call_sequence
+    )
+    age_s = invalidation.call_s - max(mint.event.at_s for mint in mints)
+    return not is_replicated and max(0.0, age_s) < clock_doubt_s(case.evidence, invalidation)
 
 
 def _values(case: Case) -> dict[bytes, bytes]:

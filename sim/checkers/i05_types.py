@@ -43,9 +43,6 @@ from .type_models import Item, added, cells_of, kept, shown, taken, type_of, wri
 
 __all__ = ["check"]
 
-_AHEAD_S = 2.0
-"""As in I1: so long after an invalidation a write may still be stamped below its epoch."""
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each item that is lost, came back, or was never written."""
@@ -230,9 +227,7 @@ class _Collection:
             return ""
         trace = Trace.of(self.case, self.key, knows)
         if trace.first is None:
-            end_s = writer.return_s if writer.return_s is not None else self.case.evidence.end_s
-            ended = self.case.invalidations.known_between(self.key, tags, writer.call_s - _AHEAD_S, end_s)
-            return "" if ended else "no node ever stored"
+            return "" if self.case.invalidations.may_cover(writer, tags) else "no node ever stored"
         if exempt("I5", "item expired, invalidated, evicted or lost", trace.excuse(tags)):
             return ""
         holders = ", ".join(trace.holders())

@@ -57,7 +57,7 @@ def check(evidence: Evidence) -> list[Violation]:
 def _decided(case: Case, number: int, mints: list[tuple[OperationRecord, list[Mint]]]) -> Iterator[Violation]:
     """Judge a batch at its coordinator."""
     stored = [mint for _, each in mints for mint in each]
-    missing = [record for record, each in mints if not each and not _ended_as_it_came(case, record)]
+    missing = [record for record, each in mints if not each and not case.invalidations.may_cover(record, ())]
     outcome = mints[0][0].outcome
     sequences = tuple(mint.event.sequence for mint in stored)
     if stored and outcome is Outcome.FAILED:
@@ -67,12 +67,6 @@ def _decided(case: Case, number: int, mints: list[tuple[OperationRecord, list[Mi
         yield Violation("I18", missing[0].key, f"batch {number} was stored without this key", sequences)
     elif len({(mint.event.node_id, mint.event.at_s) for mint in stored}) > 1:
         yield Violation("I18", stored[0].event.key, f"batch {number} was not minted in one moment", sequences)
-
-
-def _ended_as_it_came(case: Case, record: OperationRecord) -> bool:
-    """Return whether an epoch may have ended a write before it was stored."""
-    end_s = record.return_s if record.return_s is not None else case.evidence.end_s
-    return case.invalidations.known_between(record.key, (), record.call_s - 1.0, end_s)
 
 
 def _taken(

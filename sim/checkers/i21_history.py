@@ -157,6 +157,8 @@ class _KeyHistory:
                 return "miss after expiry"
             if any(other.kind in INVALIDATORS and self._may_invalidate(other, each) for other in wide):
                 return "miss after invalidation"
+            if each.arguments.get("tags") and conditions.may_miss_tags(read):
+                return "miss after missed tag invalidations"
         return "miss after eviction" if conditions.may_evict(read) else conditions.outside_fault_model(write, read)
 
     def _ttl_replaced_s(
@@ -168,9 +170,10 @@ class _KeyHistory:
         return next(between, read).return_s or 0.0
 
     def _may_invalidate(self, invalidation: OperationRecord, write: OperationRecord) -> bool:
-        if not concerns(invalidation, write.key, tuple(write.arguments.get("tags", ()))):
-            return False
-        return not self._finished_before(invalidation, write) and not self._long_before(invalidation, write)
+        tags = tuple(write.arguments.get("tags", ()))
+        return (
+            concerns(invalidation, write.key, tags) and write.call_s <= self.conditions.settled_s[invalidation.number]
+        )
 
     def _last(self, read: OperationRecord, writes: Sequence[OperationRecord]) -> OperationRecord | None:
         """Return the last of these writes that a read is guaranteed to observe."""

@@ -1,31 +1,31 @@
-"""What was invalidated, as the judges see it: which operations and which epochs end which versions.
+"""The invalidations of a run: which operations and which epochs cover which versions.
 
-What: ``Invalidations`` comes from the history (who invalidated what, who wrote which tags) and from what nodes took
-into their catalogues. ``concerns`` tells whether an invalidation is about a key with some tags; ``ends`` whether any
-epoch that any node ever knew ends a version, or one that outlived the crashes; ``seen_s`` when such an epoch was first
-known anywhere.
-
-Invariant: the tags of a version are those that its writer gave, and patterns are matched here by rules of their own, so
-a node that loses a tag or matches otherwise is not believed.
+A version's tags are those that its writer gave, and patterns are matched by separate code here, so a node that loses a
+tag or matches differently is caught.
 """
+
+from math import inf
 
 import attrs
 
 from dynacache.wire.epoch_names import ALL_TAGS, EPOCH_PREFIX, FLUSH, PATTERN, TAG, parse_epoch_name
 
+from ..faults.schedule import Fault
 from ..options import write_quorum
 from ..recording.evidence import Evidence
-from ..recording.history import OperationKind, OperationRecord
+from ..recording.history import OperationKind, OperationRecord, Outcome
 
 __all__ = [
     "INVALIDATORS",
     "Invalidations",
     "all_down_since",
     "applies",
+    "clock_doubt_s",
     "concerns",
     "lost_while_spreading",
     "matches",
     "namespace_of",
+    "settled_at_s",
 ]
 
 INVALIDATORS = frozenset({OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH})
@@ -33,6 +33,13 @@ INVALIDATORS = frozenset({OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE
 
 _SPREAD_S = 15.0
 """Within this a change of the catalogue has reached every node that somebody reaches."""
+_RECONNECT_S = 10.0
+"""A member may stay unreachable for this long after a fault has ended."""
+_SKEW_S = 1.0
+"""Twice the allowed skew."""
+_CLOCK_FAULTS = frozenset({"clock_offset", "clock_drift", "clock_wrong"})
+_RESTARTS = frozenset({"crash", "stop", "join", "wipe", "blackout", "leave", "remove"})
+"""Faults after which a process has not measured the clocks of unreachable members."""
 _LOSSES = frozenset({"crashed", "stopped", "halted"})
 """What ends a process, and with it all that it knows."""
 _KINDS = {TAG: OperationKind.INVALIDATE_TAG, PATTERN: OperationKind.INVALIDATE_PATTERN, FLUSH: OperationKind.FLUSH}
@@ -52,6 +59,8 @@ class Invalidations:
     """Those that may have had an effect, in order of their call."""
     tags: dict[bytes, tuple[bytes, ...]]
     """By the value that was written."""
+    settled_s: dict[int, float]
+    """By operation number, as ``settled_at_s`` returns it."""
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Invalidations":
@@ -74,7 +83,7 @@ class Invalidations:
             for record in evidence.history
             if record.arguments.get("tags") and "value" in record.arguments
         }
-        return cls(epochs, kept, seen_s, operations, tags)
+        return cls(epochs, kept, seen_s, operations, tags, settled_at_s(evidence))
 
     def tags_of(self, value: bytes | None) -> tuple[bytes, ...]:
         """Return the tags that a value was written with."""
@@ -99,14 +108,54 @@ class Invalidations:
             for seen_s, stamp in seen
         )
 
-    def known_between(self, key: bytes, tags: tuple[bytes, ...], begin_s: float, end_s: float) -> bool:
-        """Return whether an epoch that is about a key or some tags became known anywhere between two moments."""
+    def may_cover(self, write: OperationRecord, tags: tuple[bytes, ...]) -> bool:
+        """Return whether a client asked for an invalidation that may cover a write with these tags."""
         return any(
-            begin_s <= at_s <= end_s
-            for name, seen in self.seen_s.items()
-            if applies(name, key, tags)
-            for at_s, _ in seen
+            each.outcome is not Outcome.FAILED
+            and concerns(each, write.key, tags)
+            and write.call_s <= self.settled_s[each.number]
+            for each in self.operations
         )
+
+
+def settled_at_s(evidence: Evidence) -> dict[int, float]:
+    """Return, by the number of each invalidation, the time after which it must spare a write that begins."""
+    return {
+        each.number: (each.return_s or inf) + clock_doubt_s(evidence, each)
+        if each.outcome is Outcome.OK and "uncertain" not in each.metadata
+        else inf
+        for each in evidence.history
+        if each.kind in INVALIDATORS
+    }
+
+
+def clock_doubt_s(evidence: Evidence, invalidation: OperationRecord) -> float:
+    """Return how wrong the node that dated an invalidation may have been about an unreachable member's clock.
+
+    That takes two faults. One makes the member unreachable. The other moves a clock after it was last measured, or
+    restarts the measuring node.
+    """
+    at_s = (invalidation.return_s or evidence.end_s) - evidence.start_s
+    begun = [fault for fault in evidence.faults if fault.at_s <= at_s]
+    clocks = [fault for fault in begun if fault.kind in _CLOCK_FAULTS]
+    if any(fault.kind == "clock_wrong" for fault in clocks):
+        return inf
+    others = [fault for fault in begun if fault.kind not in _CLOCK_FAULTS]
+    active = [fault for fault in others if fault.kind in _RESTARTS or _end_s(fault) + _RECONNECT_S >= at_s]
+    if not active:
+        return 0.0
+    options = evidence.options
+    measured_s = min(fault.at_s for fault in active) - options.nodes - 1  # a node measures one peer per second
+    has_moved = any(fault.at_s >= measured_s or measured_s <= _end_s(fault) <= at_s for fault in clocks)
+    is_unmeasured = measured_s < -options.nodes or (len(active) > 1 and any(each.kind in _RESTARTS for each in active))
+    if has_moved or (is_unmeasured and (clocks or options.clock_offset_ms)):
+        return _SKEW_S
+    drifts_ppm = [abs(float(fault.arguments.get("parts_per_million", 0))) for fault in clocks]
+    return 2e-6 * max([options.clock_drift_ppm, *drifts_ppm]) * (at_s - measured_s)
+
+
+def _end_s(fault: Fault) -> float:
+    return fault.at_s + sum(float(value) for name, value in fault.arguments.items() if name.endswith("_s"))
 
 
 def concerns(invalidation: OperationRecord, key: bytes, tags: tuple[bytes, ...]) -> bool:

@@ -6,7 +6,8 @@ An invalidation counts only if a client asked for it, so one that a node widens 
 from collections.abc import Collection
 
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import TOMBSTONE
+from dynacache.versioning.fates import oldest_of
+from dynacache.versioning.kernel import FILL, TOMBSTONE
 
 from ..recording.history import OperationRecord, Outcome
 from ..recording.ledger import Mint
@@ -48,13 +49,13 @@ def may_have_expired(case: Case, mint: Mint, read: OperationRecord) -> bool:
 def may_be_invalidated(case: Case, mint: Mint, read: OperationRecord) -> bool:
     """Return whether a client invalidated a version's key or one of its tags between its write and a read."""
     tags = case.invalidations.tags_of(value_of(mint.version))
-    # A fill and a touch are dated before they are stored.
-    written_s = mint.event.at_s - (mint.event.hybrid_ms - (mint.version.time >> 16)) / 1000
+    # A fill and a touch are dated before they are stored, perhaps by another node's clock.
+    backdated_s = (mint.event.hybrid_ms - (oldest_of(mint.version) >> 16)) / 1000
+    written_s = mint.event.at_s - (backdated_s + _SLACK_S if backdated_s > 0 or mint.version.flags & FILL else 0.0)
     for each in case.invalidations.operations:
         if each.outcome is Outcome.FAILED or each.call_sequence > (read.return_sequence or 0):
             continue
-        is_settled = each.outcome is Outcome.OK and "uncertain" not in each.metadata and not _has_wrong_clock(case)
-        if concerns(each, read.key, tags) and not (is_settled and (each.return_s or 0.0) + _SLACK_S < written_s):
+        if concerns(each, read.key, tags) and written_s <= case.invalidations.settled_s[each.number]:
             return True
     return False
 

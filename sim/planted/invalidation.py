@@ -1,10 +1,4 @@
-"""Planted bugs in invalidation: epochs, their way through the cluster, tags, and fills that come too late.
-
-What: each lets a rule of ``storage.epochs``, ``storage.invalidation``, ``coordinator.invalidate``,
-``coordinator.update.fills`` or ``node.catalogue_sync`` go unkept.
-
-Invariant: as in ``bug``.
-"""
+"""Planted bugs in invalidation: dating, replicating and retiring epochs, tags, and late cache fills."""
 
 from collections.abc import Callable
 from typing import Any
@@ -14,8 +8,12 @@ import attrs
 from dynacache.coordinator.invalidate import Invalidator
 from dynacache.coordinator.update import operations
 from dynacache.coordinator.update.fills import parse_fill
+from dynacache.node import epoch_retirement
 from dynacache.node.catalogue_change import Levels
 from dynacache.node.catalogue_sync import CatalogueSync
+from dynacache.node.clock_watch import ClockWatch
+from dynacache.node.epoch_retirement import Retirement
+from dynacache.node.epochs import EpochKeeper
 from dynacache.storage.engine import Engine
 from dynacache.storage.epochs import Epochs, _Space
 from dynacache.storage.invalidation import Invalidation
@@ -23,6 +21,7 @@ from dynacache.versioning import kernel
 from dynacache.versioning.attachments import join_tags, tags_of
 from dynacache.versioning.context import reaches
 from dynacache.versioning.packed import TAGGED
+from dynacache.wire.epoch_names import epoch_name
 
 from ..faults.draw import node_names
 from ..recording.history import OperationKind
@@ -64,7 +63,7 @@ def _minimum(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _soon_over(original: Callable[..., bool]) -> Callable[..., bool]:
-    return lambda self, stamp: self.shared.now_ms - (stamp >> 16) > 1_000
+    return lambda self, stamp: self.turn.now_ms - (stamp >> 16) > 1_000
 
 
 def _now(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -95,7 +94,21 @@ def _if_known(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _without_asking(original: Callable[..., None]) -> Callable[..., None]:
-    return lambda self, timeout_ms, finished: finished(None)
+    return lambda self, finished: finished(())
+
+
+def _dated_ahead(original: Callable[..., None]) -> Callable[..., None]:
+    def publish(self: Invalidator, request: Any, finished: Any, silent: Any) -> None:
+        ahead = self.turn.clock.max_skew_ms << 16 if silent else 0
+        name = epoch_name(request.kind, request.namespace, request.argument)
+        entries = self.epochs.entries_for(name, self.turn.timestamp() + ahead)
+        self.peers.announce(entries, request.level, request.timeout_ms, silent, lambda error, _: finished(error))
+
+    return publish
+
+
+def _no_offset(original: Callable[..., Any]) -> Callable[..., tuple[float, float]]:
+    return lambda *_: (0.0, 0.0)
 
 
 def _reached(original: Callable[..., Any]) -> Callable[..., Any]:
@@ -238,15 +251,34 @@ def _known_to_one() -> Scenario:
     return script.scenario(14.0)
 
 
-def _just_after() -> Scenario:
-    """Locks are taken just after a flush, while a member is away."""
+def _just_after(kind: OperationKind = OperationKind.SET) -> Scenario:
+    """Keys are written just after a flush, while a member is unreachable."""
     script = Script.of(**_TAGGED)
     away, *others = script.owners()
     script.part(1.0, 6.0, [away])
-    script.at(2.0, OperationKind.FLUSH, key=b"")
+    script.hide(0.5, 6.0, 0, [away])
+    script.disconnect(1.1, away)
+    script.at(4.0, OperationKind.FLUSH, key=b"")
     for number, key in enumerate(script.keys_of((*reversed(others), away), 6)):
-        script.at(2.1 + number / 50, OperationKind.SET_IF_ABSENT, key=key, value=b"lock %d" % number)
+        script.at(4.2 + number / 50, kind, key=key, value=b"after %d" % number)
     return script.scenario(6.0)
+
+
+def _isolated_writer(offset_ms: int, delay_s: float) -> Scenario:
+    """An isolated node with a skewed clock writes shortly before or after the other nodes invalidate."""
+    script = Script.of(**_TAGGED)
+    away, *others = owners = script.owners()
+    script.fault(0.2, "clock_offset", node=away, offset_ms=offset_ms, duration_s=16.0)
+    script.part(5.0, 11.0, [away])
+    script.disconnect(5.1, away)
+    script.hide(5.0, 11.0, 0, [away])
+    script.hide(5.0, 11.0, 1, others)
+    script.get(6.0, key=b"first")
+    (key,) = script.keys_of(owners, 1)
+    script.at(10.0, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
+    script.set(10.0 + delay_s, key=key, level=1, tags=[b"a"], client=1)
+    script.get(15.0, key=key, level=_STRICT)
+    return script.scenario(16.0)
 
 
 def _fast_clock() -> Scenario:
@@ -263,19 +295,53 @@ def _fast_clock() -> Scenario:
     return script.scenario(6.0)
 
 
-def _many_tags() -> Scenario:
-    """More tags are invalidated than are remembered one by one."""
+def _many_tags(*, is_one_away: bool = False) -> Scenario:
+    """More tags are invalidated than a node remembers. Values have the first of them, or an unrelated one."""
     script = Script.of(tag_epochs_limit=2, **_TAGGED)
-    for step, tag in enumerate((b"a", b"b", b"c", b"d")):
-        script.at(0.5 + step / 10, OperationKind.INVALIDATE_TAG, key=b"", tag=tag)
-    return script.scenario(4.0)
+    keys = _tagged_values(script, 0.5, 4)
+    script.set(0.7, key=b"unrelated", level=_ALL, tags=[b"z"])
+    if is_one_away:
+        away = script.owners()[2]
+        script.part(1.0, 14.0, [away])
+        script.hide(0.0, 14.0, 1, [away])
+        script.disconnect(13.0, away)
+    for step, tag in enumerate((b"a", b"c", b"d", b"e")):
+        script.at(3.0 + step / 5, OperationKind.INVALIDATE_TAG, key=b"", tag=tag, client=1)
+    for step, key in enumerate([*keys, b"unrelated"]):
+        script.get(18.0 + step / 20, key=key, level=_STRICT)
+    return script.scenario(19.0)
 
 
 BUGS = (
     Bug(
-        "invalidated tags are never folded", "I10",
-        "a node remembers each tag that was invalidated, however many those are",
-        (Patch(Invalidator, "_fold_tags", lambda _: lambda self: None),), _many_tags,
+        "invalidated tags are never retired", "I2",
+        "a node remembers every invalidated tag, however many there are",
+        (Patch(Retirement, "_begin_round", _nothing),), _many_tags,
+    ),
+    Bug(
+        "too many tags invalidate unrelated values", "I1",
+        "the oldest tags are folded into an epoch that covers every tagged value",
+        (Patch(epoch_retirement, "_has_room", _never),), _many_tags,
+    ),
+    Bug(
+        "a node that missed retired tags keeps its values", "I3",
+        "a node adopts its peers' watermarks without evicting what is below them",
+        (Patch(Invalidation, "distrust", _never),), lambda: _many_tags(is_one_away=True),
+    ),
+    Bug(
+        "an epoch is dated ahead", "I1",
+        "while a member is unreachable, an invalidation covers the next half second of writes",
+        (Patch(Invalidator, "_publish", _dated_ahead),), _just_after,
+    ),
+    Bug(
+        "an unreachable fast clock is ignored", "I3",
+        "an invalidation does not wait until it is later than the clock of a member that does not answer",
+        (Patch(ClockWatch, "offset_bounds_ms", _no_offset),), lambda: _isolated_writer(200, -0.05),
+    ),
+    Bug(
+        "an unreachable slow clock is ignored", "I1",
+        "an invalidation is acknowledged while it is still in the future for a member that does not answer",
+        (Patch(ClockWatch, "offset_bounds_ms", _no_offset),), lambda: _isolated_writer(-200, 0.15),
     ),
     Bug(
         "the sweep forgets partitions", "I3",
@@ -295,7 +361,7 @@ BUGS = (
     Bug(
         "an epoch retires early", "I3",
         "an epoch is forgotten after a second",
-        (Patch(Invalidator, "_is_over", _soon_over),), _one_is_away,
+        (Patch(EpochKeeper, "_is_expired", _soon_over),), _one_is_away,
     ),
     Bug(
         "a fill is dated when it is written", "I3",
@@ -337,8 +403,9 @@ BUGS = (
     ),
     Bug(
         "a lock is given that is over", "I3",
-        "a condition holds for a write that an epoch ahead of the clocks has ended already",
-        (Patch(Invalidation, "has_just_ended", _never),), _just_after,
+        "a condition holds for a write that an epoch from the future has invalidated already",
+        (Patch(Invalidator, "_publish", _dated_ahead), Patch(Invalidation, "has_just_ended", _never)),
+        lambda: _just_after(OperationKind.SET_IF_ABSENT),
     ),
     Bug(
         "an epoch is dated by one clock", "I3",

@@ -69,19 +69,13 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
 
 
 def _queues(node: Node) -> dict[str, tuple[int, int]]:
-    """Return how much waits for subscribers and is remembered as invalidated, each with its limit."""
-    events, epochs, settings = node.observed.key_events, node.engine.epochs, node.config.coordination
+    """Return how much waits for subscribers, each with its limit."""
+    events = node.observed.key_events
     subscriptions = events.subscriptions.values()
     waiting = max((len(each._queue) for each in subscriptions), default=0)
-    prefixes = max((len(epochs.prefixes(name)) for name in epochs.namespaces()), default=0)
     return {
         "subscriptions": (len(subscriptions), SUBSCRIPTIONS_LIMIT),
         "events for a subscriber": (waiting, events.queue_limit_count),
-        "tags remembered as invalidated": (
-            sum(len(epochs.tags(name)) for name in epochs.namespaces()),
-            settings.tag_epochs_limit,
-        ),
-        "prefixes remembered as invalidated": (prefixes, settings.prefix_epochs_limit),
     }
 
 

@@ -52,12 +52,12 @@ def _hints_class(observer: Observer) -> type[HintStore]:
 
         def tell_ended(self, target: str, key: bytes, record: bytes | None, now_ms: int) -> None:
             """Tell what had been invalidated or had expired in a hint before something was merged with it."""
-            if record is None or record[1] != packed.MANY:
+            if record is None:
                 return
             valid = self.uninvalidated(key, record)
             if valid is not record:
                 observer.changed(HINT + target, key, valid, StoreCause.INVALIDATE)
-            left = None if valid is None else packed.clean(valid, now_ms)
+            left = packed.clean(valid, now_ms) if valid is not None and record[1] == packed.MANY else valid
             if left is not valid:
                 observer.changed(HINT + target, key, left, StoreCause.EXPIRE)
 
@@ -81,6 +81,12 @@ def _hints_class(observer: Observer) -> type[HintStore]:
                 if hint.record is not known:
                     self.tell_ended(target, key, known, now_ms)
                     observer.changed(HINT + target, key, hint.record, StoreCause.MERGE)
+
+        def revalidate(self, target: str, key: bytes) -> bool:
+            hint = self.get(target, key)
+            if hint is not None and (valid := self.uninvalidated(key, hint.record)) is not hint.record:
+                observer.changed(HINT + target, key, valid, StoreCause.INVALIDATE)
+            return HintStore.revalidate(self, target, key)
 
         def remove(self, target: str, key: bytes) -> None:
             HintStore.remove(self, target, key)

@@ -21,7 +21,7 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
 from dynacache.storage.records import is_tombstone
-from dynacache.wire.epoch_names import EPOCH_PREFIX
+from dynacache.wire.epoch_names import EPOCH_PREFIX, TAG
 
 from .gauges import inside_of
 
@@ -49,7 +49,7 @@ def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], 
     if len({node.members.table.digest for node in nodes}) > 1:
         return "there are different member tables"
     now_ms = max(node.turn.now_ms for node in nodes)
-    if any(lasting_entries(node, now_ms) != lasting_entries(nodes[0], now_ms) for node in nodes):
+    if any(_shared_entries(node, nodes, now_ms) != _shared_entries(nodes[0], nodes, now_ms) for node in nodes):
         return "the nodes' catalogues differ"
     return differing(nodes, full) if trees else ""
 
@@ -63,6 +63,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
             for target, key, hint in node.hints.items()
         ),
         "requests under way": len(node.in_flight.pending),
+        "invalidated tags to retire": max(0, _retirable_tags(node) - node.config.coordination.tag_epochs_limit),
         "partitions to be filled": len(engine.warming),
         "stale partitions": len(engine.stale - BitMap(full)),
         "departing partitions": len(node.exchange.departing),
@@ -92,9 +93,25 @@ def _waits_for_room(key: bytes, record: bytes, admits: bool, refused: Collection
 
 def lasting_entries(node: Node, now_ms: int) -> dict[bytes, tuple[int, bytes]]:
     """Return a node's catalogue without epochs whose time is over: each node forgets those when it comes to it."""
-    least = now_ms - node.invalidator.retention_ms
+    least = now_ms - node.epochs.retention_ms
     entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] != EPOCH_PREFIX or entry[0] >> 16 >= least}
+
+
+def _shared_entries(node: Node, nodes: Sequence[Node], now_ms: int) -> dict[bytes, tuple[int, bytes]]:
+    """Return the entries that all nodes must hold. Each node retires epochs by itself."""
+    return {
+        name: entry
+        for name, entry in lasting_entries(node, now_ms).items()
+        if name[:1] != EPOCH_PREFIX
+        or entry[0] > max(max(each.epoch_log.watermarks.values(), default=0) for each in nodes)
+    }
+
+
+def _retirable_tags(node: Node) -> int:
+    entries, log = node.catalogue.entries, node.epoch_log
+    values = [value for name, (_, value) in entries.items() if name[:2] == EPOCH_PREFIX + bytes((TAG,))]
+    return sum(log.is_numbered(value) and log.may_retire(value) for value in values)
 
 
 def differing(nodes: Iterable[Node], full: Collection[int] = ()) -> str:

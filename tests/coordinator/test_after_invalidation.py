@@ -3,23 +3,33 @@
 from random import Random
 from typing import Any
 
+import msgpack
 import pytest
 
 from dynacache.errors import JustInvalidated
+from dynacache.node import cluster_version
 from dynacache.types import Level, WriteCondition
+from dynacache.wire.epoch_names import FLUSH, TAG, epoch_name
 from dynacache.wire.messages import (
     BATCH,
     BATCHED,
     CALL,
+    COMMAND,
+    DELETE,
     DONE,
     ERROR,
+    FLAG_APPEND,
     FLAG_METADATA,
     FLAG_PREVIOUS,
     GET,
     INCREMENT,
+    INVALIDATE,
+    MISS,
     NUMBER,
+    REPORTED,
     RESULT,
     SET,
+    VALUE,
 )
 from tests.coordinator.test_ended_versions import ENDS, RAW, get, put
 from tests.coordinator.update.test_collection_calls import NUMBERS
@@ -68,25 +78,123 @@ def test_counts_that_begin_in_the_millisecond_of_a_flush_go_on(was_ahead_ms: int
         assert [cluster.ask("n1", [INCREMENT, b"c%d" % number, 1], 0.0007)[2] for _ in range(4)] == [1, 2, 3, 4]
 
 
-@pytest.mark.parametrize("silent", [False, True])
-def test_while_a_member_does_not_answer_nobody_is_told_what_is_over_already(silent: bool) -> None:
-    """It may have written anything that clocks allow, so the invalidation reaches ahead."""
-    cluster = FakeCluster(3, pinned=True)
-    if silent:
-        cluster.paused.add("n3")
-    else:
-        cluster.kill("n3")
-    assert cluster.ask("n1", list(ENDS["flush"]))[0] == DONE
-    told: list[list[Any]] = [
+AWAY = {
+    "dead": lambda cluster: cluster.kill("n3"),
+    "paused": lambda cluster: cluster.paused.add("n3"),
+    "stopped": lambda cluster: (cluster.stop("n3", 1.0), cluster.run(1.5), cluster.kill("n3")),
+    "isolated": lambda cluster: [cluster.cut_link("n3", other) for other in ("n1", "n2")],
+}
+INVALIDATIONS = {**ENDS, "drop": [COMMAND, "namespace_drop", {"name": ""}]}
+
+
+def acknowledged(cluster: FakeCluster, name: str, kind: str) -> None:
+    """Invalidate, and return in the millisecond of the reply."""
+    rid = cluster.next_rid
+    cluster.ask(name, list(INVALIDATIONS[kind]), 0.0)
+    while rid not in cluster.replies:
+        cluster.run(0.0005)
+    assert cluster.replies[rid][0][0] in (DONE, REPORTED)
+
+
+@pytest.mark.parametrize("away", AWAY)
+@pytest.mark.parametrize("kind", ["tag", "pattern", "flush", "drop"])
+def test_writes_after_an_invalidation_are_stored_while_a_member_is_away(kind: str, away: str) -> None:
+    cluster = FakeCluster(3)
+    cluster.wall_offset_ms = {"n1": 200, "n3": 100}
+    cluster.run(3.0)
+    AWAY[away](cluster)
+    for author, writer in (("n1", "n1"), ("n1", "n2"), ("n2", "n1")):
+        assert put(cluster, writer, b"before", b"t", level=Level.QUORUM)[0] == DONE
+        acknowledged(cluster, author, kind)
+        assert put(cluster, writer, b"after", b"t", level=Level.QUORUM)[0] == DONE
+        assert get(cluster, author) == b"after"
+        acknowledged(cluster, author, kind)
+        assert get(cluster, writer) is None
+
+
+@pytest.mark.parametrize("offset_ms", [-480, -20, 0, 20, 480])
+@pytest.mark.parametrize("kind", ["tag", "pattern", "flush", "drop"])
+def test_the_writes_of_an_isolated_node_fall_on_the_right_side_whatever_its_clock(kind: str, offset_ms: int) -> None:
+    cluster = FakeCluster(3)
+    cluster.wall_offset_ms["n3"] = offset_ms
+    cluster.run(3.0)
+    AWAY["isolated"](cluster)
+    cluster.run(1.0)
+
+    def write(key: bytes) -> None:
+        assert cluster.ask("n3", [SET, key, RAW, b"v", Level.ONE, 0, 0, 0, 0, None, None, [b"t"]], 0.0)[0] == DONE
+
+    write(b"k-before")
+    acknowledged(cluster, "n1", kind)
+    write(b"k-after")
+    cluster.heal()
+    cluster.run(15.0)
+    for name in cluster.nodes:
+        assert [cluster.ask(name, [GET, key, Level.ALL])[0] for key in (b"k-before", b"k-after")] == [MISS, VALUE]
+
+
+def test_with_synchronised_clocks_a_dead_member_costs_milliseconds() -> None:
+    cluster = FakeCluster(3)
+    cluster.kill("n3")
+    began_s = cluster.now_s
+    acknowledged(cluster, "n1", "tag")
+    assert cluster.now_s - began_s < 0.02  # virtual time
+
+
+def test_writes_below_an_epoch_that_an_older_release_dated_ahead_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster_version, "PROTOCOL_VERSION_MAX", 1)
+    cluster = FakeCluster(3)
+    for node in cluster.nodes.values():
+        node.catalogue.merge(epoch_name(FLUSH, b""), node.turn.now_ms + 500 << 16, b"")
+    writes: list[list[Any]] = [
+        [SET, b"plain", RAW, b""],
+        [SET, b"tagged", RAW, b"", 0, 0, 0, 0, 0, None, None, [b"t"]],
         [SET, b"k", RAW, b"", 0, 0, 0, 0, int(WriteCondition.IF_ABSENT)],
         [SET, b"k", RAW, b"", 0, 0, 0, FLAG_PREVIOUS],
         [INCREMENT, b"c", 1],
         [CALL, b"s", NUMBERS["set.add"], [[b"a"]]],
         [BATCH, [[INCREMENT, b"d", 1]]],
     ]
-    for message in told:
+    for message in writes:
         assert cluster.ask("n1", list(message), 0.01)[::2] == [ERROR, JustInvalidated.code]
-    assert put(cluster, "n1", b"v", level=Level.QUORUM)[0] == DONE, "a plain write is a miss"
-    assert get(cluster, "n1") is None
+    assert cluster.ask("n1", [DELETE, b"k"], 0.01)[0] == DONE
     cluster.run(0.6)
-    assert {cluster.ask("n1", list(message), 0.1)[0] for message in told} <= {DONE, NUMBER, RESULT, BATCHED}
+    assert {cluster.ask("n1", list(message), 0.1)[0] for message in writes} <= {DONE, NUMBER, RESULT, BATCHED}
+
+
+@pytest.mark.parametrize("kind", ["tag", "pattern", "flush"])
+@pytest.mark.parametrize("lead_ms", range(6))
+def test_an_append_that_races_an_invalidation_does_not_keep_the_old_text(kind: str, lead_ms: int) -> None:
+    cluster = FakeCluster(3, pinned=True)
+    cluster.wall_offset_ms["n2"] = 100
+    assert put(cluster, "n1", b"old", b"t")[0] == DONE
+    cluster.run(1.0)
+    cluster.ask("n2", [SET, b"k", RAW, b"+new", 0, 0, 0, FLAG_APPEND], 0.0)
+    cluster.run(lead_ms / 2000)
+    acknowledged(cluster, "n1", kind)
+    cluster.run(0.1)
+    assert get(cluster, "n3") in (None, b"+new")
+
+
+def test_an_append_at_a_node_that_has_not_heard_of_an_invalidation_is_invalidated_too() -> None:
+    cluster = FakeCluster(3, pinned=True)
+    assert put(cluster, "n1", b"old", b"t")[0] == DONE
+    AWAY["isolated"](cluster)
+    assert cluster.ask("n3", [INVALIDATE, TAG, b"", b"t", Level.ONE])[0] == DONE
+    assert cluster.ask("n1", [SET, b"k", RAW, b"+new", 0, 0, 0, FLAG_APPEND])[2] == len(b"old+new")
+    cluster.heal()
+    cluster.run(5.0)
+    assert [get(cluster, name) for name in cluster.nodes] == [None] * 3
+
+
+def test_a_counter_that_gains_a_tag_is_not_invalidated_by_an_earlier_invalidation_of_it() -> None:
+    cluster = FakeCluster(3, pinned=True)
+    AWAY["isolated"](cluster)
+    assert cluster.ask("n3", [INCREMENT, b"k", 5, Level.ONE])[2] == 5
+    acknowledged(cluster, "n1", "tag")
+    assert cluster.ask("n1", [SET, b"k", 0, msgpack.packb(100), 0, 0, 0, 0, 0, None, None, [b"t"]])[0] == DONE
+    cluster.heal()
+    cluster.run(15.0)
+    assert [cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] for _ in range(2)] == [106, 107]
+    acknowledged(cluster, "n1", "tag")
+    assert cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] == 1

@@ -7,7 +7,7 @@ import pytest
 from dynacache.config import Config, CoordinationConfig, StorageSettings
 from dynacache.errors import InvalidRequest, Overloaded, UncertainError, error_from_code
 from dynacache.types import Level, MissReason
-from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG, epoch_name
+from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
 from dynacache.wire.messages import (
     DELETE,
     DONE,
@@ -61,16 +61,15 @@ def test_each_kind_ends_what_it_concerns_and_nothing_else() -> None:
         assert found(cluster, "n1", b"user:1"), "what was written later is not swept"
 
 
-def test_within_the_window_a_write_is_a_miss_unless_told_otherwise() -> None:
-    for strict, window in ((True, True), (True, False), (False, True)):
-        cluster = FakeCluster(3)
-        put(cluster, "n1", b"k", b"t")
-        if window:
-            cluster.kill("n3")
-        assert cluster.ask("n1", [INVALIDATE, TAG, b"", b"t", Level.QUORUM, 0, strict])[0] == DONE
-        assert not found(cluster, "n1", b"k")
-        put(cluster, "n1", b"k", b"t", level=Level.QUORUM)
-        assert found(cluster, "n1", b"k") is not (strict and window)
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_write_after_an_invalidation_is_stored_while_a_member_is_dead(strict: bool) -> None:
+    cluster = FakeCluster(3)
+    put(cluster, "n1", b"k", b"t")
+    cluster.kill("n3")
+    assert cluster.ask("n1", [INVALIDATE, TAG, b"", b"t", Level.QUORUM, 0, strict], 0.02)[0] == DONE
+    assert cluster.ask("n1", [GET, b"k", Level.QUORUM], 0.01)[0] == MISS
+    put(cluster, "n1", b"k", b"t", level=Level.QUORUM)
+    assert found(cluster, "n1", b"k")
 
 
 def test_a_quorum_read_after_a_quorum_invalidation_is_clean_whoever_is_asked() -> None:
@@ -244,36 +243,6 @@ def small(**settings: int) -> Config:
     )
 
 
-def test_too_many_tags_are_folded_and_end_too_much_never_too_little() -> None:
-    cluster = FakeCluster(3, small(tag_epochs_limit=8))
-    put(cluster, "n1", b"old", b"whatever")
-    put(cluster, "n1", b"untagged")
-    cluster.run(1.0)
-    for number in range(12):
-        assert invalidate(cluster, f"n{1 + number % 3}", TAG, b"t%d" % number)[:1] == [DONE]
-        cluster.run(0.01)
-    cluster.run(10.0)
-    digests = {node.shared.catalogue.digest for node in cluster.nodes.values()}
-    assert len(digests) == 1
-    for name, node in cluster.nodes.items():
-        assert node.engine.epochs.tag_count <= 8
-        assert node.engine.epochs.get(ALL_TAGS, b"") > 0
-        assert not found(cluster, name, b"old")
-        assert found(cluster, name, b"untagged")
-
-
-def test_who_acknowledges_a_tag_that_was_folded_at_once_knows_the_fold() -> None:
-    cluster = FakeCluster(3, config=small(tag_epochs_limit=2))
-    put(cluster, "n1", b"k", b"now")
-    for tag in (b"x", b"y"):
-        assert cluster.ask("n1", [INVALIDATE, TAG, b"", tag, Level.ALL], 0.01)[0] == DONE
-    message = [INVALIDATE, TAG, b"", b"now", Level.ALL, 900, False]  # dated before the others, so it is the oldest
-    reply = cluster.ask("n1", message, 0.01)
-    assert reply[:1] == [DONE]
-    assert all(node.engine.epochs.get(ALL_TAGS, b"") for node in cluster.nodes.values())
-    assert not any(found(cluster, name, b"k", Level.ONE) for name in cluster.nodes)
-
-
 def test_one_pattern_too_many_is_refused_and_one_known_is_not() -> None:
     cluster = FakeCluster(3, small(pattern_epochs_limit=2))
     for glob in (b"a*a", b"b*b", b"a*a"):
@@ -281,12 +250,8 @@ def test_one_pattern_too_many_is_refused_and_one_known_is_not() -> None:
     refused = invalidate(cluster, "n2", PATTERN, b"c*c")
     assert refused[2] == Overloaded.code
     assert "128" not in refused[3]
-    node = cluster.nodes["n3"]
-    for number in range(20):
-        node.shared.clock.last += 1
-        node.shared.catalogue.merge(epoch_name(PATTERN, b"", b"x%d" % number), node.shared.clock.last, b"")
-    assert len(node.engine.epochs.patterns(b"")) <= 8
-    assert node.engine.epochs.get(FLUSH, b"") > 0
+    cluster.run(9.0)
+    assert invalidate(cluster, "n2", PATTERN, b"c*c")[:1] == [DONE], "older patterns have been retired"
 
 
 def test_many_at_once_take_no_more_than_there_is_room_for() -> None:
@@ -296,19 +261,6 @@ def test_many_at_once_take_no_more_than_there_is_room_for() -> None:
     assert [reply[0] for reply in replies].count(DONE) == 4
     assert {reply[2] for reply in replies if reply[0] != DONE} == {Overloaded.code}
     assert cluster.nodes["n1"].engine.epochs.get(FLUSH, b"") == 0
-
-
-def test_prefixes_are_invalidated_one_by_one_until_the_oldest_become_a_flush() -> None:
-    cluster = FakeCluster(3, small(pattern_epochs_limit=2, prefix_epochs_limit=20))
-    for number in range(20):
-        assert invalidate(cluster, "n1", PATTERN, b"user:%d:*" % number)[:1] == [DONE]
-    node = cluster.nodes["n2"]
-    stamps = sorted(node.engine.epochs.prefixes(b"").values())
-    assert (len(stamps), node.engine.epochs.get(FLUSH, b"")) == (20, 0)
-    assert invalidate(cluster, "n1", PATTERN, b"user:20:*")[:1] == [DONE]
-    for each in cluster.nodes.values():
-        assert each.engine.epochs.get(FLUSH, b"") == stamps[5]
-        assert sorted(each.engine.epochs.prefixes(b"").values())[:-1] == stamps[6:]
 
 
 def test_a_flush_takes_the_place_of_what_it_includes() -> None:

@@ -165,7 +165,7 @@ def test_levels() -> None:
     assert change(cluster, "n1", b"Nb", level=Level.QUORUM, wait_s=0.1) == [None]
     heard = change(cluster, "n1", b"Nc", level=Level.ALL, wait_s=1.5)
     assert [type(each) for each in heard] == [TimedOut]
-    assert "level all: 2 nodes hold the change, and not yet n3" in str(heard[0])
+    assert "level all: 2 nodes have the change, but not yet n3" in str(heard[0])
     cluster.cut_link("n1", "n2")
     heard = change(cluster, "n1", b"Nd", level=Level.QUORUM, wait_s=1.5)
     assert [type(each) for each in heard] == [TimedOut]

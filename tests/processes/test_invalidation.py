@@ -1,6 +1,6 @@
 """Invalidation through the clients of a real cluster of three."""
 
-import time
+import signal
 
 import pytest
 
@@ -9,7 +9,6 @@ from dynacache.types import MissReason
 from tests.processes.nodes import HOST, Nodes, free_ports
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
-WINDOW_S = 0.6
 
 
 def test_what_is_invalidated_at_one_node_is_gone_at_all(nodes: Nodes) -> None:
@@ -28,7 +27,6 @@ def test_what_is_invalidated_at_one_node_is_gone_at_all(nodes: Nodes) -> None:
     assert third.get("blue", level="quorum") == 2
     assert third.fetch("red", level="quorum").miss_reason in (MissReason.INVALIDATED, MissReason.NEVER_WRITTEN)
     assert not third.set("loaded", "stale", tags=["warm"], fill=missed.fill), "the fill was begun before"
-    time.sleep(WINDOW_S)
     again = cache.fetch("loaded")
     assert cache.set("loaded", "fresh", tags=["warm"], fill=again.fill)
     assert other.get("loaded", level="quorum") == "fresh"
@@ -38,7 +36,6 @@ def test_what_is_invalidated_at_one_node_is_gone_at_all(nodes: Nodes) -> None:
     assert pipeline.results[0] is True
     assert [other.get(key, level="quorum") for key in ("blue", "plain", "loaded")] == [None, None, "fresh"]
     web = cache.namespace("web")
-    time.sleep(WINDOW_S)
     web.set("k", 1, level="all")
     assert third.namespace("web").flush(level="all")
     assert web.get("k", level="quorum") is None
@@ -56,3 +53,16 @@ def test_what_is_invalidated_at_one_node_is_gone_at_all(nodes: Nodes) -> None:
     assert not cache.compare_and_set("loaded", version, "derived")
     for each in clients:
         each.close()
+
+
+def test_a_write_after_an_invalidation_is_stored_while_a_node_is_paused_or_dead(nodes: Nodes) -> None:
+    ports = free_ports(3)
+    away = nodes.found(ports)[2]
+    with dynacache.Client([f"{HOST}:{port}" for port in ports], timeout=20) as cache:
+        for fault in (lambda: away.popen.send_signal(signal.SIGSTOP), away.kill):
+            fault()
+            for invalidate in (lambda: cache.invalidate_tag("t"), lambda: cache.invalidate_pattern("p:*"), cache.flush):
+                cache.set("p:before", 1, tags=["t"], level="strict_quorum")
+                assert invalidate()
+                cache.set("p:after", 2, tags=["t"], level="strict_quorum")
+                assert [cache.get(key, level="strict_quorum") for key in ("p:before", "p:after")] == [None, 2]

@@ -1,17 +1,11 @@
-"""What every node of the cluster knows: settings of namespaces, epochs of invalidations. One small replicated map.
+"""The catalogue: a small map that every node holds in full, with namespace settings and invalidation epochs.
 
-What: ``Catalogue`` maps a name to (stamp, value), stamp a hybrid timestamp. A larger (stamp, value) replaces a smaller
-one. Each change gets the next sequence number of this process, and ``after`` gives what changed since one, so that a
-peer pulls only what it lacks. The first byte of a name says what it is: ``N`` settings of the namespace that follows,
-``E`` an epoch (``storage.epochs``).
+It maps a name to a hybrid timestamp and a value, and the larger pair wins, so merges may happen in any order. The first
+byte of a name gives its kind: ``N`` for settings, ``E`` for an epoch. Each change gets the next sequence number of this
+process, so a peer can pull only what it lacks. ``digest`` is an XOR over the entries and tells whether two maps differ.
 
-Invariant: merging commutes, associates and is idempotent, so nodes that have seen the same changes hold the same map,
-in whatever order they came. ``digest`` is the same on two nodes exactly when their maps are (64 bits, an XOR over the
-entries, kept as entries come and go). Every entry of the map has one place in the journal, later ones later.
-
-Why a map of its own and not keys in the store: it must be whole on every node, also those that own nothing, it must
-never be evicted, and reads ask it for every key. It is small: ``ENTRIES_LIMIT`` names, of which this node adds none
-beyond; what peers hold is taken up to twice that, so that nodes that reached the limit apart can still agree.
+These entries are not keys in the store because every node needs all of them, and they must never be evicted. A node
+adds at most ``ENTRIES_LIMIT`` names. It accepts twice as many from peers, so that the sides of a partition can merge.
 """
 
 from bisect import bisect_right
@@ -26,7 +20,7 @@ from dynacache.errors import InvalidRequest, Overloaded
 __all__ = ["ENTRIES_LIMIT", "NAME_LIMIT_BYTES", "VALUE_LIMIT_BYTES", "Catalogue", "Entry", "check_entry"]
 
 ENTRIES_LIMIT: Final = 300_000
-"""Names; one more is refused."""
+"""The most names that this node adds."""
 NAME_LIMIT_BYTES: Final = 2_048
 VALUE_LIMIT_BYTES: Final = 4_096
 
@@ -34,12 +28,12 @@ Entry = tuple[bytes, int, bytes]
 """Name, stamp (a hybrid timestamp), value."""
 
 _HOLES_SHARE = 2
-"""The journal is written anew when it is longer than this many times what it holds."""
+"""The journal is compacted when it is this many times longer than the map."""
 _STAMP_LIMIT = 1 << 64
 
 
 def check_entry(name: object, stamp: object, value: object) -> None:
-    """Raise ``InvalidRequest`` for what no catalogue may hold."""
+    """Raise ``InvalidRequest`` for a malformed or oversized entry."""
     if type(name) is not bytes or not 0 < len(name) <= NAME_LIMIT_BYTES:
         raise InvalidRequest(f"catalogue name: got {name!r:.80}, expected 1 to {NAME_LIMIT_BYTES} bytes")
     if type(stamp) is not int or not 0 < stamp < _STAMP_LIMIT:
@@ -52,13 +46,12 @@ def check_entry(name: object, stamp: object, value: object) -> None:
 class Catalogue:
     """The map and its journal.
 
-    ``listeners`` are called with each entry that was taken, whoever made it. ``accepts`` are asked before: an entry
-    that one of them answers False to is left out for good (its time is over, something else covers it).
+    An entry is merged only if all of ``accepts`` return True for it. ``listeners`` are then called with it.
     """
 
     entries: dict[bytes, tuple[int, bytes]] = attrs.field(factory=dict)
     sequence: int = 0
-    """Number of the newest change; 0 while there was none."""
+    """The number of the newest change, or 0."""
     digest: int = 0
     listeners: list[Callable[[bytes, int, bytes], None]] = attrs.field(factory=list)
     dropped: list[Callable[[bytes], None]] = attrs.field(factory=list)
@@ -68,16 +61,16 @@ class Catalogue:
     _journal: list[tuple[int, bytes]] = attrs.field(factory=list)
 
     def get(self, name: bytes) -> tuple[int, bytes] | None:
-        """Return (stamp, value), None for a name that nobody has set."""
+        """Return (stamp, value), or None."""
         return self.entries.get(name)
 
     def require_room(self, count: int) -> None:
-        """Raise ``Overloaded`` when ``count`` names more would pass the limit."""
+        """Raise ``Overloaded`` if ``count`` more names would exceed the limit."""
         if len(self.entries) + count > ENTRIES_LIMIT:
             raise Overloaded(f"the catalogue holds {len(self.entries)} names, and its limit is {ENTRIES_LIMIT}")
 
     def merge(self, name: bytes, stamp: int, value: bytes) -> bool:
-        """Take an entry if it is larger than what is held; True if it was taken. Raises ``Overloaded``."""
+        """Store an entry if it wins, and return whether it did. Raises ``Overloaded``."""
         known = self.entries.get(name)
         if known is not None and known >= (stamp, value):
             return False
@@ -100,7 +93,7 @@ class Catalogue:
         return True
 
     def drop(self, name: bytes) -> None:
-        """Forget a name here. Nothing is told to anybody: each node finds by itself when a name's time is over."""
+        """Remove a name from this node only. Each node decides by itself when an entry is no longer needed."""
         known = self.entries.pop(name, None)
         if known is not None:
             self.digest ^= _digest(name, *known)
@@ -109,8 +102,7 @@ class Catalogue:
                 listener(name)
 
     def after(self, sequence: int, limit_bytes: int) -> tuple[int, list[Entry]]:
-        """Return entries that changed after ``sequence``, in the order of their last change, and up to which number
-        that is all: the newest, or earlier when ``limit_bytes`` are full. At least one is returned if there is any."""
+        """Return the position reached and about ``limit_bytes`` of the entries that changed after ``sequence``."""
         found: list[Entry] = []
         size_bytes = 0
         journal, changed_at, entries = self._journal, self._changed_at, self.entries

@@ -1,12 +1,7 @@
-"""Epochs that another one includes, forgotten a slice at a time.
+"""A queue of epochs that a wider one includes, so that they can be dropped in slices.
 
-What: ``IncludedEpochs`` takes what a flush, or an epoch of all tags, has made superfluous, and names some of it in each
-call.
-
-Invariant: an epoch that has risen above the including one meanwhile is left out. One that still waits here changes no
-answer: whatever it ends, the other has ended.
-
-Why slices: a flush may include 50,000 tags. To drop them took a quarter of a second, in the turn that answers it.
+A flush may include 50,000 tags, and dropping them at once would stall the node for a quarter of a second. An epoch that
+waits here changes no answer. One that has been renewed meanwhile is skipped.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,27 +11,27 @@ import attrs
 __all__ = ["DROPPED_COUNT", "IncludedEpochs"]
 
 DROPPED_COUNT = 400
-"""Epochs dropped in one turn: some two milliseconds."""
+"""Epochs dropped in one turn, in about two milliseconds."""
 
 
 @attrs.define(eq=False)
 class IncludedEpochs:
-    """What waits to be dropped. ``get`` returns an epoch by kind, namespace and argument, 0 for none."""
+    """``get`` returns an epoch by kind, namespace and argument, or 0."""
 
     get: Callable[[int, bytes, bytes], int]
     _waiting: dict[tuple[int, bytes], tuple[int, list[bytes]]] = attrs.field(factory=dict)
-    """By kind and namespace the epoch that includes them, and the arguments."""
+    """By kind and namespace: the including epoch, and the tags or patterns."""
 
     def __bool__(self) -> bool:
         """Whether anything waits."""
         return bool(self._waiting)
 
     def add(self, kind: int, namespace: bytes, epochs: Mapping[bytes, int], until: int) -> None:
-        """Take those of one kind, by argument, that are not younger than the epoch that includes them."""
+        """Queue those of ``epochs`` that are not newer than ``until``."""
         place = kind, namespace
         until = max(until, self._waiting.get(place, (0, []))[0])
         arguments = [argument for argument, epoch in epochs.items() if epoch <= until]
-        if arguments:  # among them those that wait already
+        if arguments:  # these include the ones already queued
             self._waiting[place] = until, arguments
 
     def take(self) -> list[tuple[int, bytes, bytes]]:

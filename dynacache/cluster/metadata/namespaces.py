@@ -1,18 +1,13 @@
-"""The settings of every namespace, as the gate and the store ask for them.
+"""The parsed settings of every namespace, by name and by key prefix, kept in step with the catalogue.
 
-What: ``Namespaces`` follows the catalogue's settings records (``N`` and the name) and keeps them parsed, by name and by
-the prefix that qualified keys carry.
+A namespace without an entry, or with the empty one that a drop leaves, has the defaults. ``default`` is None until the
+default namespace has settings, so that its requests pay for one test only.
 
-Invariant: what is kept is what the catalogue holds. A namespace without a record, or with the empty one that a drop
-leaves, has the defaults. ``default`` is None while nobody has set anything for the default namespace, so that its
-requests pay for one truth test. `of` refuses a malformed qualified key, and looks at the bytes of a prefix only the
-first time that it meets it (up to ``PREFIXES_LIMIT``; then it begins to remember anew).
-A replication factor that is the cluster's own is none of its own. It is chosen with the first setting of a namespace
-and stands: to change it would move everything that the namespace holds, so whoever wants another makes another
-namespace. For a key that carries a factor (``namespaces.names``) the settings returned have that one.
+A namespace's replication factor is fixed by its first settings, because changing it would move all its data. Keys carry
+the factor (``namespaces.names``), and the settings returned for such a key have that factor.
 
-Changes are versioned by the stamp of the record: who changes one may say which stamp he has seen, and is refused if
-another change came before his. Under a partition two changes may both be made; the larger (stamp, value) wins whole.
+An entry's timestamp is its version, which a change may name as a precondition. During a network partition two changes
+may both succeed; the later one then wins as a whole.
 """
 
 from collections.abc import Callable, Mapping
@@ -40,15 +35,14 @@ from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 __all__ = ["NAMESPACES_LIMIT", "PREFIXES_LIMIT", "SETTINGS_KIND", "Namespaces", "namespace_concerned"]
 
 NAMESPACES_LIMIT: Final = 1_000
-"""Namespaces with settings of their own; one more is refused."""
+"""The most namespaces that can have settings."""
 PREFIXES_LIMIT: Final = 4_096
 SETTINGS_KIND: Final = b"N"
 """The first byte of a settings record's name."""
 
 
 def namespace_concerned(entry: bytes) -> str:
-    """Return the namespace that an entry of the catalogue is about, by the entry's name; the default one's for a name
-    of a later release."""
+    """Return the namespace that a catalogue entry concerns, or the default one if the kind of entry is unknown."""
     try:
         name = entry[1:] if entry[:1] == SETTINGS_KIND else parse_epoch_name(entry)[1]
         return check_name(name.decode())
@@ -58,22 +52,21 @@ def namespace_concerned(entry: bytes) -> str:
 
 @attrs.define(eq=False)
 class Namespaces:
-    """Settings by name. ``changed`` are called with the name after its settings are other ones."""
+    """Settings by name. ``changed`` are called with the name of a namespace whose settings have changed."""
 
     catalogue: Catalogue
     cluster_factor: int = 0
-    """Copies of whatever has no factor of its own."""
+    """The cluster's replication factor."""
     default: NamespaceSettings | None = None
     by_name: dict[str, NamespaceSettings] = attrs.field(factory=dict)
-    """Those with settings of their own."""
+    """The namespaces that have settings."""
     changed: list[Callable[[str], None]] = attrs.field(factory=list)
     dropped: set[bytes] = attrs.field(factory=set)
-    """Names of records that say of a namespace that it was dropped."""
+    """Names of the catalogue entries of dropped namespaces."""
     any_keeps_newest: bool = False
     """Whether some namespace is of mode last_write_wins."""
     is_known: bool = True
-    """False while a node that has begun without memory may lack settings that the others have and that say where keys
-    are; it serves no namespace so long."""
+    """False while a restarted node may lack settings that decide where keys live. It then serves no named namespace."""
     any_factor: bool = False
     """Whether some namespace has, or had, a replication factor of its own."""
     _by_prefix: dict[bytes, NamespaceSettings] = attrs.field(factory=dict)
@@ -102,7 +95,7 @@ class Namespaces:
     def require_known(self) -> None:
         """Raise ``NotReady`` while this node may not know where keys of namespaces are, see ``is_known``."""
         if not self.is_known:
-            raise NotReady("this node has begun a moment ago and has not heard of the namespaces' settings yet")
+            raise NotReady("this node has just started and has not received the namespace settings yet")
 
     def _placed(self, start: bytes) -> NamespaceSettings:
         """Return the settings for keys with a prefix, with the factor that they carry or are to carry."""
@@ -117,12 +110,12 @@ class Namespaces:
         return 0 if factor == self.cluster_factor else factor
 
     def placed(self, key: bytes) -> bytes:
-        """Return a qualified key of a client's as nodes know it, with the factor of its namespace; raises as ``of``."""
+        """Return a client's qualified key with its namespace's replication factor added. Raises as ``of``."""
         factor = 0 if key[0] else self.of(key).replication_factor
         return with_factor(key, factor) if factor and not factor_in(key) else key
 
     def is_placed(self, key: bytes) -> bool:
-        """Tell whether a key carries the factor that its namespace has, as far as this node knows; never raises."""
+        """Return whether a key carries its namespace's replication factor."""
         if key[0] or not self.any_factor:
             return True
         return factor_in(key) == self.factor(namespace_of(key))
@@ -137,7 +130,7 @@ class Namespaces:
         return 0 if known is None else known[0]
 
     def keeps_newest(self, key: bytes) -> bool:
-        """Tell whether the store keeps one value alone of this key; never raises."""
+        """Return whether a key's namespace is last-write-wins."""
         if not self.any_keeps_newest:
             return False
         if key[0]:
@@ -155,7 +148,7 @@ class Namespaces:
         held = self.named(name)
         settings = held.changed(options)
         if settings == held and name in self.by_name:
-            return (SETTINGS_KIND + name.encode(), self.version(name), held.to_value())  # said before
+            return (SETTINGS_KIND + name.encode(), self.version(name), held.to_value())  # a repeated request
         self._check_factor(name, held, settings)
         if name == DEFAULT and settings.memory_share:
             raise InvalidRequest(
@@ -186,15 +179,15 @@ class Namespaces:
         """Return the entry that sets a namespace back to the defaults. Raises as ``change``."""
         check_name(name)
         if name not in self.by_name and self.catalogue.get(SETTINGS_KIND + name.encode()) is not None:
-            return (SETTINGS_KIND + name.encode(), self.version(name), b"")  # said before
+            return (SETTINGS_KIND + name.encode(), self.version(name), b"")  # a repeated request
         return (SETTINGS_KIND + name.encode(), self._next(name, seen, stamp), b"")
 
     def for_clients(self) -> dict[str, str]:
-        """Return what clients must know: the compression of each namespace that has one."""
+        """Return the compression of each namespace that has one."""
         return {name: each.compression for name, each in sorted(self.by_name.items()) if each.compression}
 
     def factors_for_clients(self) -> dict[str, int]:
-        """Return what clients must know to ask an owner at once: the factor of each namespace that has one."""
+        """Return the replication factor of each namespace that has its own, which clients need for routing."""
         factors = ((name, self.factor(name)) for name in sorted(self.by_name))
         return {name: factor for name, factor in factors if factor}
 

@@ -12,6 +12,7 @@ actor wrote. It replaces the hash of a digest read by the thing itself, and the 
 at once.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 import attrs
@@ -166,6 +167,14 @@ class ReadBatch(Pending):
             return False
         self._send()
         return True
+
+    def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
+        """Start the reads again that have found a suspect record."""
+        for position, item in enumerate(self.items):
+            operation = self.items[position] = self._operation(item)
+            found = (*operation.records.values(), *operation.incomplete.values())
+            if any(is_suspect(operation.key, record) for record in found):
+                operation.restart()
 
     def _send(self) -> None:
         self._digest = self.cluster.digest

@@ -1,18 +1,8 @@
-"""Cache fills: a value that was loaded after a miss is stored only if nothing has happened to the key since.
+"""Cache fills: a value loaded after a miss is stored only if nothing has happened to its key since.
 
-What: ``may_fill`` decides whether a fill is written, from what this node and a quorum know; ``fill_token`` makes the
-token that goes out with a miss.
-
-Invariant: a fill that was begun before an invalidation, a set or a delete never shows after it. Where this node knows,
-the fill is refused; where it does not (a partition), it is written at the time of its token, and ends wherever the
-invalidation arrives (``storage.epochs``), and yields to every version that its token had not seen
-(``versioning.kernel``). A fill is kept at most ``fill_lifetime_ms``, which is less than deletes are remembered.
-
-What was evicted may be forgotten. A fill is refused as well if it began before the latest version of its partition of
-which that is so: the value that it would hide may have been one of them.
-
-Why a fill may be written though too few replicas answered: it can hide nothing, so the worst is a value that does not
-show.
+A fill is refused if this node or a quorum knows of a later write, delete or invalidation, or may have forgotten one.
+Otherwise it is written with the timestamp of its miss and yields to every version that the miss had not seen. So a fill
+may be written even if too few replicas answered: it can hide nothing, and a late invalidation still covers it.
 """
 
 import attrs

@@ -6,6 +6,7 @@ before it stores the first. A change that is not stored has no effect.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import Any
 
@@ -27,7 +28,7 @@ from dynacache.datatypes.members import Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.reading import View, read
 from dynacache.datatypes.text import joined
-from dynacache.errors import InvalidContext, InvalidRequest, JustInvalidated, WrongType
+from dynacache.errors import InvalidContext, InvalidRequest, WrongType
 from dynacache.events import Message
 from dynacache.types import WriteCondition
 from dynacache.versioning import packed
@@ -158,11 +159,9 @@ class Operations:
         """Compute the change for an update whose condition holds."""
         request = update.request
         change = _OPERATIONS[request.operation](self, update, route)
-        # A plain set may succeed and be a miss at once. Any other reply would mislead, and mislead the next caller too.
-        is_plain = request.operation == SET and not (request.condition or request.flags & (FLAG_PREVIOUS | FLAG_APPEND))
         record = change.replicated
-        if not is_plain and record and self.local.store.has_just_ended(request.key, record, self.turn.clock.last):
-            raise JustInvalidated("what this would write has just been invalidated; try again within a second")
+        if record:
+            self.local.require_valid(request.key, record)
         if request.flags or request.seen is not None:
             # Only the delta of a collection reaches a quorum, so a session has not seen the whole record.
             change.reply = (*change.reply, *self._metadata(update, route, record, is_seen=request.operation != CALL))
@@ -186,7 +185,11 @@ class Operations:
         return self._write(update, route, flags, payload, self._expiry_ms(request.ttl_ms), update.context, time)
 
     def _append(self, update: Update, route: Route) -> Change:
-        """An existing value keeps its TTL and tags."""
+        """An existing value keeps its TTL and tags.
+
+        Its timestamp advances by one tick only, so an invalidation of the old text that this node has not heard of
+        covers the new text too.
+        """
         request, view = update.request, update.view
         given = request.payload_flags & PAYLOAD_FLAGS
         if view is None or not view.found:
@@ -196,7 +199,8 @@ class Operations:
         else:
             length, payload = joined(view.flags & PAYLOAD_FLAGS, view.payload, given, request.payload)
             flags = view.flags & _VALUE_FLAGS & ~packed.FILL
-            change = self._write(update, route, flags, view.attached + payload, view.expire_ms, update.context)
+            payload = view.attached + payload
+            change = self._write(update, route, flags, payload, view.expire_ms, update.context, view.time + 1)
         change.reply = (NUMBER, request.rid, length)
         return change
 
@@ -220,6 +224,7 @@ class Operations:
             update.blind,
             persist=ttl_ms == 0,
             protocol=self.cluster.version,
+            invalidated_until=partial(self.local.store.ended_until, update.request.key),
         )
         return Change(stored, replicated, (NUMBER, update.request.rid, value))
 

@@ -152,6 +152,11 @@ class WriteGroup(Pending):
         if not self._is_over:
             self._end(all_answered=not self.waiting)
 
+    def distrust(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
+        """Give up if a record is suspect, so that it is not sent again."""
+        if any(map(is_suspect, self.payload[::2], self.payload[1::2])):
+            self.overdue()
+
     def _end(self, all_answered: bool) -> None:
         for solo in self._solos.values():
             solo._end(all_answered)

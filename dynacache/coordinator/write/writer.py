@@ -83,6 +83,8 @@ class Writer:
         clock.last = time = clock.last + 1
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
         new, replica = packed.write(old, local.issuer, time, expire_ms, payload_flags, payload, now_ms, None, unknown)
+        if self.cluster.version < 2:
+            local.require_valid(key, replica)
         if not route.is_owner:
             local.put(route, partition, key, new)
         elif old is None:

@@ -22,18 +22,20 @@ from pyroaring import BitMap
 
 from dynacache.cluster.rebalance.change import RingChange
 from dynacache.config.coordination import CoordinationConfig
-from dynacache.coordinator.ports import CataloguePort
+from dynacache.coordinator.invalidate import Invalidation, Invalidator
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError, InvalidRequest, NotReady
 from dynacache.events import ConnectionId, Message
 from dynacache.node.admin.namespaces import Later, NamespaceAdmin
 from dynacache.node.admin.reports import Reports
+from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.closing import Closing
 from dynacache.node.members import Members
 from dynacache.parsing import format_address
 from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.transfer.core import Transfer
 from dynacache.types import NodeId
+from dynacache.wire.epoch_names import FLUSH
 from dynacache.wire.messages import REPORTED
 
 __all__ = ["Commands"]
@@ -67,7 +69,8 @@ class Commands:
     exchange: Exchange
     transfer: Transfer
     namespaces: NamespaceAdmin
-    catalogue_sync: CataloguePort
+    catalogue_sync: CatalogueSync
+    invalidator: Invalidator
     reports: Reports
     _commands: Mapping[str, _Command] = attrs.field(init=False)
 
@@ -116,7 +119,11 @@ class Commands:
                 self.turn.fail(connection, rid, error)
 
         timeout_ms = self.settings.write_timeout_ms
-        self.catalogue_sync.change(later.entries, later.level, timeout_ms, finished)
+        if later.flushed is None:
+            self.catalogue_sync.change(later.entries, later.level, timeout_ms, finished)
+        else:
+            flush = Invalidation(FLUSH, later.flushed, b"", later.level, timeout_ms, entries=later.entries)
+            self.invalidator.start(flush, finished)
 
     def _join(self, node: NodeId) -> dict[str, Any]:
         self._require_own("join", node)

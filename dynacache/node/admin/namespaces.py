@@ -28,7 +28,6 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.memory.census import Tenant
 from dynacache.types import Level
-from dynacache.wire.epoch_names import FLUSH, epoch_name
 
 __all__ = ["Later", "NamespaceAdmin"]
 
@@ -44,6 +43,8 @@ class Later:
     entries: tuple[Entry, ...]
     level: int
     answer: Callable[[], dict[str, Any]]
+    flushed: bytes | None = None
+    """A namespace to flush along with the entries."""
 
 
 @attrs.define(eq=False)
@@ -105,9 +106,7 @@ class NamespaceAdmin:
         """Set a namespace back to the defaults, and flush it."""
         self.namespaces.require_known()
         entry = self.namespaces.drop(name, version, self.turn.timestamp())
-        clock = self.turn.clock
-        flush = (epoch_name(FLUSH, name.encode()), clock.last + (clock.max_skew_ms << 16), b"")
-        return Later((entry, flush), write_level, lambda: self.one(name))
+        return Later((entry,), write_level, lambda: self.one(name), flushed=name.encode())
 
     def tick(self) -> None:
         """Forget what was dropped so long ago that nobody can bring older settings any more."""

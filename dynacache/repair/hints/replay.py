@@ -250,8 +250,8 @@ class HintReplay:
         return False
 
     def _is_spent(self, target: NodeId, key: bytes, hint: Hint, route: Route) -> bool:
-        """End a hint that nobody needs any more: its value has expired, or this owner knows its successor."""
-        if packed.clean(hint.record, self.turn.now_ms) is None:
+        """End a hint that nobody needs any more: it has expired, was invalidated, or is superseded here."""
+        if not self.hints.revalidate(target, key) or packed.clean(hint.record, self.turn.now_ms) is None:
             self.turn.counters.hints_expired += 1
         elif route.complete and self.local.not_superseded(hint.partition, key, hint.record) is None:
             self.turn.counters.hints_superseded += 1

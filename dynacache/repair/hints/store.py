@@ -213,10 +213,19 @@ class HintStore:
         """Return what is left of a record, None for nothing. The writes of a collection, and the cells of a counter,
         live as long as the last of them: merged as it was, one that is over would live on with the next that has begun.
         So would all that ended after one that was to live for ever and has been invalidated."""
-        if record[1] != packed.MANY:
-            return record
         valid = self.uninvalidated(key, record)
-        return None if valid is None else packed.clean(valid, now_ms)
+        return valid if valid is None or record[1] != packed.MANY else packed.clean(valid, now_ms)
+
+    def revalidate(self, target: NodeId, key: bytes) -> bool:
+        """Remove what has been invalidated from a hint. Return whether the hint still exists."""
+        hint = self.get(target, key)
+        valid = None if hint is None else self.uninvalidated(key, hint.record)
+        if hint is None or valid is None:
+            self.remove(target, key)
+            return False
+        self._account(target, len(valid) - len(hint.record))
+        hint.record = valid
+        return True
 
     def keys(self, target: NodeId) -> list[bytes]:
         """Return the keys of a target's hints, oldest first."""

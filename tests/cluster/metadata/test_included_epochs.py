@@ -50,21 +50,9 @@ def test_a_flush_over_many_tags_drops_some_in_each_turn_and_all_nodes_agree_in_t
     assert invalidate(cluster, "n2", TAG, b"t1")
     cluster.run(2.0)
     for node in cluster.nodes.values():
-        assert not node.invalidator.is_forgetting
+        assert not node.epochs.is_busy
         assert node.engine.epochs.tags(b"").keys() == {b"t1"}
         assert node.shared.catalogue.digest == cluster.nodes["n1"].shared.catalogue.digest
-
-
-def test_what_waits_to_be_dropped_makes_nobody_fold_more() -> None:
-    """It counts towards the limit still; folding the oldest quarter again would end what nobody called for."""
-    cluster = FakeCluster(1, copies=1)
-    node = cluster.nodes["n1"]
-    limit = node.shared.settings.prefix_epochs_limit
-    start = node.shared.now_ms - 30_000
-    for number in range(limit + 50):
-        node.shared.catalogue.merge(epoch_name(PATTERN, b"", b"p%d*" % number), start + number << 16, b"")
-    assert node.invalidator.folded == 1
-    assert node.engine.epochs.get(FLUSH, b"") == start + limit // 4 << 16
 
 
 def forgetting() -> FakeCluster:
@@ -80,32 +68,3 @@ def forgetting() -> FakeCluster:
 
 def test_a_flush_makes_room_for_patterns_at_once() -> None:
     assert invalidate(forgetting(), "n1", PATTERN, b"a*b")[0] == DONE
-
-
-def test_what_went_beyond_a_limit_meanwhile_is_folded_afterwards() -> None:
-    cluster = forgetting()
-    node = cluster.nodes["n1"]
-    limit, start = node.shared.settings.prefix_epochs_limit, node.shared.now_ms - 30_000
-    for number in range(2 * limit):
-        node.shared.catalogue.merge(epoch_name(PATTERN, b"other", b"p%d*" % number), start + number << 16, b"")
-    cluster.run(10.0)
-    assert len(node.engine.epochs.prefixes(b"other")) == limit
-
-
-def test_epochs_whose_time_is_over_make_room_however_many_came_meanwhile() -> None:
-    cluster = FakeCluster(1, copies=1)
-    node = cluster.nodes["n1"]
-    node.invalidator.retention_ms = 60_000
-
-    def learn(kind: int, namespace: bytes, form: bytes, count: int) -> None:
-        for number in range(count):
-            node.shared.catalogue.merge(epoch_name(kind, namespace, form % number), node.shared.now_ms << 16, b"")
-
-    learn(PATTERN, b"", b"old%d*", 5 * DROPPED_COUNT)
-    cluster.run(62.0)
-    learn(PATTERN, b"", b"new%d*", node.shared.settings.prefix_epochs_limit - 5 * DROPPED_COUNT)
-    learn(TAG, b"other", b"%d", 3 * DROPPED_COUNT)
-    node.shared.catalogue.merge(epoch_name(FLUSH, b"other"), node.shared.now_ms + 1 << 16, b"")
-    learn(PATTERN, b"", b"meanwhile%d*", 2 * DROPPED_COUNT)
-    cluster.run(15.0)
-    assert node.invalidator.folded == 0

@@ -277,6 +277,7 @@ def test_a_dropped_namespace_is_empty_everywhere_and_others_are_not() -> None:
     cluster = cluster_of()
     for key in (KEY, b"plain", qualify("other", b"k")):
         assert cluster.ask("n1", [SET, key, RAW, b"value", Level.ALL])[0] == DONE
+    cluster.run(1.0)  # a value within twice the clock skew of the flush would leave a tombstone
     assert order(cluster, "n2", "namespace_drop", name="web", write_level=int(Level.ALL))[0] == REPORTED
     assert cluster.ask("n3", [GET, KEY, Level.QUORUM])[0] == MISS
     for key in (b"plain", qualify("other", b"k")):
@@ -290,7 +291,7 @@ def test_a_dropped_namespace_is_empty_everywhere_and_others_are_not() -> None:
 def test_that_a_namespace_was_dropped_is_forgotten_in_time() -> None:
     cluster = cluster_of()
     for node in cluster.nodes.values():
-        node.namespace_admin.retention_ms = node.invalidator.retention_ms = 5_000
+        node.namespace_admin.retention_ms = node.epochs.retention_ms = 5_000
     set_up(cluster, sliding=True)
     assert order(cluster, "n2", "namespace_drop", name="web")[0] == REPORTED
     cluster.run(1.0)

@@ -165,12 +165,12 @@ def _with_a_change_of_a_collection() -> tuple[FakeCluster, str]:
     return cluster, keeper
 
 
-def test_a_change_of_a_collection_that_was_invalidated_ends_at_its_target() -> None:
+def test_a_change_of_a_collection_that_was_invalidated_is_not_delivered() -> None:
     cluster, keeper = _with_a_change_of_a_collection()
     assert cluster.ask(keeper, [INVALIDATE, 116, b"", b"tag"], 1.0)[0] == DONE
     cluster.heal()
     cluster.run(7.0)
-    assert _ends(cluster, keeper) == {"delivered": 1}
+    assert _ends(cluster, keeper) == {"expired": 1}
     assert cluster.nodes[keeper].hints.counts() == {}
 
 

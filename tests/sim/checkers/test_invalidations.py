@@ -42,10 +42,15 @@ def test_an_epoch_ends_what_is_not_later_and_of_its_kind() -> None:
     assert not seen(PATTERN, argument=b"k*").ends(b"l", 100, ())
 
 
-def test_when_an_epoch_was_first_known() -> None:
-    assert seen(TAG, argument=b"t").known_between(b"k", (b"t",), 4.0, 5.0)
-    assert not seen(TAG, argument=b"t").known_between(b"k", (b"t",), 5.1, 9.0)
-    assert not seen(TAG, argument=b"t").known_between(b"k", (), 4.0, 5.0)
+def test_only_an_invalidation_that_had_not_returned_may_cover_a_write() -> None:
+    story = Story()
+    before = story.call(OperationKind.SET, value=b"1:", tags=[b"t"])
+    story.call(OperationKind.INVALIDATE_TAG, b"", tag=b"t")
+    after = story.call(OperationKind.SET, value=b"2:", tags=[b"t"])
+    invalidations = Invalidations.of(story.evidence())
+    assert invalidations.may_cover(before, (b"t",))
+    assert not invalidations.may_cover(before, (b"u",))
+    assert not invalidations.may_cover(after, (b"t",))
 
 
 def test_an_operation_concerns_what_its_epoch_would() -> None:

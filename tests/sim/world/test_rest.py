@@ -84,6 +84,6 @@ def test_catalogues_must_be_equal_but_for_what_is_over_and_stores_swept(world: W
     node.engine.epochs_risen()
     assert world.unfinished() == "n2: it has not been swept since the last invalidation"
     node.engine.collect(node.turn.now_ms)
-    over = (now >> 16) - node.invalidator.retention_ms - 1
+    over = (now >> 16) - node.epochs.retention_ms - 1
     node.catalogue.entries[epoch_name(FLUSH, b"")] = (over << 16, b"")
     assert world.unfinished() == ""

@@ -15,7 +15,7 @@ def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
     storage = attrs.evolve(config.storage, gc_grace_max_ms=3_700_000)
     cluster = FakeCluster(3, attrs.evolve(config, storage=storage))
     for node in cluster.nodes.values():
-        node.invalidator.retention_ms = 60_000
+        node.epochs.retention_ms = 60_000
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     cluster.run(50.0)
     assert all(node.engine.epochs for node in cluster.nodes.values())
@@ -33,16 +33,16 @@ def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> No
     cluster = FakeCluster(1, copies=1)
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     node = cluster.nodes["n1"]
-    node.invalidator.retention_ms = 60_000
+    node.epochs.retention_ms = 60_000
     getattr(node.engine, state).add(3)
     node.shared.now_ms += 90_000
-    node.invalidator.tick()
+    node.epochs.tick()
     assert node.engine.epochs
     assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"u"), node.shared.now_ms - 70_000 << 16, b"")
     while not node.engine.is_swept:
         node.engine.collect(node.shared.now_ms)
     getattr(node.engine, state).clear()
-    node.invalidator.tick()
+    node.epochs.tick()
     assert not node.engine.epochs
     assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"v"), node.shared.now_ms - 70_000 << 16, b"")
 
@@ -51,7 +51,7 @@ def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> No
     """Seed 4537: what it had ended was alive again, and repair brought it back to those who had let it go."""
     cluster = FakeCluster(1, copies=1)
     node = cluster.nodes["n1"]
-    node.invalidator.retention_ms = 60_000
+    node.epochs.retention_ms = 60_000
     put(cluster, "n1", b"k", b"t")
     cluster.run(90.0)
     assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
@@ -70,7 +70,7 @@ def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> No
 def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:
     cluster = FakeCluster(1, copies=1)
     node = cluster.nodes["n1"]
-    node.invalidator.retention_ms = 60_000
+    node.epochs.retention_ms = 60_000
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     cluster.run(30.0)
     assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
