@@ -66,6 +66,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
     "Diagnostics": {
         "ping": diagnostics.ping,
         "ready": diagnostics.ready,
+        "alerts": diagnostics.alerts,
         "explain": explain.explain,
         "hot": diagnostics.hot,
         "misses": diagnostics.misses,

@@ -4,6 +4,7 @@ Each component receives only its own section. `dynacache.server.settings` loads 
 and flags.
 """
 
+from dynacache.config.alerts import AlertConfig
 from dynacache.config.cluster import ClusterConfig
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.config.hints import HintConfig
@@ -18,6 +19,7 @@ from dynacache.config.storage import StorageSettings
 from dynacache.config.transfer import TransferConfig
 
 __all__ = [
+    "AlertConfig",
     "ClusterConfig",
     "Config",
     "CoordinationConfig",

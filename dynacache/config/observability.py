@@ -7,11 +7,12 @@ from dynacache.errors import InvalidOption
 __all__ = ["ObservabilityConfig"]
 
 _DELIMITER_LIMIT = 8
+_NAMESPACES_LIMIT = 1_000
 
 
 @attrs.frozen
 class ObservabilityConfig:
-    """Key events and miss statistics."""
+    """Key events, miss statistics and metrics."""
 
     key_events: bool = False
     """Allow subscriptions to key events in namespaces that have no settings of their own. Costs nothing without
@@ -21,8 +22,19 @@ class ObservabilityConfig:
     prefix_delimiter: str = ":"
     """Delimiter of the key prefix by which misses are counted: ``user:7`` counts as ``user``."""
 
+    metrics: bool = True
+    """Count and time requests, and evaluate alerts. If false, ``/metrics``, the dashboard's charts and ``dynacache
+    alerts`` have no data from this node.
+    """
+
+    namespace_labels: int = 20
+    """Namespaces that get their own label in ``/metrics``, in order of first use. The rest share ``(other)``."""
+
     def __attrs_post_init__(self) -> None:
-        """Check the delimiter."""
+        """Check ranges."""
+        if not 0 <= self.namespace_labels <= _NAMESPACES_LIMIT:
+            expected = f"0 to {_NAMESPACES_LIMIT}"
+            raise InvalidOption(f"observability.namespace_labels: got {self.namespace_labels}, expected {expected}")
         if not 0 < len(self.prefix_delimiter) <= _DELIMITER_LIMIT:
             expected = f"1 to {_DELIMITER_LIMIT} characters"
             raise InvalidOption(f"observability.prefix_delimiter: got {self.prefix_delimiter!r}, expected {expected}")

@@ -5,6 +5,7 @@ Tombstones must outlive hints and requests. Otherwise a late hint could restore 
 
 import attrs
 
+from dynacache.config.alerts import AlertConfig
 from dynacache.config.cluster import ClusterConfig
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.config.hints import HintConfig
@@ -35,6 +36,7 @@ class Config:
     repair: RepairConfig = attrs.field(factory=RepairConfig)
     transfer: TransferConfig = attrs.field(factory=TransferConfig)
     observability: ObservabilityConfig = attrs.field(factory=ObservabilityConfig)
+    alerts: AlertConfig = attrs.field(factory=AlertConfig)
     http: HttpConfig = attrs.field(factory=HttpConfig)
 
     def __attrs_post_init__(self) -> None:

@@ -4,6 +4,8 @@ All parts of a node see the same instant during one turn. Replies to a negative 
 request; the node sends them to that peer inside ``FORWARD_REPLY``.
 """
 
+from collections import Counter
+
 import attrs
 
 from dynacache.coordinator.counters import Counters
@@ -34,6 +36,7 @@ class Turn:
     """The wall clock agrees with the peers' clocks. Otherwise the node serves nothing."""
     effects: Effects = attrs.field(factory=Effects)
     counters: Counters = attrs.field(factory=Counters)
+    errors_by_type: Counter[str] = attrs.field(factory=Counter)
     reply_bytes: int = 0
     """Bytes of values read for clients in this turn."""
     sliding: dict[bytes, bytes] = attrs.field(factory=dict)
@@ -48,6 +51,7 @@ class Turn:
     def fail(self, connection: ConnectionId, rid: int, error: DynacacheError) -> None:
         """Answer a client with an error."""
         self.counters.errors += 1
+        self.errors_by_type[type(error).__name__] += 1
         self.counters.unavailable += isinstance(error, UnavailableError)
         self.effects.send(connection, (ERROR, rid, error.code, str(error)))
 

@@ -44,6 +44,7 @@ from dynacache.events import (
     Stopped,
     TrimMemory,
 )
+from dynacache.observability.requests import RequestMeter
 from dynacache.server.admission import Admission
 from dynacache.server.connections import Connection
 from dynacache.server.gossip import GossipSocket
@@ -121,6 +122,8 @@ class DataLoop:
     buffer_bytes: int = BUFFERS_LIMIT_BYTES
 
     admission: Admission = attrs.field(init=False)
+    meter: RequestMeter | None = attrs.field(default=None, init=False)
+    """None while metrics are off."""
     throttled: bool = attrs.field(default=False, init=False)
     """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
     as ever: one link carries the replicas and acknowledgements of all clients."""
@@ -263,7 +266,14 @@ class DataLoop:
         pending = self.transport.inputs
         inputs = pending.copy()
         pending.clear()
-        self._send_all(self.core.handle(now, received, inputs))
+        effects = self.core.handle(now, received, inputs)
+        meter = self.meter
+        if meter is not None and meter.followed:
+            answered = meter.answered(effects.sends)
+            self._send_all(effects)
+            meter.sent(answered, monotonic_now())
+        else:
+            self._send_all(effects)
         if now_s >= self._sweep_due_s:
             self._sweep(now_s)
         due_s = self.core.next_deadline()
@@ -274,7 +284,7 @@ class DataLoop:
 
     def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
         received: list[tuple[ConnectionId, list[Message]]] = []
-        transport, admission = self.transport, self.admission
+        transport, admission, meter = self.transport, self.admission, self.meter
         by_descriptor, buffer = transport.by_descriptor, self._buffer
         portion = buffer[: THROTTLED_BYTES // len(events)] if self.throttled else buffer
         limit_bytes = budget_bytes = self.network.turn_limit_bytes
@@ -308,6 +318,8 @@ class DataLoop:
                 transport.refuse(connection, error)
                 continue
             if connection.is_client and connection.open:
+                if meter is not None:
+                    meter.arrived(connection.number, messages, now_s)
                 messages = admission.offer(connection, messages, count)
             if messages:
                 received.append((connection.number, messages))

@@ -60,6 +60,7 @@ from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.listener import bind
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within
+from dynacache.server.monitor import Monitor
 from dynacache.server.peer_links import PeerLinks
 from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
@@ -131,6 +132,7 @@ class Server:
     """Set once the member table is known and clients are served."""
     node: Node | None = attrs.field(default=None, init=False)
     services: list[Service] = attrs.field(factory=list, init=False)
+    monitor: Monitor = attrs.field(init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -172,6 +174,7 @@ class Server:
         linger_s = LINGER_S if owns_process else 0.0
         loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
         server = cls(config, log, loop, birth, address, owns_process)
+        server.monitor = Monitor(config, birth.node_id, loop, log.write)
         server._driver = driver
         server._trimmer = Trimmer(log.write)
         loop.perform = server._perform
@@ -215,6 +218,8 @@ class Server:
             return
         self.loop.admission.hold_all(False)
         nursery.start_soon(self._keep_house)
+        if self.config.observability.metrics:
+            nursery.start_soon(self.monitor.run)
         if self.config.memory.limit_bytes:
             nursery.start_soon(self._watch_memory)
             nursery.start_soon(self._release_pools)
@@ -252,6 +257,7 @@ class Server:
         hello = _Hello(self.birth, self.config.network.secret or None)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
         self.loop.replace_core(node)
+        self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
         if self.owns_process:
             calm()

@@ -35,8 +35,8 @@ BATCH                 rid, [[kind, key, ...], ...] (1 to 1,024 of SET, DELETE, T
                       done as one or not at all
 INVALIDATE            rid, kind (116 a tag, 112 a pattern, 102 the namespace), namespace, tag or pattern (empty for the
                       namespace), level=0, timeout_ms=0, strict=true; answered by DONE
-REPORT                rid, topic ("change", "explain", "handoff", "hints", "hot", "misses", "namespaces", "node",
-                      "owners", "ready", "repair", "statistics", "status", "table"), argument=nil
+REPORT                rid, topic ("alerts", "change", "explain", "handoff", "hints", "hot", "misses", "namespaces",
+                      "node", "owners", "ready", "repair", "statistics", "status", "summary", "table"), argument=nil
 PING                  rid
 STAMP                 0, when the frame was sent, in ms of the clock that TOPOLOGY and TIME tell; whether to tell it
                       again; stands before requests and dates those after it

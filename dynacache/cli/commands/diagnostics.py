@@ -1,4 +1,4 @@
-"""Health checks and cluster-wide statistics: `ping`, `ready`, `hot` and `misses`.
+"""Health checks and cluster-wide statistics: `ping`, `ready`, `alerts`, `hot` and `misses`.
 
 Each request is counted on one node only, so the sums over all nodes are the totals of the cluster.
 """
@@ -8,14 +8,14 @@ from collections import Counter
 from typing import Any
 
 from dynacache.cli.command import Context, cluster_command
-from dynacache.cli.members import Report, report_from_all
+from dynacache.cli.members import Report, cluster_view, report_from_all
 from dynacache.cli.options import Flag, check_minimum
-from dynacache.cli.output import Result, Table, format_key, plural
+from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_key, plural
 from dynacache.errors import (
     NotReady,
 )
 
-__all__ = ["hot", "misses", "ping", "ready"]
+__all__ = ["alerts", "hot", "misses", "ping", "ready"]
 
 
 @cluster_command
@@ -51,6 +51,30 @@ def ready(context: Context, *, complete: Flag = False) -> Result:
     warming = report.get("warming_partitions", 0)
     text = f"{plural(warming, 'partition')} warming"
     return _not_ready(text, report) if complete and warming else Result(report, text=f"ready, {text}")
+
+
+@cluster_command
+def alerts(context: Context) -> Result:
+    """Show the alerts that are active in the cluster.
+
+    Exits with 3 if there are any. Otherwise exits with 4 if a running member could not be checked.
+    """
+    from dynacache.observability.alerts import merge_alerts
+
+    members = cluster_view(context).present
+    replies = report_from_all(context, "alerts", members=members)
+    active = merge_alerts({node: report["alerts"] for node, report in replies.reports.items()})
+    record, notes = {"alerts": active, "unanswered": replies.errors}, replies.error_notes()
+    if active:
+        columns = ("name", "severity", "node", "since", "summary")
+        rows = tuple((*(alert[name] for name in columns), ", ".join(alert["reported_by"])) for alert in active)
+        table = Table("", (*columns, "reported by"), rows)
+        return Result(record, tables=(table,), notes=notes, exit_code=EXIT_NOT_FOUND)
+    unchecked = [member for member in members if member.node in replies.errors and not member.is_down]
+    if unchecked:
+        error = f"{plural(len(unchecked), 'member')} could not be checked"
+        return Result(record, notes=notes, error=error, exit_code=NotReady.exit_code)
+    return Result(record, text="no active alerts", notes=notes)
 
 
 @cluster_command

@@ -2,10 +2,11 @@
 
 from typing import Final
 
-from dynacache.gateway.http import health
+from dynacache.gateway.http import health, monitoring
 
 __all__ = ["ENDPOINTS"]
 
 ENDPOINTS: Final = [
     *health.ENDPOINTS,
+    *monitoring.ENDPOINTS,
 ]

@@ -122,7 +122,7 @@ class NamespaceAdmin:
         """Return settings, version and what this node holds of one namespace; raises ``InvalidRequest``."""
         namespaces = self.namespaces
         check_name(name)
-        held = self._held().get(name, (0, 0))
+        held = self.held().get(name, (0, 0))
         return {
             "name": name,
             "version": namespaces.version(name),
@@ -137,7 +137,7 @@ class NamespaceAdmin:
         node = self.cluster.node_id
         if name is not None:
             return {"node": node, **self.one(check_name(name))}
-        names = {DEFAULT, *self.namespaces.by_name, *self._held()}
+        names = {DEFAULT, *self.namespaces.by_name, *self.held()}
         other = self.engine.census.other
         return {
             "node": node,
@@ -145,7 +145,7 @@ class NamespaceAdmin:
             "other": {"entries": other.entries, "bytes": other.size_bytes},
         }
 
-    def _held(self) -> dict[str, tuple[int, int]]:
+    def held(self) -> dict[str, tuple[int, int]]:
         """Return entries and bytes by namespace; those of the default one are the rest."""
         census = self.engine.census
         found: dict[str, tuple[int, int]] = {}

@@ -62,6 +62,8 @@ class Reports:
     """The ``statistics`` methods of the other parts."""
     loop_figures: Callable[[], Mapping[str, float]] = dict
     """What went over the node's connections, and its pauses; whoever holds the sockets sets it."""
+    server_topics: Mapping[str, Callable[[], dict[str, Any]]] = attrs.field(factory=dict)
+    """Further topics, which need the server's measurements."""
 
     def answer(self, connection: ConnectionId, message: Message) -> None:
         """Send the report a message asks for, or an error naming the topics there are."""
@@ -78,6 +80,7 @@ class Reports:
             "statistics": self.statistics,
             "status": self.status,
             "table": self.table,
+            **self.server_topics,
         }
         rid, topic = (message[1], message[2]) if len(message) > 2 else (0, None)
         if type(rid) is not int:

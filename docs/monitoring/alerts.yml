@@ -1,0 +1,72 @@
+# Prometheus alerting rules for dynacache. docs/operations/alerts.md has a runbook for each.
+groups:
+  - name: dynacache
+    rules:
+      - alert: DynacacheNodeDown
+        expr: max by (job, member) (dynacache_member_down{state="dead"})
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} does not answer"
+          runbook: docs/operations/alerts.md#nodedown
+
+      - alert: DynacacheNodeDown
+        expr: max by (job, member, state) (dynacache_member_down{state="left"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.member }} was stopped but is still in the ring"
+          runbook: docs/operations/alerts.md#nodedown
+
+      - alert: DynacacheScrapeFailed
+        expr: up{job="dynacache"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}"
+          runbook: docs/operations/alerts.md#nodedown
+
+      - alert: DynacacheMemoryPressure
+        expr: |
+          sum without (error) (rate(dynacache_errors_total{error="OutOfMemory"}[1m])) > 0
+          or dynacache_memory_unevictable_bytes / dynacache_memory_limit_bytes > 0.9
+          or dynacache_memory_at_floor == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot free enough memory by evicting"
+          runbook: docs/operations/alerts.md#memorypressure
+
+      - alert: DynacacheNetworkTrouble
+        expr: |
+          dynacache_members_unreachable > 0
+          or rate(dynacache_gossip_probes_failed_total[1m]) / rate(dynacache_gossip_probes_total[1m]) > 0.1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has trouble reaching other members"
+          runbook: docs/operations/alerts.md#networktrouble
+
+      - alert: DynacacheHighLatency
+        expr: |
+          histogram_quantile(0.99, sum without (operation) (
+            rate(dynacache_request_duration_seconds_bucket{operation!~"scan|invalidate"}[1m])
+          )) > 0.1
+          and sum without (operation) (
+            increase(dynacache_request_duration_seconds_count{operation!~"scan|invalidate"}[1m])
+          ) >= 200
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The p99 latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          runbook: docs/operations/alerts.md#highlatency
+
+      - alert: DynacacheLowHitRatio
+        expr: |
+          increase(dynacache_hits_total[1m]) / (
+            increase(dynacache_hits_total[1m]) + sum without (reason) (increase(dynacache_misses_total[1m])) >= 200
+          ) < 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The hit ratio of {{ $labels.instance }} is {{ $value | humanizePercentage }}"
+          runbook: docs/operations/alerts.md#lowhitratio

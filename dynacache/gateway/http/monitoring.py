@@ -1,0 +1,195 @@
+"""Prometheus metrics of this node, and statistics and the dashboard's snapshot of the whole cluster."""
+
+import math
+from collections.abc import Mapping
+from typing import Any, Final
+from weakref import WeakKeyDictionary
+
+import attrs
+import trio
+from prometheus_client import CollectorRegistry, generate_latest
+from starlette.requests import Request
+from starlette.responses import Response
+
+from dynacache.entropy import monotonic_now, wall_ms_now
+from dynacache.errors import DynacacheError
+from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.problems import Problem
+from dynacache.observability.alerts import iso_time, merge_alerts
+from dynacache.observability.exposition import NodeCollector
+from dynacache.observability.summary import combine, hit_ratio, hottest
+from dynacache.parsing import bracket_ipv6
+from dynacache.server.monitor import FORMER_PLACES, METRICS_OFF
+
+__all__ = ["ENDPOINTS", "REPORT_TIMEOUT_S", "SNAPSHOT_LIFETIME_S"]
+
+REPORT_TIMEOUT_S: Final = 1.0
+SNAPSHOT_LIFETIME_S: Final = 0.5
+_TEXT_FORMAT: Final = "text/plain; version=0.0.4"
+
+_Report = Mapping[str, Any]
+
+
+@attrs.define
+class _Snapshot:
+    """The latest document of one gateway. Viewers that arrive while it is being built wait for it."""
+
+    lock: trio.Lock = attrs.field(factory=trio.Lock)
+    document: _Report = attrs.field(factory=dict)
+    expires_s: float = -math.inf
+
+
+_snapshots: Final[WeakKeyDictionary[Gateway, _Snapshot]] = WeakKeyDictionary()
+
+
+async def _metrics(gateway: Gateway, request: Request) -> Response:
+    if not gateway.node.config.observability.metrics:
+        raise Problem(404, "MetricsOff", METRICS_OFF)
+    registry = CollectorRegistry()
+    registry.register(NodeCollector(gateway.server.monitor.scrape(), attrs.asdict(gateway.counts)))
+    return Response(generate_latest(registry), media_type=_TEXT_FORMAT)
+
+
+async def _stats(gateway: Gateway, request: Request) -> Response:
+    reports, errors = await _ask(gateway, _members(gateway.node.reports.status()), "statistics")
+    return json_response(
+        {
+            **_statistics(*reports.values()),
+            "timestamp": iso_time(wall_ms_now()),
+            "nodes": {node: _statistics(report) for node, report in sorted(reports.items())},
+            "unanswered": errors,
+        }
+    )
+
+
+def _statistics(*reports: _Report) -> dict[str, Any]:
+    def total(name: str) -> int:
+        return sum(report[name] for report in reports)
+
+    return {
+        "hits": total("hits"),
+        "misses": total("misses"),
+        "hit_ratio": hit_ratio(total("hits"), total("misses")),
+        "evictions": total("storage_evicted"),
+        "entries": total("storage_entries"),
+        "memory_used": sum(sum(report["storage_usage"].values()) for report in reports),
+        "memory_limit": total("storage_limit_bytes"),
+    }
+
+
+async def _cluster(gateway: Gateway, request: Request) -> Response:
+    snapshot = _snapshots.setdefault(gateway, _Snapshot())
+    async with snapshot.lock:
+        if monotonic_now() >= snapshot.expires_s:
+            snapshot.document = await _survey(gateway)
+            snapshot.expires_s = monotonic_now() + SNAPSHOT_LIFETIME_S
+    return json_response(snapshot.document)
+
+
+async def _survey(gateway: Gateway) -> _Report:
+    status = gateway.node.reports.status()
+    members = _members(status)
+    reports, errors = await _ask(gateway, members, "summary")
+    replicas = sum(member["partitions"] for member in members) or 1
+    return {
+        "timestamp": iso_time(wall_ms_now(), "milliseconds"),
+        "node": status["node"],
+        "cluster": {
+            "id": status["cluster"],
+            "partition_count": status["partition_count"],
+            "replication_factor": status["replication_factor"],
+        },
+        "members": [
+            {
+                **{name: member[name] for name in ("node", "address", "state", "place", "zone", "weight")},
+                "partitions": member["partitions"],
+                "share": round(member["partitions"] / replicas, 4),
+                "error": errors.get(member["node"]),
+                **_own_figures(reports.get(member["node"])),
+            }
+            for member in members
+        ],
+        "totals": combine([report["figures"] for report in reports.values()]),
+        "hot_keys": hottest(pair for report in reports.values() for pair in report["hot_keys"]),
+        "alerts": merge_alerts({node: report["alerts"] for node, report in reports.items()}),
+    }
+
+
+def _own_figures(report: _Report | None) -> dict[str, Any]:
+    if report is None:
+        return {"ready": False, "warming_partitions": None, "uptime_s": None, "metrics": None}
+    shown = {name: report[name] for name in ("ready", "warming_partitions", "uptime_s")}
+    return {**shown, "metrics": combine([report["figures"]])}
+
+
+def _members(status: _Report) -> list[_Report]:
+    present = (member for member in status["members"] if member["place"] not in FORMER_PLACES)
+    return sorted(present, key=lambda member: member["node"])
+
+
+async def _ask(gateway: Gateway, members: list[_Report], topic: str) -> tuple[dict[str, _Report], dict[str, str]]:
+    """Ask the members at once, except those to which this node has no link. Return reports and errors by name."""
+    reports: dict[str, _Report] = {}
+    errors: dict[str, str] = {}
+
+    async def ask(node: str, address: str) -> None:
+        try:
+            reports[node] = await gateway.client.report(topic, address=address, timeout=REPORT_TIMEOUT_S)
+        except DynacacheError as error:
+            errors[node] = str(error)
+
+    async with trio.open_nursery() as nursery:
+        for member in members:
+            if member["linked"]:
+                nursery.start_soon(ask, member["node"], bracket_ipv6(member["address"]))
+            else:
+                state = "unreachable" if member["state"] == "alive" else member["state"]
+                errors[member["node"]] = f"{state}, not contacted"
+    return reports, errors
+
+
+def _object(**properties: object) -> dict[str, Any]:
+    return {"type": "object", "required": list(properties), "properties": properties}
+
+
+def _operation(summary: str, schema: _Report, media_type: str = "application/json") -> dict[str, Any]:
+    return {
+        "summary": summary,
+        "responses": {"200": {"description": "OK", "content": {media_type: {"schema": schema}}}},
+    }
+
+
+_TEXT: Final = {"type": "string"}
+_INTEGER: Final = {"type": "integer"}
+_TIME: Final = {"type": "string", "format": "date-time"}
+_STATISTICS: Final = {
+    **dict.fromkeys(("hits", "misses", "evictions", "entries", "memory_used", "memory_limit"), _INTEGER),
+    "hit_ratio": {"type": ["number", "null"]},
+}
+_STATS_SCHEMA: Final = _object(
+    **_STATISTICS,
+    timestamp=_TIME,
+    nodes={"type": "object", "additionalProperties": _object(**_STATISTICS)},
+    unanswered={"type": "object", "additionalProperties": _TEXT},
+)
+_MEMBER: Final = _object(
+    **dict.fromkeys(("node", "address", "state", "place", "zone"), _TEXT),
+    share={"type": "number"},
+    error={"type": ["string", "null"]},
+    metrics={"type": ["object", "null"]},
+)
+_CLUSTER_SCHEMA: Final = _object(
+    timestamp=_TIME,
+    node=_TEXT,
+    cluster={"type": "object"},
+    members={"type": "array", "items": _MEMBER},
+    totals={"type": "object"},
+    hot_keys={"type": "array", "items": _object(namespace=_TEXT, key=_TEXT, reads_per_s={"type": "number"})},
+    alerts={"type": "array", "items": _object(name=_TEXT, severity=_TEXT, node=_TEXT, since=_TIME, summary=_TEXT)},
+)
+
+ENDPOINTS: Final = (
+    Endpoint("GET", "/metrics", _metrics, _operation("Get this node's Prometheus metrics", _TEXT, "text/plain")),
+    Endpoint("GET", "/api/v1/cache/stats", _stats, _operation("Get cache statistics", _STATS_SCHEMA)),
+    Endpoint("GET", "/api/v1/cluster", _cluster, _operation("Get the members, load and alerts", _CLUSTER_SCHEMA)),
+)

@@ -1,0 +1,143 @@
+"""A node's metrics for Prometheus: one collector that converts plain counters when it is scraped."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from itertools import accumulate
+from typing import Any, Final
+
+import attrs
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from dynacache.observability.alerts import SEVERITIES
+from dynacache.observability.latency import BOUNDS_S
+from dynacache.observability.readings import Scrape
+from dynacache.observability.requests import DEFAULT_LABEL
+
+__all__ = ["NodeCollector"]
+
+_PLAIN: Final = (
+    ("uptime_seconds", "uptime_s", "Time since the process started."),
+    ("ready", "ready", "1 if the node serves requests."),
+    ("hits_total", "hits", "Reads that found a value."),
+    ("timeouts_total", "timeouts", "Writes and forwarded requests that timed out waiting for other nodes."),
+    ("forwarded_requests_total", "forwarded", "Requests passed on to an owner."),
+    ("entries", "storage_entries", "Entries held, including replicas."),
+    ("tombstones", "storage_tombstones", "Tombstones held."),
+    ("evictions_total", "storage_evicted", "Entries evicted."),
+    ("expirations_total", "storage_expired", "Entries that expired."),
+    ("memory_used_bytes", "storage_used_bytes", "Memory that the store uses."),
+    ("memory_limit_bytes", "storage_limit_bytes", "Memory that the store may use now."),
+    ("memory_unevictable_bytes", "unevictable_bytes", "Memory of the store that eviction cannot free."),
+    ("memory_at_floor", "memory_at_floor", "1 if the process is above its limit and the store cannot shrink further."),
+    ("long_pauses_total", "pauses_long", "Times that the node was busy for more than 10 ms without reading sockets."),
+    ("stalled_clients_total", "clients_disconnected_stalled", "Clients disconnected for holding buffer memory."),
+    ("gossip_probes_total", "probes", "Gossip probes sent."),
+    ("gossip_probes_failed_total", "probes_failed", "Gossip probes that got no answer over UDP."),
+    ("partitions_owned", "owned_partitions", "Partitions of which this node holds a replica."),
+    ("partitions_warming", "warming_partitions", "Owned partitions whose data is still being transferred."),
+    ("partitions_stale", "exchange_stale_partitions", "Owned partitions that were out of contact for too long."),
+    ("hints_pending", "hints_pending", "Hints that wait for their owner."),
+    ("hints_pending_bytes", "hint_bytes", "Memory of the pending hints."),
+    ("hints_stored_total", "hints_stored", "Hints stored."),
+    ("hints_refused_total", "hints_refused", "Hints for which there was no room."),
+    ("read_repairs_total", "read_repairs", "Replicas that a read brought up to date."),
+    ("anti_entropy_exchanges_total", "exchange_exchanges", "Anti-entropy exchanges."),
+    ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
+    ("anti_entropy_records_total", "exchange_records_received", "Records received through anti-entropy."),
+    ("transfer_received_bytes_total", "transfer_bytes_in", "Bytes received through state transfer."),
+)
+"""Name, the value of the reading, and help."""
+
+_LABELLED: Final = (
+    ("members", "state", {state: f"members_{state}" for state in ("alive", "suspect", "dead", "left")},
+     "Members by liveness, as this node sees them."),
+    ("connections", "kind", {"client": "clients", "peer": "other_connections", "http": "http_connections"},
+     "Open connections. Handshakes in progress count as peers."),
+    ("connections_accepted_total", "protocol", {"native": "connections_accepted", "http": "http_accepted"},
+     "Connections accepted."),
+    ("connections_refused_total", "protocol", {"native": "connections_refused", "http": "http_refused"},
+     "Connections closed because of a limit, a wrong secret, a timeout or a protocol error."),
+    ("network_received_bytes_total", "protocol",
+     {"native": "network_received_bytes", "gossip": "gossip_received_bytes", "http": "http_received_bytes"},
+     "Bytes received from clients and peers."),
+    ("network_sent_bytes_total", "protocol",
+     {"native": "network_sent_bytes", "gossip": "gossip_sent_bytes", "http": "http_sent_bytes"},
+     "Bytes sent to clients and peers."),
+    ("hints_ended_total", "outcome",
+     {end: f"hints_{end}" for end in ("delivered", "offered", "superseded", "expired", "lost")},
+     "Hints that are no longer pending."),
+)  # fmt: skip
+"""Name, label, the value of the reading for each label value, and help."""
+
+_USUAL_ERRORS: Final = ("NotEnoughReplicas", "OutOfMemory", "Overloaded", "TimedOut")
+"""Shown from the start: Prometheus cannot see the increase of a series that appears with its first event."""
+
+
+@attrs.frozen(eq=False)
+class NodeCollector(Collector):
+    """Collects the metrics of one node. ``http`` has the counts of its HTTP server."""
+
+    scrape: Scrape
+    http: Mapping[str, Any]
+
+    def collect(self) -> Iterator[Metric]:
+        """Return the metrics."""
+        scrape = self.scrape
+        values = {**scrape.reading.values, **{f"http_{name}": value for name, value in self.http.items()}}
+        yield _family("node_info", "The node's name and zone.", {(scrape.node, scrape.zone): 1}, "node", "zone")
+        for name, source, text in _PLAIN:
+            yield _family(name, text, {(): values[source]})
+        for name, label, sources, text in _LABELLED:
+            yield _family(name, text, {each: values[source] for each, source in sources.items()}, label)
+        if scrape.resident_bytes is not None:
+            yield _family("memory_resident_bytes", "Resident memory of the process.", {(): scrape.resident_bytes})
+        responses = {str(status): count for status, count in self.http["responses"].items()}
+        yield _family("http_responses_total", "HTTP responses.", responses, "code")
+        yield from _requests(scrape)
+        yield from _namespaces(scrape)
+        yield from _health(scrape)
+
+
+def _requests(scrape: Scrape) -> Iterator[Metric]:
+    meter, requests = scrape.meter, scrape.meter.requests()
+    yield _family("requests_total", "Requests that clients sent to this node.", requests, "operation")
+    errors = dict.fromkeys(_USUAL_ERRORS, 0) | dict(scrape.errors)
+    yield _family("errors_total", "Requests that failed at this node.", errors, "error")
+    yield _family("misses_total", "Reads that found no value.", scrape.misses, "reason")
+    text = "Time from reading a request to writing its reply. Sampled under load."
+    histogram = HistogramMetricFamily("dynacache_request_duration_seconds", text, labels=["operation"])
+    bounds = [*map(repr, BOUNDS_S), "+Inf"]
+    for operation, counts in meter.latency.items():
+        if requests[operation] or operation in ("get", "set"):
+            buckets = list(zip(bounds, accumulate(counts), strict=True))
+            histogram.add_metric([operation], buckets, meter.latency_sum_s[operation])
+    yield histogram
+
+
+def _namespaces(scrape: Scrape) -> Iterator[Metric]:
+    seen = scrape.meter.outcomes
+    labels = sorted({DEFAULT_LABEL, *(label for label, _ in seen)})
+    outcomes = {(label, end): seen[label, end] for label in labels for end in ("hit", "miss", "ok", "error")}
+    text = "Answered requests on keys. Sampled under load."
+    yield _family("namespace_requests_total", text, outcomes, "cache_namespace", "outcome")
+    yield _family("namespace_entries", "Entries held.", scrape.namespace_entries, "cache_namespace")
+    yield _family("namespace_bytes", "Bytes of the keys and records held.", scrape.namespace_bytes, "cache_namespace")
+
+
+def _health(scrape: Scrape) -> Iterator[Metric]:
+    down = dict.fromkeys(scrape.reading.down.items(), 1)
+    yield _family("member_down", "1 for each member of the ring that is dead or stopped.", down, "member", "state")
+    text = "Live members to which this node cannot send requests."
+    yield _family("members_unreachable", text, {(): len(scrape.reading.unreachable)})
+    raised = Counter(alert["name"] for alert in scrape.alerts)
+    yield _family("alerts", "Alerts that this node has raised.", {name: raised[name] for name in SEVERITIES}, "alert")
+
+
+def _family(name: str, text: str, samples: Mapping[Any, float], *labels: str) -> Metric:
+    """Make a counter if the name ends in ``_total``, else a gauge. Samples are keyed by their label values."""
+    kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+    family = kind(f"dynacache_{name}", text, labels=labels)
+    for key, value in samples.items():
+        family.add_metric((key,) if isinstance(key, str) else key, value)
+    return family

@@ -1,0 +1,178 @@
+"""Counts every client request by operation, and follows a sample of them from arrival to reply.
+
+A sampled request gives its latency, and its namespace and outcome. It is weighted by the number of messages since the
+previous sample. The gap grows with the load, so a quiet node follows every request and a busy one spends a fixed time
+per second. Gaps vary, because a fixed one would keep hitting the same position of a repeating pipeline.
+"""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+import attrs
+
+from dynacache.datatypes.operations import is_read
+from dynacache.errors import InvalidRequest
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import split
+from dynacache.observability.latency import bucket_of, merged
+from dynacache.wire.messages import (
+    BATCH,
+    CALL,
+    DELETE,
+    ERROR,
+    GET,
+    INCREMENT,
+    INVALIDATE,
+    MISS,
+    SCAN,
+    SET,
+    TOUCH,
+    VALUE,
+)
+
+__all__ = [
+    "DEFAULT_LABEL",
+    "FOLLOWED_LIMIT",
+    "KEY_OPERATIONS",
+    "OTHER_LABEL",
+    "READ_OPERATIONS",
+    "SAMPLES_PER_TICK",
+    "RequestMeter",
+    "Sample",
+]
+
+SAMPLES_PER_TICK: Final = 500
+"""Up to this many messages between two ticks are all sampled. Of more, about this many are."""
+FOLLOWED_LIMIT: Final = 1_024
+"""Samples of one connection that wait for their reply. Further ones are skipped."""
+DEFAULT_LABEL: Final = "(default)"
+OTHER_LABEL: Final = "(other)"
+
+_COLLECTION_READ: Final = 0.5
+"""Stands for a CALL that reads. No message has this kind, as kinds are integers."""
+_OPERATIONS: Final[dict[float, str]] = {
+    GET: "get",
+    SET: "set",
+    DELETE: "delete",
+    TOUCH: "touch",
+    INCREMENT: "increment",
+    _COLLECTION_READ: "collection_read",
+    CALL: "collection_write",
+    BATCH: "batch",
+    SCAN: "scan",
+    INVALIDATE: "invalidate",
+}
+READ_OPERATIONS: Final = ("get", "collection_read", "scan")
+KEY_OPERATIONS: Final = tuple(name for name in _OPERATIONS.values() if name not in ("scan", "invalidate"))
+"""The operations that are expected to be fast."""
+_OUTCOMES: Final = {VALUE: "hit", MISS: "miss", ERROR: "error"}
+_WEYL: Final = 0x9E3779B9
+
+Sample = tuple[str, str | None, int, float]
+"""Operation, namespace label, weight and time of arrival."""
+
+
+@attrs.define(eq=False)
+class RequestMeter:
+    """The request metrics of one node. Call `tick` once a second."""
+
+    namespace_limit: int
+    followed: dict[ConnectionId, dict[int, Sample]] = attrs.field(factory=dict, init=False)
+    """Samples that wait for their reply, by request id."""
+    latency: dict[str, list[int]] = attrs.field(init=False)
+    latency_sum_s: dict[str, float] = attrs.field(init=False)
+    outcomes: Counter[tuple[str, str]] = attrs.field(factory=Counter, init=False)
+    """Requests by namespace label and outcome."""
+    _counts: dict[float, int] = attrs.field(factory=lambda: dict.fromkeys(_OPERATIONS, 0), init=False)
+    _labelled: set[str] = attrs.field(factory=set, init=False)
+    _countdown: int = attrs.field(default=1, init=False)
+    _gap: int = attrs.field(default=1, init=False)
+    _weyl: int = attrs.field(default=0, init=False)
+    _seen: int = attrs.field(default=0, init=False)
+    _seen_before: int = attrs.field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.latency = {name: merged(()) for name in _OPERATIONS.values()}
+        self.latency_sum_s = dict.fromkeys(_OPERATIONS.values(), 0.0)
+
+    def requests(self) -> dict[str, int]:
+        """Return the exact number of requests of each operation."""
+        return {name: self._counts[kind] for kind, name in _OPERATIONS.items()}
+
+    def arrived(self, connection: ConnectionId, messages: Sequence[Message], now_s: float) -> None:
+        """Count the messages of one read from a client."""
+        counts = self._counts
+        for message in messages:
+            kind = message[0]
+            if kind in counts:
+                counts[kind if kind != CALL else _kind_of(message)] += 1
+        self._countdown -= len(messages)
+        while self._countdown <= 0:
+            self._follow(connection, messages[self._countdown - 1], now_s)
+            self._draw_gap()
+
+    def answered(self, sends: Mapping[ConnectionId, Sequence[Message]]) -> list[Sample]:
+        """Find the samples that a turn answers. Pass them to `sent` once the replies are written."""
+        found = []
+        for connection in self.followed.keys() & sends.keys():
+            samples = self.followed[connection]
+            for reply in sends[connection]:
+                if type(reply[1]) is int and reply[1] in samples:
+                    found.append(sample := samples.pop(reply[1]))
+                    if sample[1] is not None:
+                        self.outcomes[sample[1], _OUTCOMES.get(reply[0], "ok")] += sample[2]
+                    if not samples:
+                        del self.followed[connection]
+                        break
+        return found
+
+    def sent(self, samples: Sequence[Sample], now_s: float) -> None:
+        """Record the latency of answered samples."""
+        for operation, _, weight, arrived_s in samples:
+            self.latency[operation][bucket_of(now_s - arrived_s)] += weight
+            self.latency_sum_s[operation] += weight * (now_s - arrived_s)
+
+    def tick(self, connections: Mapping[ConnectionId, object]) -> None:
+        """Adapt the gap to the load, and forget the samples of connections that are not among ``connections``."""
+        self._seen_before, self._seen = self._seen, 0
+        if self._seen_before < self._gap:  # the load has gone: do not let a long gap hide what follows
+            self._gap = self._countdown = 1
+        for connection in self.followed.keys() - connections.keys():
+            del self.followed[connection]
+
+    def label(self, namespace: str) -> str:
+        """Return a namespace's label. The first ``namespace_limit`` names keep their own, and the rest share one."""
+        if not namespace:
+            return DEFAULT_LABEL
+        if len(self._labelled) < self.namespace_limit:
+            self._labelled.add(namespace)
+        return namespace if namespace in self._labelled else OTHER_LABEL
+
+    def _follow(self, connection: ConnectionId, message: Message, now_s: float) -> None:
+        operation = _OPERATIONS.get(_kind_of(message))
+        if operation is None or len(message) < 3 or type(message[1]) is not int or not message[1]:
+            return
+        samples = self.followed.setdefault(connection, {})
+        if len(samples) < FOLLOWED_LIMIT:
+            label = self._label_of(message) if operation in KEY_OPERATIONS else None
+            samples[message[1]] = (operation, label, self._gap, now_s)
+
+    def _label_of(self, message: Message) -> str | None:
+        try:
+            key = message[2][0][1] if message[0] == BATCH else message[2]
+            return self.label(split(key)[0]) if type(key) is bytes else None
+        except (InvalidRequest, LookupError, TypeError):
+            return None
+
+    def _draw_gap(self) -> None:
+        self._seen += self._gap
+        spread = 2 * (max(self._seen, self._seen_before) // SAMPLES_PER_TICK) + 1
+        self._weyl = self._weyl + _WEYL & 0xFFFFFFFF
+        self._gap = 1 + (self._weyl * spread >> 32)
+        self._countdown += self._gap
+
+
+def _kind_of(message: Message) -> float:
+    kind: int = message[0]
+    return _COLLECTION_READ if kind == CALL and len(message) > 3 and is_read(message[3]) else kind

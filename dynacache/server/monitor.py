@@ -1,0 +1,156 @@
+"""Reads a node's figures once a second, evaluates its alerts, and serves the reports ``alerts`` and ``summary``.
+
+It belongs to the server because latency needs a real clock. The node core, and so the simulator, know nothing of it.
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any, Final
+
+import attrs
+import trio
+
+from dynacache.config import Config
+from dynacache.entropy import monotonic_now, wall_ms_now
+from dynacache.errors import InvalidRequest, OutOfMemory
+from dynacache.events import Note
+from dynacache.node import Node
+from dynacache.observability.alerts import Alerts
+from dynacache.observability.latency import merged
+from dynacache.observability.readings import History, Reading, Scrape
+from dynacache.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
+from dynacache.observability.summary import HOT_KEYS_SHOWN, RECENT_S, summarize
+from dynacache.server.data_loop import DataLoop
+from dynacache.server.memory import ResidentMemory
+from dynacache.types import MissReason
+
+__all__ = ["FORMER_PLACES", "INTERVAL_S", "METRICS_OFF", "Monitor"]
+
+INTERVAL_S: Final = 1.0
+METRICS_OFF: Final = "metrics are off on this node: observability.metrics is false"
+FORMER_PLACES: Final = ("left", "removed")
+_STATES: Final = ("alive", "suspect", "dead", "left")
+
+
+@attrs.define(eq=False)
+class Monitor:
+    """The metrics and alerts of one process. It outlives a node that is replaced in order to rejoin its cluster."""
+
+    config: Config
+    node_id: str
+    loop: DataLoop
+    note: Callable[[Note], None]
+    meter: RequestMeter = attrs.field(init=False)
+    alerts: Alerts = attrs.field(init=False)
+    _history: History = attrs.field(init=False)
+    _node: Node = attrs.field(init=False)
+    _started_s: float = attrs.field(factory=monotonic_now, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.meter = RequestMeter(self.config.observability.namespace_labels)
+        self.alerts = Alerts(self.node_id, self.config.alerts)
+        self._history = History(max(self.config.alerts.window_s, RECENT_S))
+
+    def watch(self, node: Node) -> None:
+        """Measure this node from now on. Call it before any other method."""
+        self._node = node
+        if self.config.observability.metrics:
+            self.loop.meter = self.meter
+            self._history.add(self.read())
+            node.reports.server_topics = {"alerts": self._alerts_report, "summary": self.summary}
+        else:
+            node.reports.server_topics = {"alerts": _refuse, "summary": _refuse}
+
+    async def run(self) -> None:
+        """Take readings and log changes of the alerts, until cancelled."""
+        while True:
+            await trio.sleep(INTERVAL_S)
+            self.meter.tick(self.loop.transport.by_number)
+            self._history.add(self.read())
+            for note in self.alerts.evaluate(self._history.window(self.config.alerts.window_s), wall_ms_now()):
+                self.note(note)
+
+    def read(self) -> Reading:
+        """Return the node's figures as they are now."""
+        node, transport, engine = self._node, self.loop.transport, self._node.engine
+        status, gossip, requests = node.reports.status(), node.members.swim.statistics().counters, self.meter.requests()
+        members = [row for row in status["members"] if row["place"] not in FORMER_PLACES]
+        states = Counter(row["state"] for row in members)
+        reads = sum(requests[name] for name in READ_OPERATIONS)
+        values = {
+            "memory_at_floor": 0,
+            **{name: value for name, value in node.statistics().items() if isinstance(value, int | float)},
+            **{f"members_{state}": states[state] for state in _STATES},
+            "uptime_s": monotonic_now() - self._started_s,
+            "ready": status["ready"],
+            "warming_partitions": status["warming_partitions"],
+            "owned_partitions": len(node.members.placement.owned_by(self.node_id)),
+            "requests": sum(requests.values()),
+            "read_requests": reads,
+            "write_requests": sum(requests.values()) - reads,
+            "out_of_memory": node.turn.errors_by_type[OutOfMemory.__name__],
+            "storage_used_bytes": engine.used_bytes,
+            "unevictable_bytes": engine.used_bytes + engine.promised_bytes - engine.evictable_bytes,
+            "hints_pending": sum(node.hints.counts().values()),
+            "other_connections": len(transport.by_number) - transport.clients,
+            "connections_accepted": transport.accepted,
+            "connections_refused": transport.refused,
+            "gossip_received_bytes": gossip.bytes_received,
+            "gossip_sent_bytes": gossip.bytes_sent,
+            "probes": gossip.probes,
+            "probes_failed": gossip.probes_failed + gossip.probes_answered_by_stream_only,
+        }
+        silent = [row for row in members if not row["linked"] and row["place"] != "outside"]
+        return Reading(
+            monotonic_now(),
+            values,
+            merged(self.meter.latency[name] for name in KEY_OPERATIONS),
+            down={row["node"]: row["state"] for row in silent if row["state"] in ("dead", "left")},
+            unreachable=[row["node"] for row in silent if row["state"] == "alive"],
+        )
+
+    def summary(self) -> dict[str, Any]:
+        """Return what the dashboard shows of this node, as of the last reading."""
+        window = self._history.window(RECENT_S)
+        # More keys than are shown, because a key's reads may be spread over several nodes.
+        hot = self._node.observed.hot_keys.top(2 * HOT_KEYS_SHOWN, monotonic_now())
+        return {
+            **self._alerts_report(),
+            **self._node.reports.ready(),
+            "uptime_s": round(monotonic_now() - self._started_s, 1),
+            "figures": summarize(window),
+            "hot_keys": [(each.key, each.reads_per_s) for each in hot],
+        }
+
+    def _alerts_report(self) -> dict[str, Any]:
+        return {"node": self.node_id, "alerts": self.alerts.raised()}
+
+    def scrape(self) -> Scrape:
+        """Return everything that ``/metrics`` shows."""
+        node = self._node
+        other = node.engine.census.other
+        entries, size_bytes = Counter({OTHER_LABEL: other.entries}), Counter({OTHER_LABEL: other.size_bytes})
+        for name, held in sorted(node.namespace_admin.held().items(), key=lambda item: -item[1][1]):
+            label = self.meter.label(name)
+            entries[label] += held[0]
+            size_bytes[label] += held[1]
+        by_reason = node.observed.miss_counts.by_reason
+        with closing(ResidentMemory()) as memory:
+            resident_bytes = memory.bytes()
+        return Scrape(
+            node=self.node_id,
+            zone=self.config.network.zone,
+            reading=self.read(),
+            meter=self.meter,
+            errors=node.turn.errors_by_type,
+            misses={str(reason): by_reason[reason] for reason in MissReason},
+            namespace_entries=entries,
+            namespace_bytes=size_bytes,
+            alerts=self.alerts.raised(),
+            resident_bytes=resident_bytes,
+        )
+
+
+def _refuse() -> dict[str, Any]:
+    raise InvalidRequest(METRICS_OFF)
