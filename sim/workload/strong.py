@@ -11,7 +11,7 @@ from .operations import Operation, value_of
 
 __all__ = ["draw"]
 
-_FIRST_NUMBER = 700_000
+_FIRST_NUMBER = 300_000
 _KEYS = 2
 _BURST = 4
 """Operations on one key that start within a few milliseconds, so that they overlap."""
