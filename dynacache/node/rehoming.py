@@ -13,7 +13,7 @@ under the right key may be forgotten (``stale_after_ms``), records are dropped a
 must not come back.
 
 Why every owner for itself: each holds all it needs, and there is no one to ask. What an exchange brings back from an
-owner that has not looked yet is found again by the counts of the store (``storage.census``). Reads that come before a
+owner that has not looked yet is found again by the counts of the store (``Census``). Reads that come before a
 record has been moved do not see it; an operator is told so, and gives a namespace its factor before its first use.
 """
 

@@ -46,7 +46,7 @@ from dynacache.storage.merkle.contributions import (
 )
 from dynacache.storage.merkle.index import PENDING_BYTES, PENDING_LIMIT_COUNT, MerkleIndex
 from dynacache.storage.merkle.trees import SHARD_TREE_BYTES, Trees
-from dynacache.storage.records import EXPIRY, NEVER, deleted_s, due_of, is_tombstone, read_times
+from dynacache.storage.records import EXPIRY, HEAD, NEVER, deleted_s, due_of, is_tombstone, read_times
 from dynacache.storage.tables import TABLE_BYTES, Table, TableSet
 from dynacache.types import MissReason
 from dynacache.versioning.packed import MANY
@@ -146,15 +146,14 @@ class Store:
             return
         before = self.usage().total_bytes
         self._factors.add(factor)
-        first, end = factor * self.partition_count, (factor + 1) * self.partition_count
-        more = max(0, end - len(self.tables))
-        for tables in (self.live, self.tombstones):
-            tables.skip(end)
-            tables.fill(first, end)
+        count = self.partition_count
+        more = max(0, (factor + 1) * count - len(self.tables))
+        self.live.extend(count, factor * count)
+        self.tombstones.extend(count, factor * count)
         self.wheel.extend(more)
         self.trees.extend(more)
         self.reaper.extend(more)
-        self.ghosts.extend(self.partition_count)
+        self.ghosts.extend(count)
         self.budget.used_bytes += self.usage().total_bytes - before
 
     def partitions(self) -> list[range]:
@@ -205,7 +204,7 @@ class Store:
             room.admit(shard, key, record, objects, needed - objects)
         hashed, trees, growth, returned = key_hash(key), self.trees, objects, 0
         prefix = hashed >> trees.prefix_shift & PREFIX_MASK
-        if record[1:4] in PLAIN_HEADS:
+        if record[HEAD] in PLAIN_HEADS:
             difference = digest(record[PLAIN_PREFIX], hashed ^ self.index.hash_seed) & CONTRIBUTION_MASK
         else:
             difference = contribution(record, hashed ^ self.index.hash_seed)

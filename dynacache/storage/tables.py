@@ -115,22 +115,13 @@ class TableSet:
 
     _places: list[int] = attrs.field(factory=list)
 
-    def extend(self, shards: int) -> None:
-        """Add ``shards`` empty tables."""
-        self.skip(len(self.tables) + shards)
-        self.fill(len(self.tables) - shards, len(self.tables))
-
-    def skip(self, end: int) -> None:
-        """Let there be shards up to ``end``, as yet without tables."""
-        more = end - len(self.tables)
-        if more > 0:
-            self.tables.extend([_VACANT] * more)
-            self._places.extend([-1] * more)
-
-    def fill(self, first: int, end: int) -> None:
-        """Give tables to shards that were skipped."""
-        added: list[Table[bytes]] = [Table() for _ in range(first, end)]
-        self.tables[first:end] = added
+    def extend(self, shards: int, first: int = 0) -> None:
+        """Add ``shards`` empty tables, numbered from ``first``. Numbers that are skipped get no table of their own."""
+        more = first + shards - len(self.tables)
+        self.tables.extend([_VACANT] * more)
+        self._places.extend([-1] * more)
+        added: list[Table[bytes]] = [Table() for _ in range(shards)]
+        self.tables[first : first + shards] = added
         self.size_bytes += sum(table.size_bytes for table in added)
 
     def insert(self, shard: int, key: bytes, record: bytes) -> int:

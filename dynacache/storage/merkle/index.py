@@ -26,6 +26,7 @@ from dynacache.storage.merkle.contributions import (
     key_hash,
 )
 from dynacache.storage.merkle.trees import Trees
+from dynacache.storage.records import HEAD
 from dynacache.storage.tables import Table
 
 __all__ = ["PENDING_BYTES", "PENDING_LIMIT_COUNT", "MerkleIndex"]
@@ -90,7 +91,7 @@ class MerkleIndex:
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes) -> None:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
-        head = old[1:4]
+        head = old[HEAD]
         is_plain = head in PLAIN_HEADS
         if is_plain and len(self.pending) < self.pending_limit:
             self.pending[key] = old[PLAIN_PREFIX] + shard.to_bytes(_SHARD_BYTES)
@@ -98,7 +99,7 @@ class MerkleIndex:
             return
         hashed, trees = key_hash(key), self.trees
         seed = hashed ^ self.hash_seed
-        if is_plain and record[1:4] == head:
+        if is_plain and record[HEAD] == head:
             difference = (digest(old[PLAIN_PREFIX], seed) ^ digest(record[PLAIN_PREFIX], seed)) & CONTRIBUTION_MASK
         else:
             difference = contribution(old, seed) ^ contribution(record, seed)

@@ -41,7 +41,7 @@ class Load:
 
     def serves(self, name: str) -> bool:
         """Tell whether a client would ask a node: one that is about to end has told its clients so."""
-        return name not in self.cluster.stopped and not self.cluster.nodes[name].members.is_stopping
+        return name not in self.cluster.stopped and not self.cluster.nodes[name].cluster.is_stopping
 
     def read(self, name: str, key: bytes) -> None:
         """Read a key; whatever was acknowledged must come."""
