@@ -39,7 +39,7 @@ class Verdict:
     evicted_keys: int
     foreign_values: int
     refused_but_applied: int
-    """Values readable although the cluster had said that nothing was changed."""
+    """Values that were read although their write had been refused."""
     examples: tuple[str, ...]
     """A sentence each for the first few losses."""
 

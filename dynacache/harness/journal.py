@@ -32,12 +32,12 @@ class Write:
 
     @property
     def acknowledged(self) -> bool:
-        """Whether the cluster said that it is done."""
+        """Whether the write was acknowledged."""
         return math.isfinite(self.ended_at)
 
     @property
     def refused(self) -> bool:
-        """Whether the cluster said that nothing was changed."""
+        """Whether the write was definitely not applied."""
         return math.isnan(self.ended_at)
 
 

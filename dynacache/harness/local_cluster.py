@@ -61,7 +61,7 @@ class LocalCluster:
         self.children[position].kill()
 
     def restart(self, position: int) -> None:
-        """Start a node that has ended; its memory is empty and it learns everything from one living node."""
+        """Restart a node that has exited, with one other node as its seed."""
         seed = self.addresses[(position + 1) % self.count]
         self.children[position] = self._start(position, [], [seed])
 
@@ -84,12 +84,12 @@ class LocalCluster:
         return next(port for port in free_ports(self.count + 1) if port not in self.ports)
 
     def forget(self, position: int) -> None:
-        """A node that has left and ended is no part of the cluster any more."""
+        """Forget a node that has left the cluster."""
         del self.children[position], self.ports[position]
         self.count -= 1
 
     def order(self, position: int, command: str, **arguments: Any) -> Mapping[str, Any]:
-        """Order one node to do something; raises an error of the tree."""
+        """Send an admin command to one node."""
         result: Mapping[str, Any] = self._opened().command(command, arguments, address=self.addresses[position])
         return result
 
@@ -122,7 +122,7 @@ class LocalCluster:
         raise StartFailed(f"the {self.count} nodes did not agree on their members within {timeout_s:g} s")
 
     def check_running(self) -> None:
-        """Raise StartFailed for a node that has ended by itself, with its last words."""
+        """Raise StartFailed, with the end of its log, if a node has exited."""
         for child in self.children:
             if not child.running:
                 raise StartFailed(f"{child.name} exited with code {child.process.returncode}: {child.said()}")
@@ -136,7 +136,7 @@ class LocalCluster:
 
 
 def agreed(reports: Sequence[Mapping[str, Any]], count: int) -> bool:
-    """Whether all reports tell of the same cluster, with the same `count` members, all of them alive and linked."""
+    """Whether all reports show the same cluster, with `count` members that are alive and connected."""
     seen = set()
     for report in reports:
         members = report.get("members", ())

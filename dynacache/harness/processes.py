@@ -29,7 +29,7 @@ _LOG_TAIL_BYTES = 2_000
 
 
 class StartFailed(Exception):
-    """A child ended, or did not get ready, when it should have come up."""
+    """A child process exited or did not become ready."""
 
 
 @attrs.define(eq=False)
@@ -47,7 +47,7 @@ class Child:
 
     @property
     def running(self) -> bool:
-        """Whether it has not ended."""
+        """Whether the process is running."""
         return self.process.poll() is None
 
     def kill(self) -> None:
@@ -67,14 +67,14 @@ class ProcessGroup:
     """Children that end with this ``with`` block; see the module's docstring."""
 
     def __init__(self, stop_timeout_s: float = 5.0) -> None:
-        """Children that have not ended `stop_timeout_s` after a polite request are killed."""
+        """Children still running `stop_timeout_s` after SIGTERM are killed."""
         self.folder = Path(tempfile.mkdtemp(prefix="dynacache-"))
         self.children: list[Child] = []
         self._stop_timeout_s = stop_timeout_s
         self._released = False
 
     def start(self, name: str, command: Sequence[str]) -> Child:
-        """Start a child; the same name may be started again after it has ended. Raises StartFailed."""
+        """Start a child. A name can be reused once its process has exited. Raises StartFailed."""
         log = self.folder / f"{name.replace(':', '_').replace('/', '_')}.log"
         try:
             with log.open("ab") as sink:

@@ -21,7 +21,7 @@ TICK_S = time.clock_getres(_COARSE_CLOCK) if sys.platform == "linux" else 0.01
 
 
 def cpu_seconds(pid: int, root: Path = Path("/proc")) -> float | None:
-    """Seconds of processor time that a process has used since its start; None where nobody tells."""
+    """Return the CPU seconds that a process has used."""
     if sys.platform == "linux" and root == Path("/proc"):
         try:
             return time.clock_gettime((~pid << 3) | _PROCESS_CLOCK_KIND)
@@ -40,7 +40,7 @@ def cpu_seconds_from_ticks(pid: int, root: Path = Path("/proc")) -> float | None
 
 
 def resident_bytes(pid: int | str = "self", root: Path = Path("/proc")) -> int | None:
-    """Bytes of a process that are in memory; None where nobody tells."""
+    """Return the resident memory of a process."""
     try:
         pages = int((root / str(pid) / "statm").read_text(encoding="ascii").split()[1])
     except (OSError, ValueError, IndexError):

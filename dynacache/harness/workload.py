@@ -77,7 +77,7 @@ class Counts:
 
 @attrs.define(eq=False)
 class Worker:
-    """One pretended user."""
+    """One client thread."""
 
     number: int
     shape: Shape
@@ -87,14 +87,14 @@ class Worker:
     counts: Counts = attrs.field(factory=Counts)
     journal: Journal = attrs.field(init=False)
     crash: str = ""
-    """What ended this worker early: an error that is no answer of the cluster, a defect of ours."""
+    """The unexpected exception that stopped this worker, if any."""
 
     def __attrs_post_init__(self) -> None:
         """Take the worker's own number for its writes."""
         self.journal = Journal(self.number)
 
     def run(self, stopped: Callable[[], bool]) -> None:
-        """Send requests at the worker's share of the rate until told to stop."""
+        """Send requests at this worker's share of the rate until `stopped` returns true."""
         try:
             self._run(stopped)
         except Exception as error:
@@ -193,7 +193,7 @@ class Workload:
             thread.start()
 
     def stop(self, timeout_s: float = 30.0) -> bool:
-        """End the threads after the request each is in; return whether all have ended in time."""
+        """Stop the threads after their current requests. Return whether they all stopped in time."""
         self._stop.set()
         deadline = time.monotonic() + timeout_s
         for thread in self._threads:

@@ -8,7 +8,7 @@ Invariant kept by: ``repair.anti_entropy.core``, ``repair.transfer.core``, ``rep
 help: the only reads after the faults come after what is judged here, but for scenarios that have no healing.
 
 What eviction excuses is the owner that evicted the key in its present life and does not hold it: eviction is local, and
-makes no difference (promise P5). All others must agree, unless one of those owners evicted a version that is newer than
+makes no difference. All others must agree, unless one of those owners evicted a version that is newer than
 anything the others hold: that version hides theirs, so that no read may return or repair them, until
 replicas repair each other. Who was filled by a node that had evicted the version which the others hold, or had no room
 for it, and remembers it as that one did, need not hold it either: its tree is right. A store that evicts nothing may

@@ -11,7 +11,7 @@ Fault model: at most one node (W - 1) loses its memory or is removed while it is
 again; any node may be cut off for a while, alone or with another and with a coordinator.
 
 Why a model: a real cluster in the simulator needs seconds for one schedule, this needs milliseconds, and it decides the
-rules before they are built. It extends the model of single joins that the design started from.
+rules before they are built.
 """
 
 from collections.abc import Sequence

@@ -8,7 +8,7 @@ Invariant: one turn at a time; while the process is paused, or busy with a slow 
 over together. Nothing of an earlier life acts in a later one.
 
 Why memory is lost with the process: a node keeps nothing on disk yet. An exception that leaves ``Node.handle`` is
-itself a violation (P10): it ends the run.
+itself a violation: it ends the run.
 """
 
 from collections.abc import Callable

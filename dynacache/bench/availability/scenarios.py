@@ -105,7 +105,7 @@ def restart_empty(trial: Trial, seconds: float) -> Result:
 
 
 def rolling(trial: Trial, seconds: float) -> Result:
-    """Stop each node politely and start it again empty, the next one only when it is complete."""
+    """Restart each node gracefully, waiting for its state transfer before the next."""
     with trial.stretch("before"):
         trial.wait(seconds)
     codes = []

@@ -29,7 +29,7 @@ _RECEIVED = ("transfer_bytes_in", "exchange_bytes_received")
 
 @attrs.frozen
 class Stretch:
-    """A part of a trial, as its users saw it."""
+    """One phase of a trial, as the clients saw it."""
 
     name: str
     seconds: float
@@ -71,7 +71,7 @@ class Trial:
         self._filled = Journal(self.shape.workers)
 
     def start(self) -> None:
-        """Start the nodes, fill them and let the users begin; raises StartFailed."""
+        """Start the nodes, write every key and start the workload. Raises StartFailed."""
         self.log(f"starting {self.cluster.count} nodes on {', '.join(self.cluster.addresses)}")
         self.cluster.start()
         self.log(f"cluster ready after {self.cluster.wait_until_agreed():.1f} s")
@@ -165,7 +165,7 @@ class Trial:
         return sum(self._received.values())
 
     def finish(self) -> Verdict:
-        """Stop the users, read everything back at quorum and judge; raises StartFailed where a user came to grief."""
+        """Stop the workload and check every acknowledged write. Raises StartFailed if a worker crashed."""
         ended = self.workload.stop()
         crashes = [worker.crash for worker in self.workload.workers if worker.crash]
         if crashes or not ended:
@@ -176,7 +176,7 @@ class Trial:
         return judge(journals, self.shape.keys, read_back(self._client, self.shape.keys, positions))
 
     def close(self) -> None:
-        """Close the users' connections, whatever has happened."""
+        """Stop the workload and close its connections."""
         if hasattr(self, "workload"):
             self.workload.stop()
         if hasattr(self, "_client"):

@@ -152,7 +152,7 @@ class RedisClient:
         return self.info("stats", "total_net_repl_output_bytes")
 
     def info(self, section: str, name: str) -> int:
-        """Return a number that the server tells of itself."""
+        """Return a number from the server's INFO output."""
         lines = self._link.ask("INFO", section).splitlines()
         return next(int(line.partition(":")[2]) for line in lines if line.startswith(f"{name}:"))
 

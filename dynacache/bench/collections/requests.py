@@ -30,7 +30,7 @@ __all__ = [
 MEMBER_BYTES: Final = 16
 """Length of members, fields, and values of a list; those of a hash are numbers of one digit."""
 BIT_SPREAD: Final = 8
-"""One bit of so many is set in a bitmap."""
+"""Distance between the set bits of a bitmap."""
 RANGE_COUNT: Final = 10
 SPEED_TYPES: Final = ("set", "hash", "list", "sorted_set")
 """Types whose operations `steps` knows."""

@@ -45,7 +45,7 @@ class TypesFigures:
 
 
 def measured_types(options: BenchOptions, log: Callable[[str], None]) -> TypesFigures:
-    """Measure as the options say. Raises StartFailed, and errors of the tree where the cluster named is not there."""
+    """Run the benchmark. Raises StartFailed, or DynacacheError if ``--server`` is unreachable."""
     secret, version = options.read_secret(), ""
     seconds, rounds, depths = options.seconds or _SECONDS, options.rounds or _ROUNDS, options.depth or (_DEPTH,)
     cases = [(type_name, size) for type_name in PAYLOAD_BYTES for size in SIZES]

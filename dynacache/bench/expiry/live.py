@@ -18,7 +18,7 @@ from dynacache.harness.processes import StartFailed
 __all__ = ["WITHIN_S", "ExpiryFigures", "expire", "lateness_of"]
 
 WITHIN_S = 10.0
-"""The expiries lie evenly in so many seconds."""
+"""Expiry times are spread evenly over this many seconds."""
 
 _RATE = 2_000.0
 _LOAD_KEYS = 10_000
@@ -47,7 +47,7 @@ class ExpiryFigures:
     """Entries that were never freed."""
     looks: int
     pause_ms: float
-    """The longest pause that the node told of while they expired, and a few seconds before."""
+    """The longest pause that the node reported during expiry, or just before it."""
     turns: TurnFigures
     """The same in the core of a node, by processor time."""
 

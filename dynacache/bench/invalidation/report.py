@@ -11,7 +11,7 @@ from dynacache.cli.output import Result, Table
 __all__ = ["invalidation_report"]
 
 _GROWTH_LIMIT = 3.0
-"""The answer with all entries may take so many times the one without any: caches of the machine, nothing else."""
+"""Allowed slowdown of the reply on a full node, for CPU cache effects."""
 _SLICE_LIMIT_MS = 5.0
 _COLUMNS = (
     "entries",

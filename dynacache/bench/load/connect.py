@@ -29,7 +29,7 @@ class Connection:
 def open_connections(job: Job, stack: contextlib.ExitStack) -> list[Connection]:
     """Connect as the job says; the stack closes everything.
 
-    Raises OSError where a server cannot be reached, or the error of the tree that its hello ended in.
+    Raises OSError if a server is unreachable, or DynacacheError if the handshake fails.
     """
     opened = []
     for position in range(job.connections):

@@ -38,7 +38,7 @@ class Job:
     warmup_s: float = 0.3
     seconds: float = 1.5
     requests: int = 0
-    """Stop after so many requests in the window; 0: after `seconds`."""
+    """Stop after this many measured requests; 0 to stop after `seconds`."""
     rate: float = 0.0
     """Requests a second, sent on schedule whatever is answered; 0: closed loop."""
     timeout_s: float = 5.0
@@ -81,7 +81,7 @@ class Outcome:
     read_latencies: Latencies
     write_latencies: Latencies
     server_cpu_s: tuple[float, ...]
-    """Processor seconds of each watched process within the window; empty where the system does not tell."""
+    """CPU seconds of each watched process; empty if unavailable."""
     generator_cpu_s: float
     late_ms: float = 0.0
     """Open loop: 99th percentile of how late the generator itself sent. Latencies include it."""

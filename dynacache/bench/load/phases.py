@@ -62,7 +62,7 @@ class Phase:
     ends_at: float = 0.0
     """Wall-clock second at which the first written value expires; 0 for values that stay."""
     ends_within_s: float = 0.0
-    """The values written expire evenly over so many seconds from ``ends_at`` on."""
+    """Expiry times are spread evenly over this many seconds after ``ends_at``."""
     connections: int = 4
     depth: int = 8
     rate: float = 0.0
@@ -101,7 +101,7 @@ class Found:
 
     @property
     def missing_share(self) -> float:
-        """Part of the keys drawn that were not there, from the reads: so many of the sets inserted."""
+        """The miss ratio of the reads, which is also the fraction of sets that inserted."""
         return self.misses / self.reads if self.reads else 0.0
 
 
@@ -214,7 +214,7 @@ class Load:
                 raise TimeoutError(f"no answer for {_TIMEOUT_S:g} s")
 
     def _send(self, lane: _Lane, count: int, due_s: float = 0.0) -> bool:
-        """Send so many requests; False when there is nothing more to send."""
+        """Send up to `count` requests. Return False if none are left."""
         messages = [message for message in (self._draw(rid) for rid in range(1, count + 1)) if message is not None]
         if not messages:
             return False

@@ -23,7 +23,7 @@ class Topology:
 
 
 def topology_of(address: str, secret: str, timeout_s: float = 5.0) -> Topology:
-    """Ask one node; raises UnavailableError where it cannot be reached, or the error that its hello ended in."""
+    """Fetch the topology from one node. Raises UnavailableError if it is unreachable."""
     with contextlib.ExitStack() as stack:
         try:
             _, message = greeted(parse_address(address, "--server"), secret, timeout_s, stack)

@@ -36,7 +36,7 @@ class Stage:
 
 
 def shift_sizes(limit_bytes: int, seconds: float, sizes: Sequence[int], log: Callable[[str], None]) -> list[Stage]:
-    """Start a node with a limit and write values of each size for so many seconds; raises StartFailed."""
+    """Start a node and write values of each size for `seconds`. Raises StartFailed."""
     stages: list[Stage] = []
     with running_cluster(1, str(limit_bytes)) as node, ExitStack() as stack:
         phase = Phase("127.0.0.1", node.ports[0], node.children[0].pid, seconds=seconds, delete_share=0.0)

@@ -60,7 +60,7 @@ class SoakFigures:
     churn_memory: Memory
     by_minute: tuple[Memory, ...]
     report: dict[str, Any]
-    """What the node said of its memory at the end."""
+    """The node's memory statistics at the end."""
 
     @property
     def kept_rate(self) -> float:

@@ -76,7 +76,7 @@ def filled(entries: int, limit_bytes: int = 0, repair: RepairConfig = _REPAIR) -
 
 
 def exchange_case(pair: ReplicaPair, entries: int, differences: int) -> ExchangeCase:
-    """Let the second replica miss so many writes, and count until they are equal; with none, for five minutes."""
+    """Make one replica miss some writes and measure until they converge; without any, for five minutes."""
     first = pair.replicas[0]
     for number in range(differences):
         first.write(b"key:%010d" % (number * 7919 % entries), b"%0*d" % (_VALUE_BYTES, int(pair.now_s)))

@@ -12,7 +12,7 @@ from dynacache.cli.output import Result, Table
 __all__ = ["exchange_report", "rest_report"]
 
 _GROWTH_LIMIT = 2.0
-"""Ten times the data may cost at most so many times the bytes."""
+"""Allowed growth of the traffic for ten times the data."""
 _CORE_SHARE_LIMIT = 0.01
 _QUIET_MINUTES = 10
 _COLUMNS = (

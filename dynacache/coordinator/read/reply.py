@@ -6,7 +6,7 @@ it counted, for reads of collections as well.
 Invariant: a miss always has a reason; a receipt says who was asked, who answered, and what is weaker than the level's
 full promise (a fallback stood in, repair not confirmed, fewer complete replicas than asked for).
 
-Why apart: the operation decides, this module only words it (promise P9).
+Why apart: the operation decides, this module only words it.
 """
 
 from typing import Any

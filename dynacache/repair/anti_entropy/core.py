@@ -5,7 +5,7 @@ a few at once, peers taking turns in asking), hands over partitions that this no
 synced for too long as stale, and tells the reaper which tombstones every owner is known to hold.
 
 Invariant: what differs between two owners that can reach each other is repaired within two intervals without a client
-touching it (P2); what is equal costs one message pair an exchange; eviction and expiry cost nothing (P5). No mark of a
+touching it; what is equal costs one message pair an exchange; eviction and expiry cost nothing. No mark of a
 change is lost whatever messages are (``exchange_peer``).
 
 Why peers take turns: both learn of equality from either's question, so asking twice as often would find nothing more;
