@@ -215,7 +215,7 @@ class Node:
             ended=exchange.synced,
         )
         engine.tombstones.confirmed, engine.tombstones.replicated_ms = exchange.is_clean, exchange.replicated_ms
-        self.lag = LagWatch(turn, cluster, exchange.is_repaired)
+        self.lag = LagWatch(turn, cluster, exchange.is_repaired, sync)
         self.ring = RingChange(
             port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave
         )

@@ -2,10 +2,12 @@
 
 A coordinator knows which owners its writes did not reach. It reports such an owner as lagging until an anti-entropy
 round that began after the last missed write has finished. A node that was paused, or could not reach a peer, assumes
-that it lags until that peer says otherwise. Unreachable peers do not count: they can neither confirm nor be consulted.
+that it lags until that peer says otherwise and its invalidations have been pulled. Unreachable peers do not count: they
+can neither confirm nor be consulted.
 """
 
 from collections.abc import Callable
+from functools import partial
 
 import attrs
 
@@ -13,6 +15,7 @@ from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.quorum.links import Link
 from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
+from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.types import NodeId
 from dynacache.wire.messages import LAG, LAG_REPLY
 
@@ -21,15 +24,27 @@ __all__ = ["LagWatch"]
 _POLL_S = 1.0
 
 
+@attrs.frozen
+class _Pulled:
+    then: Callable[[], None]
+
+    def caught_up(self, reached: bool) -> None:
+        if reached:
+            self.then()
+
+
 @attrs.define(eq=False)
 class LagWatch:
-    """Maintains ``Shared.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy has covered the writes up to then."""
+    """Maintains ``cluster.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy has covered the writes up to then."""
 
     turn: Turn
     cluster: ClusterView
     is_repaired: Callable[[NodeId, int], bool]
+    sync: CatalogueSync
     _cleared: set[NodeId] = attrs.field(factory=set)
     """Peers that have confirmed that this node has all their writes."""
+    _pulling: dict[NodeId, int] = attrs.field(factory=dict)
+    """Peers that have answered this question, and whose catalogue is being pulled."""
     _question: int = 1
     """Rises with every new doubt, so that an earlier answer cannot clear it."""
     _epoch: int = -1
@@ -59,15 +74,25 @@ class LagWatch:
         if link.missed_ms and self.is_repaired(peer, link.missed_ms):
             link.missed_ms = 0
         link.asked_on = connection
-        self.turn.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms)))
+        self.turn.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms), self.sync.catalogue.sequence))
 
     def answered(self, peer: NodeId, message: Message) -> None:
         """Take a peer's answer, or its notice of a missed write."""
         if message[2]:
             self._cleared.discard(peer)
+            self._pulling.pop(peer, None)
         elif message[1] == self._question:
-            self._cleared.add(peer)
+            self._pulling[peer] = self._question
+            if message[3] and self.sync.is_behind(peer, message[3]):
+                self.sync.wait(peer, message[3], _Pulled(partial(self._clear, peer, self._question)))
+            else:
+                self._clear(peer, self._question)
         self._update()
+
+    def _clear(self, peer: NodeId, question: int) -> None:
+        if self._pulling.get(peer) == question == self._question:
+            self._cleared.add(peer)
+            self._update()
 
     def _update(self) -> list[Link]:
         """Set the flag, and return the links to the peers in doubt."""

@@ -114,7 +114,8 @@ CATALOGUE_PAGE        request_id, clock, incarnation, number up to which the ask
                       (version 2), its watermarks ([[name, stamp], ...]) if the asker has missed retired epochs
 TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...]; never answered
 LAG                   number; asks whether the sender has missed writes that the receiver coordinated (version 2)
-LAG_REPLY             number, whether it has; also sent unasked, with number 0, at the next missed write
+LAG_REPLY             number, whether it has, number of the answerer's newest change of its catalogue; the first two
+                      are also sent unasked, with number 0, at the next missed write
 ====================  ==================================================================================================
 
 ``state`` is a list: the sender's partitions that are warming, as ``repair.replica_state`` packs them, and those that

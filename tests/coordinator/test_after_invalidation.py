@@ -198,3 +198,17 @@ def test_a_counter_that_gains_a_tag_is_not_invalidated_by_an_earlier_invalidatio
     assert [cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] for _ in range(2)] == [106, 107]
     acknowledged(cluster, "n1", "tag")
     assert cluster.ask("n3", [INCREMENT, b"k", 1, Level.QUORUM])[2] == 1
+
+
+def test_a_returning_node_does_not_answer_alone_before_it_has_pulled_all_invalidations(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("dynacache.node.catalogue_sync.PAGE_LIMIT_BYTES", 1)
+    cluster = FakeCluster(3)
+    assert put(cluster, "n1", b"v", b"t")[0] == DONE
+    AWAY["isolated"](cluster)
+    cluster.ask_many("n1", [[INVALIDATE, TAG, b"", b"other%d" % number] for number in range(30)])
+    acknowledged(cluster, "n1", "tag")
+    cluster.heal()
+    cluster.run(0.01)
+    assert get(cluster, "n3", Level.ONE) is None
