@@ -22,7 +22,7 @@ ROOT = Path(__file__).resolve().parent.parent
 RANKS: dict[str, float] = {
     "types": 0,
     "errors": 0.1,
-    "parsing": 0.15,
+    **dict.fromkeys(("parsing", "formatting"), 0.15),
     "config": 0.2,
     **dict.fromkeys(("versioning", "cluster.placement", "namespaces"), 1),
     "datatypes": 2,

@@ -8,7 +8,7 @@ import base64
 import json
 import sys
 from collections.abc import Mapping, Sequence
-from datetime import UTC, date, datetime, time
+from datetime import date, time
 from typing import Any, Literal, TextIO
 
 import attrs
@@ -22,9 +22,7 @@ __all__ = [
     "Table",
     "format_bytes",
     "format_cell",
-    "format_duration",
     "format_key",
-    "format_timestamp",
     "format_value",
     "jsonable",
     "plural",
@@ -154,26 +152,6 @@ def format_bytes(size: float) -> str:
         size /= 1024
         unit += 1
     return f"{size:.0f} {_UNITS[unit]}" if unit == 0 else f"{size:.1f} {_UNITS[unit]}"
-
-
-def format_duration(milliseconds: float) -> str:
-    """Format a duration with a suitable unit."""
-    seconds = milliseconds / 1000
-    if seconds < 1:
-        return f"{milliseconds:.0f} ms"
-    if seconds < 60:
-        return f"{seconds:.1f} s"
-    minutes, hours = seconds / 60, seconds / 3600
-    if hours < 1:
-        return f"{minutes:.0f} min"
-    return f"{hours:.1f} h" if hours < 48 else f"{hours / 24:.1f} days"
-
-
-def format_timestamp(milliseconds: float) -> str:
-    """Format a Unix timestamp in UTC, or 0 as a dash."""
-    if not milliseconds:
-        return "-"
-    return datetime.fromtimestamp(milliseconds / 1000, UTC).isoformat(" ", "milliseconds").removesuffix("+00:00")
 
 
 def format_value(value: Any) -> str:

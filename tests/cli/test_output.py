@@ -12,13 +12,12 @@ from dynacache.cli.output import (
     Result,
     Table,
     format_bytes,
-    format_duration,
-    format_timestamp,
     jsonable,
     print_error,
     show,
 )
 from dynacache.errors import AddressInUse, NotEnoughReplicas, TimedOut
+from dynacache.formatting import format_duration, format_timestamp
 
 scalars = st.none() | st.booleans() | st.integers() | st.floats(allow_nan=False) | st.text() | st.binary()
 values = st.recursive(

@@ -23,13 +23,13 @@ from dynacache.cli.output import (
     Table,
     format_bytes,
     format_cell,
-    format_timestamp,
     format_value,
 )
 from dynacache.errors import (
     InvalidRequest,
     WrongType,
 )
+from dynacache.formatting import format_timestamp
 
 __all__ = [
     "append",

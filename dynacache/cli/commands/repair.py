@@ -17,7 +17,6 @@ from dynacache.cli.output import (
     Table,
     format_bytes,
     format_cell,
-    format_duration,
     plural,
 )
 from dynacache.cli.progress import wait_for
@@ -25,6 +24,7 @@ from dynacache.errors import (
     InvalidRequest,
     UnavailableError,
 )
+from dynacache.formatting import format_duration
 
 __all__ = [
     "handoff",

@@ -18,10 +18,10 @@ from dynacache.cli.options import (
 from dynacache.cli.output import (
     Result,
     format_key,
-    format_timestamp,
     jsonable,
     plural,
 )
+from dynacache.formatting import format_timestamp
 
 __all__ = ["scan", "watch"]
 

@@ -12,18 +12,16 @@ from starlette.requests import Request
 from starlette.responses import Response
 
 from dynacache.entropy import monotonic_now, wall_ms_now
-from dynacache.errors import DynacacheError
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.gateway.http.members import ask_members, present_members
 from dynacache.gateway.http.problems import Problem
 from dynacache.observability.alerts import iso_time, merge_alerts
 from dynacache.observability.exposition import NodeCollector
 from dynacache.observability.summary import combine, hit_ratio, hottest
-from dynacache.parsing import bracket_ipv6
-from dynacache.server.monitor import FORMER_PLACES, METRICS_OFF
+from dynacache.server.monitor import METRICS_OFF
 
-__all__ = ["ENDPOINTS", "REPORT_TIMEOUT_S", "SNAPSHOT_LIFETIME_S"]
+__all__ = ["ENDPOINTS", "SNAPSHOT_LIFETIME_S"]
 
-REPORT_TIMEOUT_S: Final = 1.0
 SNAPSHOT_LIFETIME_S: Final = 0.5
 _TEXT_FORMAT: Final = "text/plain; version=0.0.4"
 
@@ -51,7 +49,7 @@ async def _metrics(gateway: Gateway, request: Request) -> Response:
 
 
 async def _stats(gateway: Gateway, request: Request) -> Response:
-    reports, errors = await _ask(gateway, _members(gateway.node.reports.status()), "statistics")
+    reports, errors = await ask_members(gateway, present_members(gateway.node.reports.status()), "statistics")
     return json_response(
         {
             **_statistics(*reports.values()),
@@ -88,8 +86,8 @@ async def _cluster(gateway: Gateway, request: Request) -> Response:
 
 async def _survey(gateway: Gateway) -> _Report:
     status = gateway.node.reports.status()
-    members = _members(status)
-    reports, errors = await _ask(gateway, members, "summary")
+    members = present_members(status)
+    reports, errors = await ask_members(gateway, members, "summary")
     replicas = sum(member["partitions"] for member in members) or 1
     return {
         "timestamp": iso_time(wall_ms_now(), "milliseconds"),
@@ -120,32 +118,6 @@ def _own_figures(report: _Report | None) -> dict[str, Any]:
         return {"ready": False, "warming_partitions": None, "uptime_s": None, "metrics": None}
     shown = {name: report[name] for name in ("ready", "warming_partitions", "uptime_s")}
     return {**shown, "metrics": combine([report["figures"]])}
-
-
-def _members(status: _Report) -> list[_Report]:
-    present = (member for member in status["members"] if member["place"] not in FORMER_PLACES)
-    return sorted(present, key=lambda member: member["node"])
-
-
-async def _ask(gateway: Gateway, members: list[_Report], topic: str) -> tuple[dict[str, _Report], dict[str, str]]:
-    """Ask the members at once, except those to which this node has no link. Return reports and errors by name."""
-    reports: dict[str, _Report] = {}
-    errors: dict[str, str] = {}
-
-    async def ask(node: str, address: str) -> None:
-        try:
-            reports[node] = await gateway.client.report(topic, address=address, timeout=REPORT_TIMEOUT_S)
-        except DynacacheError as error:
-            errors[node] = str(error)
-
-    async with trio.open_nursery() as nursery:
-        for member in members:
-            if member["linked"]:
-                nursery.start_soon(ask, member["node"], bracket_ipv6(member["address"]))
-            else:
-                state = "unreachable" if member["state"] == "alive" else member["state"]
-                errors[member["node"]] = f"{state}, not contacted"
-    return reports, errors
 
 
 def _object(**properties: object) -> dict[str, Any]:
