@@ -52,3 +52,10 @@ def redis_server_path(missing) -> str:
     """The redis-server executable that comparisons run against."""
     reason = "redis-server is not installed (Debian: apt-get install redis-server)"
     return shutil.which("redis-server") or missing("redis", reason)
+
+
+@pytest.fixture(scope="session")
+def prometheus_paths(missing) -> dict[str, str]:
+    """The executables ``prometheus`` and ``promtool``, by name."""
+    reason = "Prometheus is not installed (Debian: apt-get install prometheus)"
+    return {name: shutil.which(name) or missing("prometheus", reason) for name in ("prometheus", "promtool")}

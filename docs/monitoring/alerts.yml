@@ -4,15 +4,15 @@ groups:
     rules:
       - alert: DynacacheNodeDown
         expr: max by (job, member) (dynacache_member_down{state="dead"})
-        labels: {severity: critical}
+        labels: {severity: critical, state: dead}
         annotations:
           summary: "{{ $labels.member }} does not answer"
           runbook: docs/operations/alerts.md#nodedown
 
       - alert: DynacacheNodeDown
-        expr: max by (job, member, state) (dynacache_member_down{state="left"})
+        expr: max by (job, member) (dynacache_member_down{state="left"})
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: critical, state: left}
         annotations:
           summary: "{{ $labels.member }} was stopped but is still in the ring"
           runbook: docs/operations/alerts.md#nodedown

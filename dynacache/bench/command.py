@@ -18,6 +18,7 @@ from dynacache.bench.memory.overhead import measure_overhead
 from dynacache.bench.memory.report import shift_report, soak_report
 from dynacache.bench.memory.size_shift import VALUE_SIZES, shift_sizes
 from dynacache.bench.memory.soak import soak
+from dynacache.bench.monitoring.run import measure_monitoring
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
@@ -61,6 +62,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield churn(options, limit_bytes, _log)
     if options.invalidate:
         yield invalidation_report([run_isolated(sweep.run_here, entries) for entries in (0, options.entries)])
+    if options.monitoring:
+        yield measure_monitoring(options, _log)
     if options.types:
         yield types_report(measured_types(options, _log))
     if options.exchange:

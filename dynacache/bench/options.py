@@ -59,6 +59,10 @@ class BenchOptions:
     """Memory limit of each node for --churn, --soak-memory and --shift-sizes."""
     invalidate: _Benchmark = False
     """Reply time of a tag invalidation, and pauses while --entries tagged entries are swept."""
+    monitoring: _Benchmark = False
+    """Throughput with metrics on and off, and p99 latency at --rate (2,000) with and without scraping and a dashboard.
+    Runs 7 --rounds of 0.7 --seconds, three times as long for latency.
+    """
     types: _Benchmark = False
     """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()

@@ -38,3 +38,12 @@ def test_exchange(bench):
 def test_expiry(bench):
     report, figures = bench("--expiry --entries 20000")
     assert (report["left"], report["turns"]["left"], figures["failed requests"]) == (0, 0, 0)
+
+
+@pytest.mark.processes
+def test_monitoring(bench):
+    report, figures = bench("--monitoring --nodes 1 --rounds 1 --seconds 0.3 --depth 4 --keys 100 --rate 200")
+    assert [each["unit"] for each in report["comparisons"]] == ["requests/s", "p99 ms"]
+    assert all(each["with"] > 0 and each["without"] > 0 for each in report["comparisons"])
+    assert set(report["http_requests"]) == {"/api/v1/cluster", "/metrics"}
+    assert figures["failed requests"] == 0

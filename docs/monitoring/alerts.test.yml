@@ -1,0 +1,146 @@
+# promtool test rules alerts.test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 15s
+
+tests:
+  - name: a dead member is one alert at once, until it returns
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_member_down{instance="n1",member="n3",state="dead"}', values: 1x4 stale}
+      - {series: 'dynacache_member_down{instance="n2",member="n3",state="dead"}', values: 1x4 stale}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: DynacacheNodeDown
+        exp_alerts:
+          - exp_labels: {severity: critical, member: n3, state: dead}
+            exp_annotations:
+              summary: n3 does not answer
+              runbook: docs/operations/alerts.md#nodedown
+      - {eval_time: 2m, alertname: DynacacheNodeDown, exp_alerts: []}
+
+  - name: a stopped member has time to restart
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_member_down{instance="n1",member="n3",state="left"}', values: 1x20}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DynacacheNodeDown, exp_alerts: []}
+      - eval_time: 3m
+        alertname: DynacacheNodeDown
+        exp_alerts:
+          - exp_labels: {severity: critical, member: n3, state: left}
+            exp_annotations:
+              summary: n3 was stopped but is still in the ring
+              runbook: docs/operations/alerts.md#nodedown
+
+  - name: a node cannot be scraped
+    interval: 15s
+    input_series:
+      - {series: 'up{instance="n1",job="dynacache"}', values: 0x20}
+      - {series: 'up{instance="n2",job="dynacache"}', values: 1x20}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: DynacacheScrapeFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dynacache, instance: n1}
+            exp_annotations:
+              summary: Prometheus cannot scrape n1
+              runbook: docs/operations/alerts.md#nodedown
+
+  - name: memory pressure has three causes, and evicting is not one
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_errors_total{instance="refusing",error="OutOfMemory"}', values: 0+5x20}
+      - {series: 'dynacache_memory_at_floor{instance="floor"}', values: 1x20}
+      - {series: 'dynacache_memory_unevictable_bytes{instance="pinned"}', values: 95x20}
+      - {series: 'dynacache_memory_limit_bytes{instance="pinned"}', values: 100x20}
+      - {series: 'dynacache_memory_unevictable_bytes{instance="evicting"}', values: 5x20}
+      - {series: 'dynacache_memory_used_bytes{instance="evicting"}', values: 100x20}
+      - {series: 'dynacache_memory_limit_bytes{instance="evicting"}', values: 100x20}
+      - {series: 'dynacache_evictions_total{instance="evicting"}', values: 0+1000x20}
+      - {series: 'dynacache_errors_total{instance="evicting",error="OutOfMemory"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: DynacacheMemoryPressure
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: refusing}
+            exp_annotations:
+              summary: refusing cannot free enough memory by evicting
+              runbook: docs/operations/alerts.md#memorypressure
+          - exp_labels: {severity: critical, instance: floor}
+            exp_annotations:
+              summary: floor cannot free enough memory by evicting
+              runbook: docs/operations/alerts.md#memorypressure
+          - exp_labels: {severity: critical, instance: pinned}
+            exp_annotations:
+              summary: pinned cannot free enough memory by evicting
+              runbook: docs/operations/alerts.md#memorypressure
+
+  - name: network trouble lasts longer than the probes that detect a crash
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_members_unreachable{instance="cut"}', values: 1x20}
+      - {series: 'dynacache_gossip_probes_total{instance="lossy"}', values: 0+15x20}
+      - {series: 'dynacache_gossip_probes_failed_total{instance="lossy"}', values: 0+5x20}
+      - {series: 'dynacache_gossip_probes_total{instance="witness"}', values: 0+15x20}
+      - {series: 'dynacache_gossip_probes_failed_total{instance="witness"}', values: 0 0 8x18}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: DynacacheNetworkTrouble
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: cut}
+            exp_annotations:
+              summary: cut has trouble reaching other members
+              runbook: docs/operations/alerts.md#networktrouble
+          - exp_labels: {severity: warning, instance: lossy}
+            exp_annotations:
+              summary: lossy has trouble reaching other members
+              runbook: docs/operations/alerts.md#networktrouble
+
+  - name: high latency needs enough requests on keys
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="slow",operation="get",le="0.05"}', values: 0+900x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="slow",operation="get",le="0.25"}', values: 0+900x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="slow",operation="get",le="+Inf"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_count{instance="slow",operation="get"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="get",le="0.05"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="get",le="0.25"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="get",le="+Inf"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_count{instance="fast",operation="get"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="scan",le="0.05"}', values: 0+0x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="scan",le="0.25"}', values: 0+0x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="fast",operation="scan",le="+Inf"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_count{instance="fast",operation="scan"}', values: 0+1000x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="quiet",operation="get",le="0.05"}', values: 0+0x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="quiet",operation="get",le="0.25"}', values: 0+0x20}
+      - {series: 'dynacache_request_duration_seconds_bucket{instance="quiet",operation="get",le="+Inf"}', values: 0+10x20}
+      - {series: 'dynacache_request_duration_seconds_count{instance="quiet",operation="get"}', values: 0+10x20}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DynacacheHighLatency, exp_alerts: []}
+      - eval_time: 4m
+        alertname: DynacacheHighLatency
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: slow}
+            exp_annotations:
+              summary: The p99 latency of slow is 250ms
+              runbook: docs/operations/alerts.md#highlatency
+
+  - name: a low hit ratio needs enough reads
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_hits_total{instance="cold"}', values: 0+250x20}
+      - {series: 'dynacache_misses_total{instance="cold",reason="evicted"}', values: 0+750x20}
+      - {series: 'dynacache_hits_total{instance="warm"}', values: 0+750x20}
+      - {series: 'dynacache_misses_total{instance="warm",reason="evicted"}', values: 0+250x20}
+      - {series: 'dynacache_hits_total{instance="quiet"}', values: 0+0x20}
+      - {series: 'dynacache_misses_total{instance="quiet",reason="evicted"}', values: 0+10x20}
+      - {series: 'dynacache_hits_total{instance="idle"}', values: 0+0x20}
+      - {series: 'dynacache_misses_total{instance="idle",reason="evicted"}', values: 0+0x20}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: DynacacheLowHitRatio
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: cold}
+            exp_annotations:
+              summary: The hit ratio of cold is 25%
+              runbook: docs/operations/alerts.md#lowhitratio

@@ -1,0 +1,1 @@
+"""The cost of metrics, scraping and an open dashboard."""

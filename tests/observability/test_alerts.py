@@ -1,0 +1,93 @@
+"""When alerts are raised and cleared, on readings one second apart."""
+
+import attrs
+import pytest
+
+from dynacache.config import AlertConfig
+from dynacache.errors import InvalidOption
+from dynacache.observability.alerts import Alerts, merge_alerts
+from dynacache.observability.latency import bucket_of, merged
+from dynacache.observability.readings import History, Reading
+
+GAUGES = {"memory_at_floor": 0, "unevictable_bytes": 5, "storage_limit_bytes": 100}
+PER_SECOND = {"hits": 90, "misses": 10, "probes": 1, "probes_failed": 0, "out_of_memory": 0}
+
+
+class Watched:
+    """A node that is healthy, except for what a period is told."""
+
+    def __init__(self, **options):
+        self.alerts = Alerts("n1", AlertConfig(**options))
+        self.history = History(self.alerts.config.window_s)
+        self.last = Reading(0, dict.fromkeys(PER_SECOND, 0), merged(()))
+        self.history.add(self.last)
+
+    def run(self, seconds, requests=100, slow=0, down=None, unreachable=(), **changes):
+        """Return the log events as (event, alert, node)."""
+        notes, figures = [], GAUGES | PER_SECOND | changes
+        latency = merged(())
+        latency[bucket_of(0.001)], latency[bucket_of(0.3)] = requests - slow, slow
+        for _ in range(seconds):
+            values = figures | {name: self.last.values[name] + figures[name] for name in PER_SECOND}
+            self.last = Reading(
+                self.last.time_s + 1, values, merged([self.last.latency, latency]), down or {}, unreachable
+            )
+            self.history.add(self.last)
+            notes += self.alerts.evaluate(self.history.window(self.history.length_s), self.last.time_s * 1000)
+        return [(note.event, note.fields["alert"], note.fields["node"]) for note in notes]
+
+
+TROUBLES = [
+    ("HighLatency", "n1", {"slow": 20}),
+    ("LowHitRatio", "n1", {"hits": 0, "misses": 1000}),
+    ("MemoryPressure", "n1", {"out_of_memory": 1}),
+    ("MemoryPressure", "n1", {"memory_at_floor": 1}),
+    ("MemoryPressure", "n1", {"unevictable_bytes": 95}),
+    ("NetworkTrouble", "n1", {"unreachable": ["n2"]}),
+    ("NetworkTrouble", "n1", {"probes_failed": 1}),
+    ("NodeDown", "n2", {"down": {"n2": "left"}}),
+]
+
+
+@pytest.mark.parametrize(("name", "node", "trouble"), TROUBLES)
+def test_lasting_trouble_is_raised_once_and_cleared_and_a_spike_is_not(name, node, trouble):
+    watched = Watched()
+    assert watched.run(40) + watched.run(20, **trouble) + watched.run(100) == []
+    assert watched.run(200, **trouble) == [("alert.raised", name, node)]
+    assert [(alert["name"], alert["node"]) for alert in watched.alerts.raised()] == [(name, node)]
+    assert watched.run(31) == [("alert.cleared", name, node)]
+    assert watched.alerts.raised() == []
+
+
+def test_a_dead_member_is_raised_within_seconds():
+    watched = Watched()
+    assert watched.run(2, down={"n2": "dead"}) == []
+    assert watched.run(1, down={"n2": "dead"}) == [("alert.raised", "NodeDown", "n2")]
+    assert watched.alerts.raised()[0]["since"] == "1970-01-01T00:00:01Z"
+
+
+@pytest.mark.parametrize("count", [0, 3])
+def test_too_little_traffic_is_not_judged(count):
+    assert Watched().run(200, requests=count, slow=count, hits=0, misses=count, probes=0) == []
+
+
+def test_thresholds_can_be_changed_or_turned_off():
+    assert Watched(latency_p99_ms=0, hit_ratio=0).run(200, slow=100, hits=0) == []
+    assert Watched(hit_ratio=0.95, for_s=0).run(1) == [("alert.raised", "LowHitRatio", "n1")]
+
+
+@pytest.mark.parametrize("field", attrs.fields(AlertConfig), ids=lambda field: field.name)
+@pytest.mark.parametrize("value", [-1, float("nan"), float("inf")])
+def test_a_threshold_out_of_range_is_refused(field, value):
+    with pytest.raises(InvalidOption, match=f"alerts.{field.name}: got"):
+        AlertConfig(**{field.name: value})
+
+
+def test_an_alert_of_several_nodes_is_shown_once_and_critical_ones_first():
+    down = {"name": "NodeDown", "severity": "critical", "node": "n3", "since": "2026-01-01T00:00:02Z"}
+    slow = down | {"name": "HighLatency", "severity": "warning", "node": "n1"}
+    earlier = down | {"since": "2026-01-01T00:00:01Z"}
+    assert merge_alerts({"n2": [earlier], "n1": [slow, down]}) == [
+        earlier | {"reported_by": ["n1", "n2"]},
+        slow | {"reported_by": ["n1"]},
+    ]

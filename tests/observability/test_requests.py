@@ -1,0 +1,102 @@
+"""Request counts are exact, and samples estimate latency and namespaces without bias."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.namespaces.names import qualify
+from dynacache.observability.latency import BOUNDS_S, bucket_of, merged, quantile_s
+from dynacache.observability.requests import FOLLOWED_LIMIT, SAMPLES_PER_TICK, RequestMeter
+from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, GET, MISS, PING, REPORT, SET, STAMP, TIME, VALUE
+
+NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
+
+
+def serve(meter, requests, reply=DONE, seconds=0.001):
+    """Return the number of samples."""
+    meter.arrived(1, requests, 0.0)
+    samples = meter.answered({1: [(reply, request[1]) for request in requests]})
+    meter.sent(samples, seconds)
+    return len(samples)
+
+
+def test_requests_are_counted_by_operation_and_monitoring_is_not():
+    meter = RequestMeter(5)
+    calls = [[CALL, 3, b"k", NUMBERS["set.members"], []], [CALL, 4, b"k", NUMBERS["set.add"], []]]
+    serve(meter, [[STAMP, 0, 5], [GET, 1, b"k"], [GET, 2, b"k"], *calls, [PING, 5], [REPORT, 6, "summary"]])
+    expected = {"get": 2, "collection_read": 1, "collection_write": 1}
+    assert {name: count for name, count in meter.requests().items() if count} == expected
+    assert {name: sum(counts) for name, counts in meter.latency.items() if any(counts)} == expected
+
+
+def test_latency_lasts_until_the_reply_to_the_same_request():
+    meter = RequestMeter(5)
+    meter.arrived(1, [[SET, 7, b"k"]], 10.0)
+    assert meter.answered({1: [(TIME, 0, 5), (DONE, 8)], 2: [(DONE, 7)]}) == []
+    meter.sent(meter.answered({1: [(DONE, 7)]}), 10.375)
+    assert meter.latency["set"][bucket_of(0.375)] == 1
+    assert (meter.latency_sum_s["set"], meter.followed) == (0.375, {})
+
+
+def test_outcomes_are_counted_by_namespace_with_a_bounded_number_of_labels():
+    meter = RequestMeter(2)
+    serve(meter, [[GET, 1, b"k"], [GET, 2, qualify("", b"{k}")]], VALUE)
+    serve(meter, [[GET, number + 1, qualify(f"n{number}", b"k")] for number in range(50)], MISS)
+    serve(meter, [[BATCH, 1, [[SET, qualify("n1", b"k")]]]], ERROR)
+    assert meter.outcomes == {
+        ("(default)", "hit"): 2,
+        ("n0", "miss"): 1,
+        ("n1", "miss"): 1,
+        ("(other)", "miss"): 48,
+        ("n1", "error"): 1,
+    }
+
+
+@pytest.mark.parametrize("period", [2, 16, 50])
+def test_a_heavy_repeating_load_is_estimated_from_few_samples(period):
+    meter = RequestMeter(5)
+    pipeline = [[GET, 1, qualify("rare", b"k")], *([SET, rid, b"k"] for rid in range(2, period + 1))]
+    pipelines = 20_000 // period
+    for _ in range(10):
+        samples = sum(serve(meter, pipeline) for _ in range(pipelines))
+        meter.tick({1: None})
+    assert samples < 1.2 * SAMPLES_PER_TICK
+    assert meter.requests()["get"] == 10 * pipelines
+    assert meter.outcomes["rare", "ok"] == pytest.approx(10 * pipelines, rel=0.25)
+    assert meter.outcomes.total() == pytest.approx(200_000, rel=0.001)
+    meter.tick({1: None})
+    assert serve(meter, pipeline) == period, "a quiet node follows every request again"
+
+
+def test_unanswered_samples_are_bounded_and_go_with_their_connection():
+    meter = RequestMeter(5)
+    for start in range(1, 3 * FOLLOWED_LIMIT, 100):
+        meter.arrived(1, [[GET, rid, b"k"] for rid in range(start, start + 100)], 0.0)
+        meter.tick({1: None})
+    assert len(meter.followed[1]) == FOLLOWED_LIMIT
+    meter.tick({})
+    assert meter.followed == {}
+
+
+FIELDS = st.recursive(
+    st.none() | st.integers(0, 3) | st.binary(max_size=4) | st.text(max_size=2),
+    lambda inner: st.lists(inner, max_size=2) | st.dictionaries(st.integers(0, 1), inner, max_size=2),
+    max_leaves=4,
+)
+
+
+@given(st.sampled_from([GET, CALL, BATCH]), st.lists(FIELDS, max_size=4))
+def test_malformed_requests_are_counted_and_raise_nothing(kind, fields):
+    meter = RequestMeter(5)
+    meter.arrived(1, [[kind, *fields], [kind, 1, *fields]], 0.0)
+    meter.answered({1: [(ERROR, rid) for rid in fields]})
+    assert sum(meter.requests().values()) == 2
+
+
+def test_quantiles_are_interpolated_within_their_bucket():
+    counts = merged(())
+    assert quantile_s(counts, 0.5) is None
+    counts[bucket_of(0.001)], counts[bucket_of(60.0)] = 98, 2
+    assert quantile_s(counts, 0.49) == pytest.approx(0.00075)
+    assert quantile_s(counts, 0.99) == BOUNDS_S[-1]
