@@ -31,6 +31,7 @@ __all__ = [
     "error_of",
     "part_reader",
     "read_applied",
+    "read_expiry",
     "read_fetched",
     "read_found",
     "read_length",
@@ -216,6 +217,11 @@ def read_written(reply: Reply, default: Any, _: int, decode: Decode = decode_val
         return _APPLIED if reply[2] else _REFUSED
     metadata = _metadata(reply, 3)
     return Written(bool(reply[2]), metadata.get("c"), _previous(metadata, default, decode), _receipt(metadata))
+
+
+def read_expiry(reply: Reply) -> float | None:
+    """When the value of a write with ``receipt=True`` expires, as a Unix timestamp; None for never."""
+    return _seconds(_metadata(reply, 3).get("e") or None)
 
 
 def read_applied(reply: Reply, _: Any, __: int) -> bool:

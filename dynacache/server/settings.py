@@ -117,6 +117,8 @@ def _shown(name: str, value: object) -> str:
 
 
 def _hint(name: str, types: Mapping[str, Any]) -> str:
+    if f"network.{name}" in types:  # a bare port, host or secret is rarely meant for HTTP
+        return f"; did you mean network.{name}?"
     misplaced = [known for known in types if known.partition(".")[2] == name.rpartition(".")[2]]
     close = difflib.get_close_matches(name, misplaced or types, n=1, cutoff=0 if misplaced else 0.6)
     return f"; did you mean {close[0]}?" if close else ""

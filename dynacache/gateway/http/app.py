@@ -70,8 +70,9 @@ class App:
         config, is_write = self.gateway.server.config, request.method not in ("GET", "HEAD")
         try:
             endpoint = self._route(request.scope)
+            is_write = is_write and not endpoint.is_read
             if not endpoint.public:
-                check_access(request.headers, config.http.secret or config.network.secret)
+                check_access(request.headers, self.gateway.secret)
             await request.read_body(
                 0 if endpoint.public else config.http.body_limit_bytes, config.http.client_timeout_s
             )

@@ -42,6 +42,11 @@ class Gateway:
     """Set when the node begins to stop. A streaming response should end then."""
 
     @property
+    def secret(self) -> str:
+        """The bearer token that requests need; empty if they need none."""
+        return self.server.config.http.secret or self.server.config.network.secret
+
+    @property
     def node(self) -> Node:
         """The local node. Raises NotReady until it has joined a cluster."""
         if self.server.node is None:
@@ -63,6 +68,8 @@ class Endpoint:
     """The OpenAPI operation object, without the error responses. None leaves the route out of the description."""
     public: bool = False
     """Served to anyone, so it must not reveal data."""
+    is_read: bool = False
+    """It changes nothing, although its method is not GET."""
 
 
 def json_response(document: object, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:

@@ -9,9 +9,21 @@ from starlette.responses import Response
 from dynacache import errors
 from dynacache.gateway.http.endpoints import json_response
 
-__all__ = ["MEDIA_TYPE", "Problem", "problem_of"]
+__all__ = ["MEDIA_TYPE", "SCHEMA", "Problem", "problem_of"]
 
 MEDIA_TYPE: Final = "application/problem+json"
+SCHEMA: Final = {
+    "type": "object",
+    "required": ["title", "status", "error", "detail", "may_have_applied"],
+    "properties": {
+        "title": {"type": "string"},
+        "status": {"type": "integer"},
+        "error": {"type": "string", "description": "The kind of error, such as NotEnoughReplicas."},
+        "detail": {"type": "string"},
+        "may_have_applied": {"type": "boolean", "description": "False if nothing was changed."},
+        "reason": {"type": "string", "description": "Why a key was not found."},
+    },
+}
 _STATUSES: Final[dict[type, int]] = {
     errors.WrongType: 409,
     errors.TooManySiblings: 409,
@@ -58,7 +70,9 @@ class Problem(Exception):
         return json_response(self.document, self.status, self.headers)
 
 
-def problem_of(error: errors.DynacacheError, *, is_write: bool) -> Problem:
-    """Return the problem for an error of the client or the node."""
+def problem_of(error: errors.DynacacheError, *, is_write: bool, is_partial: bool = False) -> Problem:
+    """Return the problem for an error of the client or the node. ``is_partial``: other writes succeeded."""
     status = next(_STATUSES[kind] for kind in type(error).__mro__ if kind in _STATUSES)
-    return Problem(status, type(error).__name__, str(error), may_have_applied=is_write and not error.definite)
+    # A 502 is a reply that makes no sense, which proves nothing.
+    may_have_applied = is_partial or (is_write and status in (502, 504))
+    return Problem(status, type(error).__name__, str(error), may_have_applied=may_have_applied)

@@ -20,6 +20,7 @@ from hypercorn.typing import ConnectionState
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.config import HttpConfig
 from dynacache.events import Note
+from dynacache.gateway.http.api.values import CODEC
 from dynacache.gateway.http.app import App
 from dynacache.gateway.http.endpoints import Gateway
 from dynacache.gateway.http.problems import MEDIA_TYPE, Problem
@@ -57,6 +58,7 @@ class HttpService:
         self._socket = bind_stream(config.http.host or config.network.host, config.http.port or 0)
         self.address: tuple[str, int] = self._socket.getsockname()[:2]
         client = connect(format_address(*server.address), secret=config.network.secret or None, lazy=True)
+        client.requests.codec = CODEC
         self.gateway = Gateway(server, client)
         self._app = ASGIWrapper(cast(Any, App(self.gateway)))
         self._config = _hypercorn_config(config.http)

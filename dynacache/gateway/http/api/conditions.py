@@ -1,0 +1,44 @@
+"""Versions as entity tags, and the conditional request headers."""
+
+from typing import Any
+
+from starlette.datastructures import Headers
+
+from dynacache.errors import ConditionFailed, InvalidRequest
+
+__all__ = ["etag", "is_modified", "write_condition"]
+
+
+def etag(version: bytes | None) -> dict[str, str]:
+    """Return the header for a version, which is written as the command line does."""
+    return {"etag": f'"{version.hex()}"'} if version else {}
+
+
+def _tags(headers: Headers, name: str) -> list[str]:
+    """Quotes are optional. Proxies that compress add ``W/``, which does not make the version any less exact."""
+    return [tag.strip().removeprefix("W/").strip('"') for line in headers.getlist(name) for tag in line.split(",")]
+
+
+def is_modified(headers: Headers, version: bytes) -> bool:
+    """Return whether a read must send the value. Raises ConditionFailed if ``If-Match`` does not hold."""
+    matching = {"*", version.hex()}
+    if (tags := _tags(headers, "if-match")) and matching.isdisjoint(tags):
+        raise ConditionFailed("If-Match: the key has a different version")
+    return matching.isdisjoint(_tags(headers, "if-none-match"))
+
+
+def write_condition(headers: Headers) -> dict[str, Any]:
+    """Return the condition of a write, as the client's ``set`` takes it."""
+    match _tags(headers, "if-match"), _tags(headers, "if-none-match"):
+        case [], []:
+            return {}
+        case [], ["*"]:
+            return {"only_if_absent": True}
+        case ["*"], []:
+            return {"only_if_present": True}
+        case [tag], []:
+            try:
+                return {"version": bytes.fromhex(tag)}
+            except ValueError:
+                raise ConditionFailed(f"If-Match: {tag!r:.80} is not a version of this key") from None
+    raise InvalidRequest("a write takes one condition: If-Match with one version or *, or If-None-Match: *")

@@ -1,0 +1,54 @@
+"""The OpenAPI description, assembled from the endpoints."""
+
+import functools
+import re
+from collections.abc import Sequence
+from typing import Any, Final
+
+from starlette.requests import Request
+from starlette.responses import Response
+
+from dynacache.gateway.http import problems
+from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+
+__all__ = ["describing"]
+
+_PROBLEM: Final = {
+    "description": "An error, as an RFC 9457 problem document.",
+    "content": {problems.MEDIA_TYPE: {"schema": problems.SCHEMA}},
+}
+
+
+def describing(endpoints: Sequence[Endpoint]) -> Endpoint:
+    """Return the route that serves the description of these routes."""
+
+    @functools.cache
+    def body(has_secret: bool) -> bytes:
+        return bytes(json_response(_document(endpoints, has_secret)).body)
+
+    async def handle(gateway: Gateway, request: Request) -> Response:
+        return Response(body(bool(gateway.secret)), media_type="application/json")
+
+    return Endpoint("GET", "/openapi.json", handle)
+
+
+def _document(endpoints: Sequence[Endpoint], has_secret: bool) -> dict[str, Any]:
+    paths: dict[str, dict[str, Any]] = {}
+    for endpoint in endpoints:
+        if endpoint.operation is not None:
+            path, method = endpoint.path.replace(":path}", "}"), endpoint.method.lower()
+            paths.setdefault(path, {})[method] = {
+                "operationId": "_".join([method, *re.findall(r"\w+", path.removeprefix("/api/v1"))]),
+                **endpoint.operation,
+                "responses": {**endpoint.operation["responses"], "default": {"$ref": "#/components/responses/Problem"}},
+                "security": [{"bearer": []}] if has_secret and not endpoint.public else [],
+            }
+    return {
+        "openapi": "3.1.0",
+        "info": {"title": "dynacache", "version": "1", "description": "/cache is short for /api/v1/cache."},
+        "paths": paths,
+        "components": {
+            "responses": {"Problem": _PROBLEM},
+            "securitySchemes": {"bearer": {"type": "http", "scheme": "bearer"}},
+        },
+    }
