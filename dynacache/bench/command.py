@@ -11,6 +11,7 @@ from dynacache.bench.eviction import hit_ratio
 from dynacache.bench.eviction.report import hit_ratio_report
 from dynacache.bench.expiry.live import expire
 from dynacache.bench.expiry.report import expiry_report
+from dynacache.bench.http_api import measure_http
 from dynacache.bench.invalidation import sweep
 from dynacache.bench.invalidation.report import invalidation_report
 from dynacache.bench.isolation import run_isolated
@@ -64,6 +65,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield invalidation_report([run_isolated(sweep.run_here, entries) for entries in (0, options.entries)])
     if options.monitoring:
         yield measure_monitoring(options, _log)
+    if options.http:
+        yield measure_http(options, _log)
     if options.types:
         yield types_report(measured_types(options, _log))
     if options.exchange:

@@ -29,7 +29,7 @@ class BenchOptions:
     secret_file: Path | None = None
     """File whose first line is the running cluster's secret. Default: DYNACACHE_SECRET_FILE or DYNACACHE_SECRET."""
     nodes: int = 3
-    """Number of nodes to start, for throughput, --types and --rest."""
+    """Number of nodes to start, for throughput, --http, --types and --rest."""
     memory: _Benchmark = False
     """Memory overhead per entry and garbage collection pauses, with --entries entries."""
     scale: _Benchmark = False
@@ -65,6 +65,8 @@ class BenchOptions:
     """
     types: _Benchmark = False
     """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
+    http: _Benchmark = False
+    """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
     """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
     extra; repeatable.

@@ -30,18 +30,26 @@ class LocalCluster:
     memory: str = "256MiB"
     settings: Sequence[str] = ()
     """``section.option=value``, for every node."""
+    http: bool = False
+    """Whether the first node serves HTTP, on `http_port`."""
+    http_port: int = attrs.field(init=False)
     ports: list[int] = attrs.field(init=False)
     children: list[Child] = attrs.field(factory=list, init=False)
     _client: Client | None = attrs.field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
         """Choose the ports."""
-        self.ports = free_ports(self.count)
+        self.http_port, *self.ports = free_ports(self.count + 1)
 
     @property
     def addresses(self) -> tuple[str, ...]:
         """host:port of each node."""
         return tuple(format_address(_HOST, port) for port in self.ports)
+
+    @property
+    def url(self) -> str:
+        """Where the first node serves HTTP."""
+        return f"http://{format_address(_HOST, self.http_port)}/"
 
     def start(self) -> None:
         """Start all nodes as founders; raises StartFailed."""
@@ -52,6 +60,7 @@ class LocalCluster:
     def _start(self, position: int, options: Sequence[str], seeds: Sequence[str]) -> Child:
         command = [sys.executable, "-m", "dynacache", "serve", "--host", _HOST, "--port", str(self.ports[position])]
         command += [*options, "--memory", self.memory]
+        command += ["--http-port", str(self.http_port)] if self.http and position == 0 else []
         command += [word for setting in self.settings for word in ("--set", setting)]
         command += [word for seed in seeds for word in ("--seed", seed)]
         return self.group.start(f"node-{self.ports[position]}", command)
@@ -81,7 +90,7 @@ class LocalCluster:
         return position
 
     def _unused_port(self) -> int:
-        return next(port for port in free_ports(self.count + 1) if port not in self.ports)
+        return next(port for port in free_ports(self.count + 2) if port not in (*self.ports, self.http_port))
 
     def forget(self, position: int) -> None:
         """Forget a node that has left the cluster."""
@@ -149,9 +158,11 @@ def agreed(reports: Sequence[Mapping[str, Any]], count: int) -> bool:
 
 
 @contextlib.contextmanager
-def running_cluster(count: int, memory: str, settings: Sequence[str] = ()) -> Iterator[LocalCluster]:
+def running_cluster(
+    count: int, memory: str, settings: Sequence[str] = (), http: bool = False
+) -> Iterator[LocalCluster]:
     """Start a cluster, wait until it is ready, and stop it when the block exits. Raises StartFailed."""
-    with ProcessGroup() as group, contextlib.closing(LocalCluster(group, count, memory, settings)) as cluster:
+    with ProcessGroup() as group, contextlib.closing(LocalCluster(group, count, memory, settings, http)) as cluster:
         cluster.start()
         cluster.wait_until_agreed()
         yield cluster

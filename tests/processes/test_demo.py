@@ -45,6 +45,7 @@ def test_nothing_fails_and_nothing_is_lost(tmp_path: Path, tmp_path_factory: pyt
     assert figures["acknowledged_writes"] >= figures["keys_read_back"] > 0
     assert 0 < figures["hit_ratio"] < 1
     assert 0 < figures["p50_ms"] <= figures["p99_ms"]
+    assert "dashboard and HTTP API: http://127.0.0.1:" in shown
     assert "SIGKILL" in shown
     assert "one node killed" in shown
     assert "VERDICT: nothing failed, nothing was lost" in shown

@@ -90,4 +90,5 @@ def print_how_to_use(cluster: LocalCluster, group: ProcessGroup) -> None:
     print(f"  dynacache set greeting hello --server {address}")
     print(f"  dynacache get greeting --server {cluster.addresses[1]}")
     print(f'  python -c \'import dynacache; print(dynacache.Client("{address}").get("greeting"))\'')
+    print(f"  curl {cluster.url}api/v1/cache/greeting")
     print(f"  kill {pids} && rm -r {group.folder}    # stops it")

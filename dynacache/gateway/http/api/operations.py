@@ -67,6 +67,7 @@ def endpoint(
 
     async def handle(gateway: Gateway, request: Request) -> Response:
         arguments = read_arguments(request, await request.body() if method == "POST" else None, fields, required)
+        _ = gateway.node  # raises at once if the node has not joined, where the client would wait
         cache = gateway.client.namespace(arguments.pop("namespace", ""))
         options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}
         return await perform(Invocation(request, cache, arguments, options))

@@ -11,21 +11,21 @@ import math
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 from uuid import UUID
 
 import attrs
+import msgpack
 
-from dynacache.client.serializers import BUILT_IN, Codec, codec_of
-from dynacache.client.values import DEPTH_LIMIT
+from dynacache.client.extensions import JSON
+from dynacache.client.serializers import Codec
+from dynacache.client.values import DEPTH_LIMIT, checked_size, decode_value, encode_element, encode_value
 from dynacache.errors import InvalidRequest, ProtocolError
+from dynacache.wire.messages import PAYLOAD_MSGPACK
 
 __all__ = ["CODEC", "EXTENDED", "from_extended", "hashable", "key_to_json", "parse_json", "shown", "to_json"]
 
-T = TypeVar("T")
-
 EXTENDED: Final = "extended"
-_JSON: Final = codec_of("json")
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({list, dict})
 _MICROSECOND: Final = timedelta(microseconds=1)
@@ -54,30 +54,35 @@ class _Opaque:
     reason: str
 
 
-def _or_json(packed: Callable[[Any], T], as_json: Callable[[Any], T]) -> Callable[[Any], T]:
+def _as_json(value: Any, error: InvalidRequest) -> bytes:
     """MessagePack cannot hold integers beyond 64 bits or lone surrogates. Every client also reads JSON payloads."""
+    if not isinstance(error.__cause__, OverflowError | UnicodeError) or not _is_plain(value):
+        raise error
+    return checked_size(msgpack.packb(msgpack.ExtType(JSON, json.dumps(value, separators=(",", ":")).encode())))
 
-    def encode(value: Any) -> T:
-        try:
-            return packed(value)
-        except InvalidRequest as error:
-            if not isinstance(error.__cause__, OverflowError | UnicodeError):
-                raise
-            return as_json(value)
 
-    return encode
+def _encode(value: Any) -> tuple[int, bytes]:
+    try:
+        return encode_value(value)
+    except InvalidRequest as error:
+        return PAYLOAD_MSGPACK, _as_json(value, error)
+
+
+def _encode_element(value: Any) -> bytes:
+    try:
+        return encode_element(value)
+    except InvalidRequest as error:
+        return _as_json(value, error)
 
 
 def _decode(flags: int, payload: bytes) -> Any:
     try:
-        return BUILT_IN.decode(flags, payload)
+        return decode_value(flags, payload)
     except ProtocolError as error:
         return _Opaque(str(error))
 
 
-CODEC: Final = Codec(
-    _or_json(BUILT_IN.encode, _JSON.encode), _or_json(BUILT_IN.encode_element, _JSON.encode_element), _decode
-)
+CODEC: Final = Codec(_encode, _encode_element, _decode)
 
 
 def shown(value: object) -> str:

@@ -1,0 +1,239 @@
+"""Access checks, limits, failures and shutdown of the HTTP server."""
+
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import dynacache
+from dynacache.bench.http_api import measure_http
+from dynacache.bench.options import BenchOptions
+from dynacache.errors import AddressInUse, InvalidOption
+from dynacache.server.settings import load_config
+from tests.gateway.web import Web
+from tests.processes.nodes import HOST, ROOT, Process, free_ports, nodes_in, until
+
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("gateway")]
+HTTP = ("--http-port", "0")
+SET = {"key": "guarded", "value": 1}
+
+
+def alone(nodes, *options: str) -> tuple[Process, Web]:
+    process = nodes.start(0, "--founders", "1", *HTTP, *options)
+    web = Web.of(process)
+    until(lambda: web("GET", "/readyz").status == 200, 60, "the node is ready")
+    return process, web
+
+
+def connect(web: Web, data: bytes = b"") -> socket.socket:
+    """A connection with a small receive buffer."""
+    connection = socket.socket()
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    connection.settimeout(30)
+    connection.connect((HOST, web.port))
+    connection.sendall(data)
+    return connection
+
+
+def read_all(connection: socket.socket) -> bytes:
+    received = bytearray()
+    with connection, suppress(ConnectionResetError):
+        while data := connection.recv(65_536):
+            received += data
+    return bytes(received)
+
+
+def head(line: str, *headers: str) -> bytes:
+    return "\r\n".join([f"{line} HTTP/1.1", "host: localhost", *headers, "", ""]).encode()
+
+
+def store_large(process: Process) -> None:
+    """Store a value that does not fit in the buffers of a socket."""
+    with dynacache.Client(f"{HOST}:{process.log('node.listening')[0]['port']}", timeout=60) as client:
+        client.set("large", "x" * 12_000_000)
+
+
+@pytest.mark.parametrize(
+    "headers",
+    [
+        {"origin": "http://other.example"},
+        {"origin": "null"},
+        {"origin": "http://127.0.0.1:1"},
+        {"sec-fetch-site": "cross-site"},
+        {"sec-fetch-site": "same-site"},
+        {"host": "rebound.example", "origin": "http://rebound.example", "sec-fetch-site": "same-origin"},
+        {"host": "127.0.0.1.example:80"},
+    ],
+)
+def test_other_origins_are_refused(web, headers) -> None:
+    for reply in (web("POST", "/cache", SET, headers), web("GET", "/cache/stats", None, headers)):
+        assert reply.status == 403
+        assert "access-control-allow-origin" not in reply.headers
+    assert web("GET", "/cache/guarded").status == 404
+
+
+@pytest.mark.parametrize("host", ["localhost:8080", "127.0.0.1", "[::1]:8080"])
+def test_the_own_origin_is_served(web, host) -> None:
+    headers = {"host": host, "origin": f"http://{host}", "sec-fetch-site": "same-origin"}
+    assert web("PUT", "/cache/own", b"", headers).status == 200
+
+
+@pytest.mark.parametrize(
+    ("options", "right", "wrong"),
+    [([], "cluster", "clusters"), (["--set", "http.secret=web"], "web", "cluster")],
+)
+def test_a_secret_is_required(nodes, options, right, wrong) -> None:
+    _, web = alone(nodes, "--secret", "cluster", *options)
+    allowed = {"authorization": f"bearer {right}", "host": "cache.example"}
+    routes = web("GET", "/openapi.json", None, allowed).json["paths"]
+    for path, operations in {**routes, "/openapi.json": {"get": {}}, "/metrics": {"get": {}}}.items():
+        for method in operations:
+            for headers in ({}, {"authorization": f"Bearer {wrong}"}, {"authorization": "Bearer é"}):
+                status = web(method.upper(), path, None, headers).status
+                assert status == (200 if path in ("/healthz", "/readyz") else 401), path
+    assert web("POST", "/cache", SET).headers["www-authenticate"].startswith("Bearer")
+    assert web("POST", "/cache", SET, allowed).status == 200
+
+
+def test_other_addresses_need_a_secret() -> None:
+    with pytest.raises(InvalidOption, match="only loopback"):
+        load_config(environment={"DYNACACHE_HTTP_HOST": "0.0.0.0"})
+    environment = {"DYNACACHE_HTTP_HOST": "0.0.0.0", "DYNACACHE_HTTP_SECRET": "s", "DYNACACHE_HTTP_PORT": "8080"}
+    assert load_config(environment=environment).http.port == 8080
+
+
+def test_nothing_is_imported_while_http_is_off() -> None:
+    code = "import sys, dynacache.cli.app, dynacache.server.server; exit('starlette' in sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True, cwd=ROOT)
+
+
+def test_a_taken_port_is_reported(nodes, web) -> None:
+    process = nodes.start(0, "--founders", "1", "--http-port", str(web.port))
+    assert process.exit_code(60) == AddressInUse.exit_code
+    assert f"cannot listen on {HOST}:{web.port}" in process.said()
+
+
+def test_a_node_that_has_not_joined_is_alive_but_not_ready(nodes) -> None:
+    process = nodes.start(0, "--founders", "2", *HTTP)
+    web = Web.of(process)
+    assert (web("GET", "/healthz").status, web("GET", "/readyz").status) == (200, 503)
+    reply = web("POST", "/cache", SET)
+    assert (reply.status, reply.json["error"], reply.json["may_have_applied"]) == (503, "NotReady", False)
+    process.terminate()
+    assert process.exit_code() == 0
+
+
+@pytest.fixture(scope="module")
+def impatient(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Process, Web]]:
+    with nodes_in(tmp_path_factory.mktemp("impatient")) as nodes:
+        process, web = alone(nodes, "--set", "http.client_timeout_s=1s", "--set", "http.body_limit_bytes=100k")
+        yield process, web
+        assert (process.log("http.failed"), process.said()) == ([], "")
+
+
+def test_large_requests_are_refused(impatient) -> None:
+    _, web = impatient
+    assert web("PUT", "/cache/k", bytes(100_000)).status == 200
+    assert web("PUT", "/cache/k", bytes(100_001)).status == web("PUT", "/cache/k", bytes(2_000_000)).status == 413
+    chunks = (b"400\r\n" + bytes(1024) + b"\r\n") * 200 + b"0\r\n\r\n"
+    chunked = head("PUT /cache/k", "transfer-encoding: chunked", "connection: close") + chunks
+    assert read_all(connect(web, chunked)).startswith(b"HTTP/1.1 413")
+    assert read_all(connect(web, b"GET / HTTP/1.1\r\nlong: " + b"x" * 66_000)).startswith(b"HTTP/1.1 431")
+
+
+def test_slow_and_broken_clients_are_disconnected(impatient) -> None:
+    _, web = impatient
+    expected = {
+        b"": b"",
+        b"GET /healthz HT": b"",
+        head("GET /healthz"): b"HTTP/1.1 200",
+        head("PUT /cache/slow", "content-length: 10") + b"half": b"HTTP/1.1 408",
+        head("PUT /cache/slow", "content-length: 10000000000"): b"HTTP/1.1 413",
+        b"\x16\x03\x01 not HTTP\r\n\r\n": b"HTTP/1.1 400",
+    }
+    connections = [connect(web, sent) for sent in expected]
+    connect(web, head("PUT /cache/slow", "content-length: 10") + b"half").close()
+    assert [read_all(connection)[:12] for connection in connections] == list(expected.values())
+    assert web("GET", "/cache/slow").status == 404
+
+
+def test_a_stuck_reader_is_disconnected_and_frees_its_memory(impatient) -> None:
+    process, web = impatient
+    store_large(process)
+    with connect(web, head("GET /cache/large")) as stuck:
+        assert stuck.recv(12) == b"HTTP/1.1 200"
+        until(lambda: web("PUT", "/cache/k", bytes(100_000)).status == 200, 30, "large bodies are accepted")
+        assert len(read_all(stuck)) < 12_000_000
+
+
+def test_limits_under_stuck_clients_and_a_clean_stop(nodes) -> None:
+    limits = ("http.connection_limit=4", "http.body_limit_bytes=100k", "http.client_timeout_s=1h")
+    process, web = alone(nodes, *(word for limit in limits for word in ("--set", limit)))
+    store_large(process)
+    with ExitStack() as stack:
+        stuck = stack.enter_context(connect(web, head("GET /cache/large")))
+        assert stuck.recv(12) == b"HTTP/1.1 200"
+        assert web("GET", "/cache/large").json["error"] == "Overloaded"
+        assert web("PUT", "/cache/k", bytes(100_000)).json["error"] == "Overloaded"
+        assert web("PUT", "/cache/k", b"small").status == 200
+
+        unfinished = stack.enter_context(connect(web, head("PUT /cache/k", "content-length: 10")))
+        for _ in range(3):
+            stack.enter_context(connect(web))
+        refused = web("GET", "/healthz")
+        assert (refused.status, refused.headers["retry-after"]) == (503, "1")
+        assert "4 HTTP connections" in refused.json["detail"]
+
+        process.terminate()
+        assert process.exit_code(60) == 0
+        assert read_all(unfinished) == b""
+    assert (process.log("http.failed"), process.said()) == ([], "")
+
+
+@pytest.mark.slow
+def test_errors_say_whether_a_write_may_have_been_applied(nodes) -> None:
+    first, second = nodes.found(free_ports(2), *HTTP)
+    web = Web.of(first)
+    assert web("POST", "/cache?level=all", SET).status == 200
+    second.popen.send_signal(signal.SIGSTOP)
+    write = web("POST", "/cache?timeout=300ms", SET)
+    assert (write.status, write.json["may_have_applied"]) == (504, True)
+    read = web("POST", "/cache/batch-get?level=all&timeout=300ms", {"keys": ["guarded"]})
+    assert (read.status in (503, 504), read.json["may_have_applied"]) == (True, False)
+
+    second.kill()
+    until(lambda: any(each["state"] == "dead" for each in first.log("member.changed")), 60, "the death is known")
+    refused = web("POST", "/cache?level=all", {"key": "refused", "value": 1})
+    assert (refused.status, refused.json["may_have_applied"]) == (503, False)
+    assert web("GET", "/cache/refused").status == 404
+    assert web("POST", "/cache?level=one", SET).status == 200
+
+
+@pytest.mark.slow
+def test_schemathesis_finds_nothing(nodes, tmp_path) -> None:
+    process, web = alone(nodes)
+    checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
+    command = [sys.executable, "-m", "schemathesis.cli", "run", f"{web.url}/openapi.json", "--checks", checks]
+    command += ["--phases", "fuzzing", "--max-examples", "10", "--generation-deterministic"]
+    command += ["--suppress-health-check", "all"]
+    ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+    operations = sum(map(len, web("GET", "/openapi.json").json["paths"].values()))
+    assert f"Tested: {operations}\n" in ran.stdout
+    assert process.log("http.failed") == []
+
+
+@pytest.mark.slow
+def test_the_benchmark_runs() -> None:
+    rounds = measure_http(BenchOptions(nodes=1, connections=3, seconds=0.1), lambda _: None).record["http"]
+    assert [(each["operation"], each["connections"]) for each in rounds] == [
+        ("set", 1),
+        ("set", 3),
+        ("get", 1),
+        ("get", 3),
+    ]
+    assert all(0 < each["p50_ms"] <= each["p99_ms"] for each in rounds)
