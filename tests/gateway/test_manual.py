@@ -1,0 +1,47 @@
+"""The curl examples of the README and the manual run against a real cluster."""
+
+import re
+import shlex
+import shutil
+import subprocess
+
+import pytest
+
+import dynacache
+from dynacache.gateway.http.api import collections
+from tests.processes.nodes import HOST, ROOT
+
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("gateway")]
+EXAMPLE = re.compile(r"^\$ curl (.*)\n((?:(?!\$ |```).*\n)*)", re.MULTILINE)
+PAGES = [page for page in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))] if EXAMPLE.search(page.read_text())]
+
+
+def steady(output: str) -> str:
+    """Mask what depends on the time."""
+    return re.sub(r'\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ|(?<="ttl": )\d+|(?<="version": ")[0-9a-f.]+', "?", output.strip())
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
+def test_curl_examples(page, cluster, web, missing) -> None:
+    """An example that shows no output must succeed."""
+    curl = shutil.which("curl") or missing("curl", "curl is not installed (Debian: apt-get install curl)")
+    with dynacache.Client(f"{HOST}:{cluster[0].port}") as client:
+        client.delete_many(list(client.scan(level="all")), level="all")
+    for arguments, expected in EXAMPLE.findall(page.read_text()):
+        assert "localhost:8080" in arguments
+        command = [curl, "--disable", "--silent", "--show-error", "--noproxy", "*", *([] if expected else ["--fail"])]
+        command += shlex.split(arguments.replace("localhost:8080", f"{HOST}:{web.port}"))
+        ran = subprocess.run(command, capture_output=True, text=True, check=False)
+        assert ran.returncode == 0, (arguments, ran.stderr)
+        assert not expected or steady(ran.stdout) == steady(expected), arguments
+
+
+def test_the_readme_has_examples() -> None:
+    assert ROOT / "README.md" in PAGES
+
+
+def test_every_collection_route_is_listed() -> None:
+    section = (ROOT / "docs/guides/http.md").read_text().partition("## Collections")[2].partition("\n## ")[0]
+    rows = [re.findall(r"`(.+?)`", line) for line in section.splitlines() if line.startswith("| `")]
+    listed = {f"/api/v1/cache/{kind}/{operation}" for kind, *operations in rows for operation in operations}
+    assert listed == {endpoint.path for endpoint in collections.ENDPOINTS}
