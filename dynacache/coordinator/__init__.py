@@ -1,1 +1,1 @@
-"""Client requests at the node that coordinates them, and the replica's side of each."""
+"""The request path of a node, as coordinator and as replica. A request enters at ``dispatch.gate``."""

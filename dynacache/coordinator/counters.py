@@ -1,11 +1,4 @@
-"""Plain integer counters of one node.
-
-What: one slotted object of integers; a collector, a report or the simulator reads them.
-
-Invariant: counters only grow; gauges are computed when asked for, not kept here.
-
-Why: an integer addition costs 0.04 microseconds, a metrics library call ten to thirty times that.
-"""
+"""A node's event counters. They are plain integers because a metrics library call is too slow for the hot path."""
 
 import attrs
 
@@ -17,44 +10,44 @@ class Counters:
     """Events since the start of the node."""
 
     reads: int = 0
-    """Of clients, as are writes; hits and misses are how reads ended, errors what any request was answered with."""
+    """Client reads. Each one that succeeds ends as a hit or a miss."""
     writes: int = 0
     hits: int = 0
     misses: int = 0
     errors: int = 0
     unavailable: int = 0
-    """Errors that say that it cannot be done now."""
+    """Errors that tell the client to retry later or elsewhere."""
     timeouts: int = 0
     """Requests whose deadline passed before enough replicas had answered."""
     forwarded: int = 0
     """Requests passed on to an owner."""
     replica_reads: int = 0
-    """Records that other coordinators asked this copy for, and, in `replica_writes`, sent it."""
+    """Records that other coordinators read from this replica; `replica_writes` counts those they wrote."""
     replica_writes: int = 0
     hedged_reads: int = 0
-    """Times that one more replica was asked, since one was slow."""
+    """Extra replicas asked because one was slow."""
     digest_mismatches: int = 0
     """Reads whose replicas did not hold the same version."""
     read_repairs: int = 0
     """Replicas that a read has brought up to date."""
     unrepaired_reads: int = 0
-    """Reads that could not bring what they found to as many replicas as their level asks for."""
+    """Reads whose repair did not reach a write quorum."""
     sloppy_writes: int = 0
-    """Writes sent to stand-ins too."""
+    """Writes that were also sent to fallback nodes."""
     hints_stored: int = 0
     hints_delivered: int = 0
     hints_refused: int = 0
-    """There was no room for them; repair visits their partitions first."""
+    """Hints without room. Anti-entropy visits their partitions first."""
     hints_offered: int = 0
     hints_superseded: int = 0
     hints_expired: int = 0
     hints_lost: int = 0
     stale_tables: int = 0
-    """Requests of peers refused because their member table is not ours."""
+    """Peer requests refused because the member tables differ."""
     skewed_messages: int = 0
-    """Refused for a clock too far ahead."""
+    """Messages refused because their timestamp is too far ahead."""
     old_messages: int = 0
-    """Left undone: they were on their way for longer than `max_message_age_ms`."""
+    """Messages dropped because they are older than `max_message_age_ms`."""
     malformed_messages: int = 0
     conflicts_seen: int = 0
     """Reads that found concurrent values."""
@@ -65,21 +58,21 @@ class Counters:
     clocks_pruned: int = 0
     """Vector clocks from which this node removed old actors."""
     late_versions_discarded: int = 0
-    """Records from elsewhere of which this copy remembers something newer."""
+    """Incoming records for which this replica remembers a newer version."""
     clock_refusals: int = 0
     """Requests refused while this node distrusted its clock."""
     late_requests: int = 0
-    """Requests that their client had given up before they were read."""
+    """Requests that had timed out at the client before they were read."""
     retried_operations: int = 0
-    """Writes that a client sent again and that were only replicated again."""
+    """Retried writes that were replicated again without creating a version."""
     scans: int = 0
     reads_held: int = 0
-    """Reads that waited until this node knew of the invalidations that a peer knew of."""
+    """Reads that waited for this node to learn a peer's invalidations."""
     slid: int = 0
-    """Lives that a read has renewed; `slides_skipped`: not renewed, as too many were under way."""
+    """Sliding TTLs renewed; `slides_skipped` counts those skipped because too many renewals were running."""
     slides_skipped: int = 0
     session_reads: int = 0
-    """Reads that a session marked; `session_reads_alone`: those that this copy could answer by itself."""
+    """Reads in a session; `session_reads_alone` counts those that the local replica answered alone."""
     session_reads_alone: int = 0
 
     def snapshot(self) -> dict[str, int]:

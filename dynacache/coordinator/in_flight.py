@@ -94,9 +94,7 @@ class InFlight:
         """
         self.require_room()
         if until_s and self.turn.now_s >= until_s:
-            raise TimedOut(
-                "a view of the whole collection could not be made in time; it is large, or others wait as well"
-            )
+            raise TimedOut("timed out while sorting the collection; it is too large or the node is busy")
         return until_s or self.turn.now_s + timeout_ms / 1000
 
     def connection_lost(self, connection: ConnectionId) -> None:

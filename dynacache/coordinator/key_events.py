@@ -1,21 +1,14 @@
-"""Key events: who subscribed to which keys, and what they have not been told yet.
+"""Key event subscriptions, served by long polling.
 
-What: a subscription names a prefix and the changes of interest. Whatever happens gets the subscription's next number
-and waits in its queue until the subscriber asks (``EVENTS``, a long poll that also says which number it took last);
-what was not taken is sent again. A queue is bounded by count and by bytes; what it drops, the oldest, leaves a gap in
-the numbers, and that gap is what the subscriber is told to have lost.
+A subscription names a key prefix and kinds of change. Its events are numbered and stay queued until a later
+``EVENTS`` poll acknowledges them, so a broken connection loses nothing and the subscriber sets the pace. A full
+queue drops its oldest events, and the subscriber is told how many it lost.
 
-Invariants: while nobody subscribes nothing is done: ``Shared.happened`` and the engine's hook are None. One change is
-told by one node: a set or a delete by its coordinator, when it is minted there; an expiry or an eviction by the first
-owner, in the partition's order, that can be reached as far as this node sees, and only if its own copy is complete.
+One node reports each change: the coordinator reports a set or delete, and the first reachable owner reports an
+expiry or eviction if its replica is complete. Events are not replicated. Without subscribers they cost nothing.
 
-A place is free when its subscriber says so (``UNSUBSCRIBE``) or has not asked for ``IDLE_LIMIT_S``. Whoever lost the
-connection may be back in a moment and keeps the queue, but only until somebody else needs the place: so a broken
-connection loses nothing, and a client that died is in nobody's way.
-
-Why a poll and not a push: the subscriber's own pace is the flow control, whatever stands in buffers on the way; a lost
-connection loses nothing; and a node has nothing to send that it may have to take back. Nothing here is a log: what
-happens while a node is away, or to a copy that is being filled, is not told.
+A subscription is closed by ``UNSUBSCRIBE``, after ``IDLE_LIMIT_S`` without a poll, or when its client is
+disconnected and a new subscriber needs the slot.
 """
 
 from collections import deque
@@ -47,22 +40,22 @@ __all__ = [
 ]
 
 SUBSCRIPTIONS_LIMIT = 64
-"""Subscriptions of one node whose subscribers are connected; one more is refused as overloaded."""
+"""Subscriptions per node."""
 
 QUEUE_LIMIT_COUNT = 8_192
-"""Events that wait for one subscriber; the oldest go."""
+"""Queued events per subscription."""
 
 QUEUE_LIMIT_BYTES = 2 * 1024 * 1024
-"""Bytes of keys, and ``EVENT_BYTES`` for each event, that wait for one subscriber."""
+"""Queued bytes per subscription, counting keys and ``EVENT_BYTES`` per event."""
 
 EVENT_BYTES = 128
-"""What an event costs beside its key."""
+"""The memory of an event without its key."""
 
 BATCH_LIMIT_COUNT = 1_024
 """Events in one answer."""
 
 BATCH_LIMIT_BYTES = 256 * 1024
-"""Bytes of keys in one answer; a single longer key is an answer of its own."""
+"""Bytes of keys in one answer. A longer key is sent alone."""
 
 WAIT_LIMIT_MS = 10_000
 """Longest that a poll may wait for something to happen."""
@@ -81,15 +74,15 @@ class Subscription:
     prefix: bytes
     changes: int
     connection: ConnectionId | None = None
-    """Over which it last asked; None when that has ended."""
+    """The connection of the latest poll, None once it has closed."""
     asked_s: float = 0.0
-    """When it last asked."""
+    """The time of the latest poll."""
     last: int = 0
     poll: tuple[int, float] | None = None
-    """The question that waits there for an answer: request id, until when."""
+    """The request id and deadline of the waiting poll."""
     limit_count: int = QUEUE_LIMIT_COUNT
     _taken: int = 0
-    """Number of the last event that the subscriber is known to have, or to have lost knowingly."""
+    """The number of the last acknowledged event."""
     _queue: deque[_Event] = attrs.field(factory=deque)
     _queue_bytes: int = 0
 
@@ -99,7 +92,7 @@ class Subscription:
         return bool(self._queue)
 
     def add(self, event: _Event) -> None:
-        """Queue an event; the oldest go where there is no room."""
+        """Queue an event, dropping the oldest ones if necessary."""
         self.last += 1
         queue = self._queue
         queue.append(event)
@@ -108,7 +101,7 @@ class Subscription:
             self._drop_oldest()
 
     def took(self, number: int) -> None:
-        """Forget what the subscriber has taken. Raises ``InvalidRequest`` for what was never sent."""
+        """Drop the acknowledged events. Raises ``InvalidRequest`` for a number that was never sent."""
         if not self._taken <= number <= self.last:
             raise InvalidRequest(f"events: got the number {number}, expected {self._taken} to {self.last}")
         self._taken = number
@@ -116,7 +109,7 @@ class Subscription:
             self._drop_oldest()
 
     def batch(self, limit_count: int = BATCH_LIMIT_COUNT) -> tuple[int, int, list[int | bytes]]:
-        """Return (number of the last event sent, events lost before the first, the events laid end to end)."""
+        """Return the last event's number, how many events were lost before the first, and the flattened events."""
         first = self.last - len(self._queue) + 1
         told: list[int | bytes] = []
         size_bytes = count = 0
@@ -134,8 +127,11 @@ class Subscription:
 
 @attrs.define(eq=False)
 class KeyEvents:
-    """The subscriptions of one node. ``allowed`` tells of a prefix whether its namespace has key events on;
-    ``listen`` is handed what the store shall tell of keys that go, or None."""
+    """The subscriptions of one node.
+
+    ``allowed`` says whether a prefix's namespace has key events enabled. ``listen`` sets or clears the store's callback
+    for expired and evicted keys.
+    """
 
     turn: Turn
     cluster: ClusterView
@@ -153,7 +149,7 @@ class KeyEvents:
         return len(self.subscriptions)
 
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Serve SUBSCRIBE; a repeated one finds what it has begun. Raises ``InvalidRequest`` or ``Overloaded``."""
+        """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
         prefix = message[2] if len(message) > 2 else None
         changes = message[3] if len(message) > 3 else _ALL
         number = message[4] if len(message) > 4 else None
@@ -176,21 +172,21 @@ class KeyEvents:
         self.turn.effects.send(connection, (SUBSCRIBED, message[1], number))
 
     def unsubscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Serve UNSUBSCRIBE: the place is free at once. Raises ``InvalidRequest``."""
+        """Serve UNSUBSCRIBE. Raises ``InvalidRequest``."""
         number = message[2]
         if type(number) is not int or hops:
-            raise InvalidRequest("unsubscribe: expected the number of a subscription")
+            raise InvalidRequest("unsubscribe: expected a subscription id")
         is_known = number in self.subscriptions
         if is_known:
             self._end(number)
         self.turn.effects.send(connection, (DONE, message[1], is_known))
 
     def poll(self, connection: ConnectionId, message: Message, hops: int) -> None:
-        """Serve EVENTS, at once if there is news. Raises ``InvalidRequest``."""
+        """Serve EVENTS, at once if any are queued. Raises ``InvalidRequest``."""
         number, taken = message[2], message[3]
         wait_ms = message[4] if len(message) > 4 else 0
         if type(number) is not int or type(taken) is not int or hops:
-            raise InvalidRequest("events: expected the number of a subscription and that of an event")
+            raise InvalidRequest("events: expected a subscription id and an event number")
         if type(wait_ms) is not int or not 0 <= wait_ms <= WAIT_LIMIT_MS:
             raise InvalidRequest(f"events: wait_ms: got {wait_ms!r:.80}, expected 0 to {WAIT_LIMIT_MS}")
         subscription = self.subscriptions.get(number)
@@ -210,7 +206,7 @@ class KeyEvents:
             self._answer(subscription)
 
     def happened(self, change: int, key: bytes) -> None:
-        """Tell whoever wants to know of a change to a key."""
+        """Queue an event for every matching subscription."""
         key = without_factor(key)
         for number, subscription in self.subscriptions.items():
             prefix = subscription.prefix
@@ -220,7 +216,7 @@ class KeyEvents:
                 self._news[number] = subscription
 
     def gone(self, partition: int, key: bytes, change: int) -> None:
-        """Tell of a key that this store expired or evicted, if it is for this node to tell."""
+        """Report an expired or evicted key if this node is its first reachable owner."""
         store, links, own = self.store, self.cluster.links, self.cluster.node_id
         if partition in store.warming or partition in store.stale:
             return
@@ -232,7 +228,7 @@ class KeyEvents:
             return
 
     def flush(self) -> None:
-        """Answer those who wait and have news since."""
+        """Answer the waiting polls that have new events."""
         if self._news:
             news, self._news = self._news, {}
             for subscription in news.values():
@@ -240,7 +236,7 @@ class KeyEvents:
                     self._answer(subscription)
 
     def tick(self) -> None:
-        """Answer polls whose time is up with nothing; forget who asks no more."""
+        """Answer the polls that have timed out, and close idle subscriptions."""
         now_s = self.turn.now_s
         for number, subscription in list(self.subscriptions.items()):
             if subscription.poll is not None and subscription.poll[1] <= now_s:
@@ -249,7 +245,7 @@ class KeyEvents:
                 self._end(number)
 
     def disconnected(self, connection: ConnectionId) -> None:
-        """A connection ended: what its subscribers have not taken is kept for their next question."""
+        """Detach the subscriptions of a closed connection. Their queues stay."""
         for subscription in self.subscriptions.values():
             if subscription.connection == connection:
                 subscription.connection = subscription.poll = None
@@ -259,20 +255,22 @@ class KeyEvents:
         self._reply(subscription, *subscription.batch(self.batch_limit_count))
 
     def _reply(self, subscription: Subscription, last: int | None, lost: int, told: list[int | bytes]) -> None:
-        """Send the question that waits its answer."""
         assert subscription.connection is not None
         assert subscription.poll is not None
         rid, subscription.poll = subscription.poll[0], None
         self.turn.effects.send(subscription.connection, (HAPPENED, rid, last, lost, told))
 
     def _make_room(self) -> None:
-        """Where all places are taken, free that of the subscriber who has been away longest. Raises ``Overloaded`` if
-        all are there."""
+        """If all slots are taken, close the subscription that has been disconnected longest, or raise
+        ``Overloaded``.
+        """
         if len(self.subscriptions) < SUBSCRIPTIONS_LIMIT:
             return
         away = {number: one.asked_s for number, one in self.subscriptions.items() if one.connection is None}
         if not away:
-            raise Overloaded(f"{SUBSCRIPTIONS_LIMIT} clients already subscribe to events of this node")
+            raise Overloaded(
+                f"{SUBSCRIPTIONS_LIMIT} clients already subscribe to this node's key events, which is the limit"
+            )
         self._end(min(away, key=away.__getitem__))
 
     def _end(self, number: int) -> None:
@@ -283,12 +281,12 @@ class KeyEvents:
         self._follow()
 
     def _follow(self) -> None:
-        """Listen while there is anyone to be told."""
+        """Listen to the store only while there are subscriptions."""
         self.listen(self.gone if self.subscriptions else None)
 
     def _require_allowed(self, prefix: bytes) -> None:
         if not self.allowed(prefix):
             raise InvalidRequest(
-                "subscribe: key events are off for this namespace; expected its setting key_events, or the node's"
-                " observability.key_events, to be on"
+                "subscribe: key events are off for this namespace; enable its key_events setting or the node option"
+                " observability.key_events"
             )

@@ -86,7 +86,7 @@ class LocalStore:
             valid = self._valid(key, held)
             if valid is None or not packed.is_collected(valid):
                 if self.lacks_base(partition, key, record):
-                    raise NeedsWhole("this copy holds nothing that the change applies to")
+                    raise NeedsWhole("this replica lacks the collection that the delta applies to")
                 return valid
         fresh = record if held is not None else self.not_superseded(partition, key, record)
         if fresh is None:
@@ -163,4 +163,4 @@ class LocalStore:
 
 
 def _hints_full(route: Route) -> OutOfMemory:
-    return OutOfMemory(f"hints for {route.self_stands_for} are at their limit; this node cannot stand in for it")
+    return OutOfMemory(f"hints for {route.self_stands_for} are at their limit on this fallback node")

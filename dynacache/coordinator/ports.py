@@ -1,10 +1,6 @@
-"""What coordination needs of its neighbours, stated as protocols.
+"""The interfaces through which the coordinator uses the storage engine, the hint store and the catalogue.
 
-What: the store (``storage.engine``) and the hint store (``repair.hints.store``), as far as reads and writes use them.
-
-Invariant: packages of one rank never import each other; ``node.core`` hands the real objects in.
-
-Why: the coordinator can then be tested on a store of ten lines, and storage can change without it.
+The coordinator does not import those packages. ``node.core`` passes the implementations in.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,10 +21,10 @@ __all__ = [
 
 
 class Completeness(Protocol):
-    """Which copies of this node may lack something.
+    """The partitions whose local replica may lack data.
 
-    ``warming``: partitions being filled; ``stale``: those that have not met a complete owner for too long, so that they
-    may lack deletions.
+    ``warming`` ones are receiving a state transfer. ``stale`` ones have not synchronised for so long that they may lack
+    deletes.
     """
 
     warming: BitMap
@@ -44,7 +40,7 @@ class StorePort(Protocol):
 
     @property
     def is_swept(self) -> bool:
-        """Whether nothing that has been invalidated is held any more."""
+        """Whether all invalidated records have been removed."""
         ...
 
     def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
@@ -56,20 +52,19 @@ class StorePort(Protocol):
         ...
 
     def put(self, partition: int, key: bytes, record: bytes) -> None:
-        """Store a record; raises ``OutOfMemory`` before anything changed."""
+        """Store a record, or raise ``OutOfMemory`` with nothing changed."""
         ...
 
     def at_once(self, partition: int, records: Sequence[tuple[bytes, bytes]]) -> AbstractContextManager[None]:
-        """Make room for all that a block is going to store of a partition; raises ``OutOfMemory`` before it begins,
-        and nothing within it is refused for want of room."""
+        """Reserve room for storing several records within a block. Raises ``OutOfMemory`` before the block begins."""
         ...
 
     def merge(self, partition: int, key: bytes, incoming: bytes, now_ms: int) -> bytes | None:
-        """Merge a record from elsewhere and return what is held now; raises ``OutOfMemory``."""
+        """Merge another node's record and return the result. Raises ``OutOfMemory``."""
         ...
 
     def insert(self, partition: int, key: bytes, record: bytes) -> None:
-        """Store a record of a key for which the caller has just peeked in vain; raises ``OutOfMemory``."""
+        """Store a record for a key that the caller has just found absent. Raises ``OutOfMemory``."""
         ...
 
     def replace(self, partition: int, key: bytes, old: bytes, record: bytes) -> None:
@@ -77,48 +72,48 @@ class StorePort(Protocol):
         ...
 
     def merge_newer(self, partition: int, key: bytes, incoming: object, now_ms: int) -> bool:
-        """Merge a plain successor of what is held; False, and nothing done, for anything else."""
+        """Merge a direct successor of the stored record. Return False, with nothing changed, for any other record."""
         ...
 
     def missing(self, partition: int, key: bytes) -> int | None:
-        """Return why there is no record: None absent, else the evicted version's time (0 not remembered)."""
+        """Return the timestamp of a key's evicted version, 0 if that is forgotten, or None if the key is absent."""
         ...
 
     def why_gone(self, partition: int, key: bytes) -> MissReason:
-        """Return why a key is not found for which ``missing`` has no time, as far as is remembered."""
+        """Return the miss reason of a key for which ``missing`` has no timestamp."""
         ...
 
     def newest_alone(self, key: bytes, record: bytes) -> bytes:
-        """Return what is kept of several versions in the namespace of a key; counts the others."""
+        """Drop and count a record's siblings if its namespace is last-write-wins."""
         ...
 
     def keys_behind(
         self, partition: int, prefix: bytes, after: bytes, now_ms: int
     ) -> tuple[Iterator[bytes], int] | None:
-        """Return the keys with a prefix behind one, in order, perhaps among some that have gone, and how many were
-        looked at to begin; None while a large partition is being put in order, which each call brings on."""
+        """Return the sorted keys with a prefix after ``after``, and how many were examined to find the first.
+
+        Some may have been removed since. Returns None while a large partition is being sorted; each call advances that.
+        """
         ...
 
     def left(self, key: bytes, record: bytes) -> bytes | None:
-        """Return what invalidations leave of a record: the record itself, a smaller one, or None for nothing."""
+        """Return a record without its invalidated versions: the same object, a smaller record, or None."""
         ...
 
     def has_just_ended(self, key: bytes, record: bytes, time: int) -> bool:
-        """Tell whether a record that is being written at a hybrid time is invalid already, by an invalidation that is
-        dated ahead."""
+        """Return whether a record written at ``time`` is already invalid, by an invalidation dated in the future."""
         ...
 
     def ended_until(self, key: bytes, tags: tuple[bytes, ...]) -> int:
-        """Return up to which hybrid time values of a key with these tags have been invalidated, 0 for never."""
+        """Return the timestamp up to which values with this key and these tags are invalidated, or 0."""
         ...
 
     def superseded_before(self, partition: int, key: bytes) -> int | None:
-        """Return the hybrid time below which a version of a key that is not held was overwritten, deleted or expired
-        here; None when nothing of the kind is remembered."""
+        """Return the timestamp below which versions of an absent key were overwritten, deleted or expired here."""
         ...
 
     def may_have_held_until(self, partition: int, key: bytes) -> int:
-        """Return the hybrid time up to which a version of a key may have been here that is not held, 0 for none."""
+        """Return the newest timestamp that a removed version of a key may have had, or 0."""
         ...
 
     def watermark_of(self, partition: int, key: bytes) -> int:
@@ -139,7 +134,7 @@ class StorePort(Protocol):
 
 
 class HintPort(Protocol):
-    """Records kept for owners that are away."""
+    """Records kept for unreachable owners."""
 
     def add(
         self,
@@ -152,26 +147,26 @@ class HintPort(Protocol):
         counted: bool,
         age_ms: int = 0,
     ) -> bool:
-        """Keep a record for ``target``, as one that is ``age_ms`` old; False when the budget refuses it."""
+        """Keep a record, ``age_ms`` old, for ``target``. Return False if there is no room."""
         ...
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:
-        """Tell whether ``add`` will take all of some records, each of another key, in this order."""
+        """Return whether ``add`` will accept all these records, which have distinct keys, in this order."""
         ...
 
     total_bytes: int
 
     def refresh(self, key: bytes, record: bytes, now_ms: int, held: bytes | None = None) -> None:
-        """Bring the hints of a key up to a record that this node has taken; a collection is ``held`` here since."""
+        """Merge a record into the existing hints for its key. ``held`` is the local record of a collection."""
         ...
 
     def find(self, key: bytes, now_ms: int) -> bytes | None:
-        """Return the record held for whichever absent owner of ``key``, None when there is none."""
+        """Return the merge of all hints for a key, or None."""
         ...
 
 
 class CatalogueWaiter(Protocol):
-    """Whoever must know a peer's part of the catalogue before it goes on."""
+    """Waits until this node has a peer's catalogue changes."""
 
     def caught_up(self, reached: bool) -> None:
         """Go on; ``reached`` is False when the peer could not be asked."""
@@ -182,7 +177,7 @@ class CataloguePort(Protocol):
     """The catalogue's protocol (``node.catalogue_sync``)."""
 
     def is_behind(self, node_id: NodeId, sequence: int) -> bool:
-        """Tell whether a peer has changes up to ``sequence`` that were not pulled yet."""
+        """Return whether a peer has changes up to ``sequence`` that were not pulled yet."""
         ...
 
     def wait(self, node_id: NodeId, sequence: int, waiter: CatalogueWaiter) -> None:

@@ -1,15 +1,10 @@
-"""The replica's side: merge what coordinators send, answer what they ask.
+"""The replica's side of replication: merges ``WRITE`` groups and answers ``READ`` batches from other coordinators.
 
-What: ``WRITE`` merges every record of a group into the store (or, as a fallback, into the hints of the owner named)
-and acknowledges the group with one message; ``READ`` answers every key with the shortest true answer.
+One acknowledgement covers a whole group and lists the exceptions by position. A fallback node stores the records as
+hints. A message whose timestamp is too far ahead is refused, and one that is too old is dropped.
 
-Invariant: a sender with another member table is corrected before it is served. A message from the future (beyond the
-allowed skew) or too old is not merged and not acknowledged. A malformed record is refused by position; the rest counts.
-What a stale copy takes is named, so that it does not count: it may not survive the copy's becoming whole. A copy that
-is warming, stale or not a reader's answers with data that does not count, and never with "absent".
-
-Why one acknowledgement: a group's keys share their fate on this node, and naming the exceptions is cheaper than
-confirming the rule.
+A stale replica lists its writes as exceptions that do not count, because catching up may discard them. A warming or
+stale replica answers reads with data that does not count toward a quorum, and never with "absent".
 """
 
 from typing import Any
@@ -41,7 +36,7 @@ from dynacache.wire.messages import (
 __all__ = ["ASK_WITH_A_SKETCH", "Replica"]
 
 ASK_WITH_A_SKETCH: list[Any] = []
-"""What is answered for a large collection that differs from the asker's."""
+"""The answer for a large collection that differs from the coordinator's."""
 
 
 @attrs.define(eq=False)
@@ -130,8 +125,7 @@ class Replica:
         return refused
 
     def _take_whole(self, hint_for: NodeId | None, payload: list[Any]) -> list[list[int]] | None:
-        """Take the records of a batch, all of them in this turn or none. Returns exceptions; where single places are
-        named as needing the whole collection, nothing was taken."""
+        """Merge all records of an atomic batch or none of them, and return the exceptions."""
         store = self.local.store
         records = list(zip(payload[::2], payload[1::2], strict=True))
         try:
@@ -151,7 +145,7 @@ class Replica:
                 for (key, record), known in zip(records, held, strict=True)
             ]
             with store.at_once(partition, merged):
-                # Only now: what made room may be the very collection that a change applies to.
+                # Making room may have evicted the collection that a delta applies to.
                 lacking = [place for place, each in enumerate(records) if self.local.lacks_base(partition, *each)]
                 if lacking:
                     return [[place, NeedsWhole.code] for place in lacking]
@@ -161,7 +155,7 @@ class Replica:
         return self._except_stale(payload, exceptions) if store.stale else exceptions
 
     def _except_stale(self, payload: list[Any], refused: list[list[int]] | None) -> list[list[int]] | None:
-        """Name what was taken into stale copies, so that nobody counts it."""
+        """Add exceptions for the records that went into stale replicas."""
         positions = {position for position, _ in refused or ()}
         stale = [
             [index >> 1, TAKEN_UNCOUNTED]
@@ -174,7 +168,7 @@ class Replica:
         return [*(refused or ()), *stale] or None
 
     def _refresh_hints(self, payload: list[Any], refused: list[list[int]] | None) -> None:
-        """Let hints for others follow what this node has just taken."""
+        """Merge the accepted records into this node's hints for the same keys."""
         left_out = {position for position, _ in refused or ()}
         for index in range(0, len(payload), 2):
             if index >> 1 not in left_out:
@@ -183,7 +177,7 @@ class Replica:
                 self.local.hints.refresh(key, record, self.turn.now_ms, held)
 
     def _keep_hints(self, hint_for: NodeId, payload: list[Any]) -> list[list[int]] | None:
-        """Keep records for an absent owner; what the budget refuses is excepted, never acknowledged and dropped."""
+        """Store records as hints for an unreachable owner. Those without room become exceptions."""
         refused: list[list[int]] | None = None
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
@@ -222,7 +216,7 @@ class Replica:
         return abs(absent) if absent and self.cluster.version < 2 else absent
 
     def _numbered(self, key: bytes) -> int:
-        """Return the partition of a key with a namespace; raises ``InvalidRequest`` for one that there is not."""
+        """Return the partition of a namespaced key. Raises ``InvalidRequest`` if it does not exist."""
         partition = partition_of_key(key, self.cluster.partition_shift)
         if not self.cluster.routes.placement.has(partition):
             raise InvalidRequest(f"key {key!r:.80}: no such partition, {partition}")
@@ -241,7 +235,7 @@ class Replica:
 
 
 def _keep_to_a_frame(answers: list[Any]) -> None:
-    """Take back what no frame would hold together with what stands before it: that is then asked of others."""
+    """Replace the answers that would overflow a frame by "unknown", so that the coordinator asks another replica."""
     left_bytes = ANSWERS_LIMIT_BYTES
     for place, given in enumerate(answers):
         if type(given) is bytes:

@@ -1,23 +1,11 @@
-"""Cleaning: how fast the store is freed of what has expired, and how its limit follows resident memory.
+"""Paces the removal of expired entries, and adjusts the store's limit to the process's resident memory.
 
-What: ``act`` gives the engine one slice of clean-up at a time and says when the next is due; ``measured`` takes what
-the operating system counts for the process, asks the governor, and moves the store's limit. Every turn the engine may
-fill its reserve up. Beyond the limit the governor may ask for a compaction: then every turn does a slice, busy or not,
-and memory is given back after the last.
+Entries expire in buckets of one second, so very many can become due at once. They are removed in small slices spread
+over ``DRAIN_S``, at a rate set by the largest backlog. A turn that has requests to answer postpones its slice by up
+to ``PATIENCE_S``.
 
-Invariants: a slice looks at no more than ``storage.collect_count`` entries, so no turn is held up for longer than some
-two milliseconds by it. What is due when a second ends is gone ``DRAIN_S`` later, if the processor left to this process
-can do that; it never takes slices of more than ``EXPIRY_COUNT`` entries for it. A turn that brings messages answers
-them and leaves the slice to the next one, unless the slice is ``PATIENCE_S`` late. The limit is lowered by at most
-``STEP_BYTES`` a slice: what stands above a limit would otherwise be evicted all at once, by the first write that needs
-room.
-
-Why the pace follows the backlog: buckets of the wheel are seconds, so a hundred thousand entries become due together.
-Freed at once they would hold up every request for a fifth of a second; freed at the pace of housekeeping, a thousand
-every 50 ms, they would take five. Spread over most of the second until the next bucket, in slices of a quarter of a
-millisecond, requests hardly notice. The rate is that of the largest backlog since there was none, so that it does not
-tail off; a slice that comes late is the larger for it. What the wheel has to sort before it is due takes the slices of
-housekeeping, as it has an hour for that.
+The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once. While
+the memory governor asks for a compaction, every turn does a slice of it.
 """
 
 from typing import Any
@@ -44,30 +32,28 @@ __all__ = [
 ]
 
 DRAIN_S = 0.7
-"""Seconds over which what became due together is freed."""
+"""The time over which entries that expired together are removed."""
 
 EXPIRY_SLICE_S = 0.001
-"""Seconds from one slice to the next while entries wait that have expired."""
+"""The interval between slices while expired entries remain."""
 
 EXPIRY_COUNT = 120
-"""Entries that expire in one slice, at most. Who is behind takes more slices and no larger ones: they would be the
-longer the less of a processor is left for this process, and then as late as they are long."""
+"""The most entries removed in one slice. A node that falls behind runs more slices, not larger ones."""
 
 PATIENCE_S = 0.002
-"""How late a slice may come so that a turn with messages is not held up by it."""
+"""How long a slice may be postponed in favour of requests."""
 
 SLICE_S = 0.0025
-"""Seconds from one slice to the next while the limit is on its way down."""
+"""The interval between slices while the limit is being lowered."""
 
 SWEEP_SLICE_S = 0.002
-"""Seconds from one slice to the next while what has been invalidated is looked for."""
+"""The interval between slices while invalidated entries are being removed."""
 
 STEP_BYTES = 256 * 1024
 """How far the limit is lowered between two slices, at most."""
 
 STEP_COUNT = 25
-"""Entries of the mean size by which it is lowered, and not again until they are gone: a write that comes between may
-have to evict them all."""
+"""The step in entries of average size. The next step waits until they are evicted."""
 
 _HURRIED_STEP_COUNT = 100
 """The same during a compaction, when the process is beyond its limit."""
@@ -101,7 +87,7 @@ class Cleaning:
     _behind: bool = attrs.field(init=False, default=False)
     """The last slice was smaller than the rate asks for."""
     _looked_s: float = attrs.field(init=False, default=0.0)
-    """When the last slice was: one that comes late is the larger for it."""
+    """The time of the last slice. A late slice is larger."""
     _goal_bytes: int = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -110,8 +96,7 @@ class Cleaning:
             self.governor = Governor(self.memory, self.engine.limit_bytes)
 
     def act(self, ticking: bool = False, busy: bool = False) -> None:
-        """Do a slice of clean-up if one is due; ``ticking`` in a turn of housekeeping, which counts as one, ``busy`` in
-        a turn in which somebody waits for an answer."""
+        """Run a slice if one is due. ``ticking``: this is a housekeeping turn. ``busy``: it has requests to answer."""
         turn = self.turn
         engine = self.engine
         engine.make_reserve()
@@ -136,13 +121,13 @@ class Cleaning:
             self.due_s = turn.now_s + self._pause_s()
 
     def measured(self, item: MemoryMeasured) -> None:
-        """Move the store's limit to where resident memory wants it."""
+        """Adjust the store's limit to a measurement of resident memory."""
         turn = self.turn
         self.resident_bytes, self.buffer_bytes = item.resident_bytes, item.buffer_bytes
         if self.governor is None:
             return
         engine = self.engine
-        promised_bytes = engine.promised_bytes  # deletes may take them at any moment: they count as if they had
+        promised_bytes = engine.promised_bytes  # deletes may use them at any moment
         verdict = self.governor.measured(
             item.resident_bytes + promised_bytes,
             engine.used_bytes + promised_bytes,
@@ -167,7 +152,7 @@ class Cleaning:
                 turn.note("memory.followed", **figures)
 
     def statistics(self) -> dict[str, object]:
-        """Return the figures of the governor; nothing where the store has a fixed size."""
+        """Return the governor's statistics, or nothing if the store has a fixed size."""
         governor = self.governor
         if governor is None:
             return {}
@@ -184,7 +169,7 @@ class Cleaning:
         }
 
     def _next_count(self) -> int:
-        """Return how many entries the next slice looks at, and keep the rate that follows from the backlog."""
+        """Update the rate from the backlog, and return the size of the next slice."""
         largest, now_s = self.engine.settings.collect_count, self.turn.now_s
         backlog = self.engine.due_count(self.turn.now_ms)
         since_s = now_s - self._looked_s if self._rate else EXPIRY_SLICE_S
@@ -212,10 +197,7 @@ class Cleaning:
         self.turn.effects.others.append(TrimMemory())
 
     def _lower(self) -> bool:
-        """Lower the limit by a step towards the goal; True while it has not got there.
-
-        At once where nothing can be evicted: it only says from when on writes are taken again.
-        """
+        """Lower the limit by one step, or all the way if nothing is evictable. Return whether more remains."""
         engine = self.engine
         limit_bytes = engine.limit_bytes
         if limit_bytes <= self._goal_bytes:
@@ -234,7 +216,7 @@ class Cleaning:
         return limit_bytes > self._goal_bytes or engine.used_bytes > limit_bytes
 
     def _pause_s(self) -> float:
-        """Return how long the engine has nothing to do: an idle node should cost nothing."""
+        """Return the time until the engine next has work."""
         due_ms = self.engine.next_deadline_ms()
         if due_ms is None:
             return _IDLE_TICK_S

@@ -1,27 +1,17 @@
-"""Whether this machine's wall clock can be trusted: it is compared with the peers' clocks, and with its own past.
+"""Decides whether this machine's wall clock can be trusted, by comparing it with its peers' and the monotonic clock.
 
-What: ``ClockWatch`` says whom to ask for the time, takes the answers and judges. Asked are a few peers each second in
-turn (one, while all agree), over the stream, since datagrams with a stamp too far off are refused unread. An answer
-bounds a peer's clock to within half of its round trip; of the last few answers the quickest counts (as in NTP's clock
-filter), unless a later one contradicts it, for then that peer's clock was moved.
+A few peers are asked for their time each second, over the stream connection because skewed datagrams are dropped. An
+answer is accurate to half its round trip, and the fastest recent one counts (the clock filter of RFC 5905, section
+10). The clock is ``UNSAFE`` while most connected peers certainly differ by more than the allowed skew. In a pair,
+both nodes stop, since neither can know which is wrong.
 
-Invariant: samples are kept against our *monotonic* clock, so a move of our own wall clock shows in the very call that
-first sees it, before anything else has seen it. After such a move no old sample counts, since all machines may have
-moved together (resumed from suspension): the clock is ``UNSURE`` until more than half of the linked peers have answered
-anew, or a second has passed; then those who have answered decide, few as they are, and without any answer the move is
-believed. It is ``UNSAFE`` while more than half of the linked peers certainly differ by more than the allowed skew, or
-more than half of those few did, and stays so until most of the linked have agreed again; without any peer to ask
-nothing changes.
+Samples are stored against the monotonic clock, so a jump of the wall clock is noticed before it dates anything. A
+jump discards all samples, as the machines may have been suspended together. The clock is then ``UNSURE`` until most
+peers have answered or a second has passed. After that second, the peers that have answered decide.
 
-A clock that is set back while nobody answers cannot be told from one that is corrected. Time then goes on from where it
-was (``lead_ms``) until a peer has answered: stood it still until the wall clock has caught up, whatever this node
-alone holds would live longer than was promised. A clock that is set forward then is believed, as after a suspension
-what has ended must not live on; but it is remembered (``doubtful``) until a peer has answered. After either move the
-first that answers and contradicts makes the clock ``UNSURE`` once more, with another second for the others: served by
-a clock that is behind, and that nothing leads any more, new values would end as much too early.
-
-Why majority of the reachable: a wrong clock must be found by the machine that has it, and two that disagree cannot know
-which is wrong, so in a pair both stop (RFC 5905 section 10 for the filter).
+If no peer answers, a jump is accepted. After a jump back, time continues from where it was (``lead_ms``), so that
+values do not outlive their TTL. A jump forward takes effect but is remembered (``doubtful``). In both cases the
+first peer that contradicts the clock makes it ``UNSURE`` again.
 """
 
 import enum
@@ -38,10 +28,10 @@ ROUND_S = 1.0
 """Seconds between two rounds of questions."""
 
 PEERS_PER_ROUND = 8
-"""Peers asked in one round, so that a large cluster does not spend itself on it."""
+"""The most peers asked in one round."""
 
 CALM_PEERS_PER_ROUND = 1
-"""Peers asked in one round while every linked peer's clock is known to agree: answers last a minute."""
+"""Peers asked in one round while all clocks are known to agree."""
 
 SAMPLES_LIMIT = 4
 """Answers of each peer that are kept."""
@@ -54,7 +44,7 @@ _UNSURE_LIMIT_S = 1.0
 
 
 class Trust(enum.Enum):
-    """What is held of this machine's clock."""
+    """The verdict on this machine's clock."""
 
     SAFE = "safe"
     UNSURE = "unsure"
@@ -63,7 +53,7 @@ class Trust(enum.Enum):
 
 @attrs.frozen
 class _Sample:
-    """One answer: the peer's wall clock less our monotonic clock, within ``error_ms`` either way."""
+    """The peer's wall clock minus our monotonic clock, accurate to ``error_ms``."""
 
     base_ms: float
     error_ms: float
@@ -72,16 +62,16 @@ class _Sample:
 
 @attrs.define(eq=False)
 class ClockWatch:
-    """Judges one machine's clock. ``offset_ms``: its wall clock less its monotonic one, when last looked at."""
+    """Judges one machine's clock. ``offset_ms`` is its wall clock minus its monotonic clock."""
 
     max_skew_ms: int
     offset_ms: float
     trust: Trust = Trust.SAFE
     next_round_s: float = 0.0
     lead_ms: float = 0.0
-    """By how much this node's time goes ahead of its wall clock, since that was set back and no peer has answered."""
+    """How far this node's time is ahead of its wall clock, after an unconfirmed jump back."""
     doubtful: bool = False
-    """Whether a move ahead was believed without any answer, and none has come since."""
+    """A jump forward was accepted, and no peer has answered since."""
     _moved_ms: float = 0.0
     """By how much the wall clock has moved since it became ``UNSURE``."""
     _samples: dict[NodeId, deque[_Sample]] = attrs.field(factory=dict)
@@ -98,7 +88,7 @@ class ClockWatch:
         return cls(max_skew_ms, now.wall_ms - now.monotonic_s * 1000)
 
     def moved(self, now: Instant) -> bool:
-        """Take note of where the wall clock stands; True when it jumped by more than the allowed skew."""
+        """Record the wall clock, and return whether it jumped by more than the allowed skew."""
         before, self.offset_ms = self.offset_ms, now.wall_ms - now.monotonic_s * 1000
         if abs(self.offset_ms - before) <= self.max_skew_ms:
             return False
@@ -147,7 +137,7 @@ class ClockWatch:
             self._unsure_until_s = now.monotonic_s + _UNSURE_LIMIT_S
 
     def judge(self, now: Instant, linked: Sequence[NodeId]) -> Trust:
-        """Return what is held of the clock now; ``linked`` are the peers that can be asked."""
+        """Update and return the verdict. ``linked`` are the connected peers."""
         differences = self.differences_ms(now, linked)
         wrong = len(self.skewed(differences))
         enough = 2 * len(differences) > len(linked)
@@ -162,7 +152,7 @@ class ClockWatch:
         return self.trust
 
     def _go_on(self, alone: bool) -> None:
-        """Decide what a move that is believed means for this node's own time."""
+        """Apply an accepted jump to this node's own time."""
         if not alone:
             self.lead_ms = 0.0
         elif self.trust is Trust.SAFE:
@@ -193,7 +183,7 @@ class ClockWatch:
         return low - _ROUNDING_MS, high + _ROUNDING_MS
 
     def _all_agree(self, now: Instant, linked: Sequence[NodeId]) -> bool:
-        """Tell whether every linked peer's clock is certainly within the allowed skew of ours."""
+        """Return whether every linked peer's clock is certainly within the allowed skew of ours."""
         differences = self.differences_ms(now, linked).values()
         return len(differences) == len(linked) and all(
             abs(ahead) + error <= self.max_skew_ms for ahead, error in differences
@@ -204,6 +194,6 @@ class ClockWatch:
         return [node_id for node_id, (ahead, error) in differences_ms.items() if abs(ahead) - error > self.max_skew_ms]
 
     def agreed_ms(self, now: Instant, linked: Sequence[NodeId]) -> float | None:
-        """Return what the peers' clocks show, in their middle; None when none is known."""
+        """Return the median of the peers' clocks, or None if none is known."""
         ahead = sorted(ahead for ahead, _ in self.differences_ms(now, linked).values())
         return now.wall_ms + ahead[len(ahead) // 2] if ahead else None

@@ -1,14 +1,10 @@
-"""A node takes leave of its clients: drained for a while, stopped, or gone for good.
+"""Draining and graceful shutdown.
 
-What: ``Closing`` is the one way in which a node ceases to serve. *Drained* (by an operator's order, until another one)
-it refuses clients and hands its hints over, and stays a replica and a member. *Stopped* (SIGTERM) it does the same,
-then tells its peers and ends, within a deadline. *Leaving*, it stops by itself once its place and data are handed over.
+A drained node refuses clients and hands over its hints, but remains a replica and a member. A stopping node does the
+same, finishes its requests, notifies its peers and exits by a deadline. It stays in the ring. Hints that are left at
+the deadline are logged and counted as lost. A node that leaves the ring stops itself after handing over its data.
 
-Invariant: whoever asks in the meantime is told "not here, nothing was changed", and clients with a connection are told
-before they ask, by a topology that names this node as stopping. A stop keeps the place; hints that nobody took by the
-deadline end with the process, counted and told. Draining drops nothing.
-
-Why drain at all: requests end before the process does, so a restart by hand or by a supervisor fails none of them.
+Connected clients get a topology that marks the node as stopping, so a restart fails none of their requests.
 """
 
 import attrs
@@ -27,7 +23,7 @@ __all__ = ["Closing"]
 
 @attrs.define(eq=False)
 class Closing:
-    """How one node ends."""
+    """The drain and shutdown state of one node."""
 
     turn: Turn
     in_flight: InFlight
@@ -42,7 +38,7 @@ class Closing:
 
     @property
     def is_ending(self) -> bool:
-        """Whether the process is about to end; replay and repair then rest."""
+        """Whether the process is about to exit. Replay and repair are then suspended."""
         return self._deadline_s is not None
 
     @property
@@ -51,7 +47,7 @@ class Closing:
         return self.is_ending or (self.is_drained and not self.is_handed_over)
 
     def drain(self, drained: bool) -> None:
-        """Serve no clients until told otherwise, or serve them again."""
+        """Stop or resume serving clients."""
         if self.is_ending or drained == self.is_drained:
             return
         self.is_drained, self.is_handed_over = drained, False
@@ -59,12 +55,12 @@ class Closing:
         self.turn.note("node.drained" if drained else "node.undrained")
 
     def stop(self, deadline_s: float) -> None:
-        """Stop, keeping the place, by a monotonic second."""
+        """Shut down by a monotonic deadline, without leaving the ring."""
         self._deadline_s = deadline_s
         self.members.tell_stopping(True)
 
     def leave(self) -> None:
-        """The place is given up and all is handed over: stop, as if asked to."""
+        """Shut down after leaving the ring."""
         self.stop(self.turn.now_s + self.stop_timeout_s)
 
     def tick(self, now: Instant) -> None:
@@ -75,7 +71,7 @@ class Closing:
             self.is_handed_over = self.replay.offer_all() and not count_foreground(self.in_flight)
 
     def _end(self, now: Instant, late: bool) -> None:
-        # A part that was answered in this very turn is followed by another one.
+        # A slice that was acknowledged in this turn is followed by another.
         is_idle = not self.in_flight.pending and ITSELF not in self.turn.effects.sends
         if not self._announced and (late or (self.replay.hand_over() and is_idle)):
             self._announced = True

@@ -1,14 +1,11 @@
-"""One node, sans-IO: every core composed, one call a turn, dispatch by table.
+"""A node without I/O: builds its parts and runs them, one turn at a time.
 
-What: ``handle`` takes everything that arrived in one turn of the loop and returns everything to do. It sets the turn's
-time, takes inputs (connections, datagrams), then messages by connection, then whatever is due, and last starts the
-groups and batches that the turn filled.
+``Node.handle`` takes everything that arrived in one iteration of the event loop and returns the effects to perform.
+It sets the time, handles inputs, then messages, then timers, and finally sends the groups and batches that the turn
+filled. Many requests thus share one decode, one tally and one send.
 
-Invariant: the node acts only through the effects it returns, knows no clock but its arguments and no randomness but
-the generator it was given; so the simulator and the server run the same node. Whatever bytes a connection carries, the
-answer is an error message or a closed connection, never an exception.
-
-Why a turn and not a request: many requests share one decode, one tally, one encode and one send.
+Time and randomness are arguments, so the server and the simulator run the same node. Malformed input leads to an
+error reply or a closed connection, never to an exception.
 """
 
 from collections.abc import Callable, Sequence
@@ -105,7 +102,7 @@ _TICK_S = 0.05
 """Housekeeping (links, hints, clean-up, operation ids) runs at most this often."""
 
 _CLOCK_MOVED_MS = 50
-"""When the wall clock has moved by more since the turn before, or back, it is held against the monotonic one."""
+"""If the wall clock moves back, or forward by this much between turns, it is checked against the monotonic clock."""
 
 _IDLE_TICK_S = 0.5
 """Housekeeping runs at least this often, when nothing is known to be due earlier."""
@@ -114,8 +111,8 @@ _IDLE_TICK_S = 0.5
 class Node:
     """A node of the cluster.
 
-    ``birth`` has had its outcome; ``table`` is the member table with this node's own entry; ``complete`` says whether
-    this node's (empty) memory is complete, which is so for the founders' first start only.
+    ``birth`` is the finished bootstrap, and ``table`` includes this node's entry. ``complete`` says that the empty
+    store lacks nothing, which is true only on a founder's first start.
     """
 
     def __init__(
@@ -432,7 +429,7 @@ class Node:
         self._next_tick_s = now.monotonic_s + self._pause_s()
 
     def _pause_s(self) -> float:
-        """Return how long housekeeping may rest: an idle node should cost nothing."""
+        """Return the time until the next housekeeping tick."""
         is_busy = self.closing.is_busy or self.rehoming.is_walking or self.epochs.is_busy
         if is_busy or self.hints.targets() or self.links.any_avoided():
             return _TICK_S
@@ -442,7 +439,7 @@ class Node:
         return max(_TICK_S, pause_s)
 
     def begin_warming(self, reason: str) -> None:
-        """Have everything this node owns filled anew from the other owners."""
+        """Start a state transfer of every partition that this node owns."""
         self.transfer.begin(self.members.placement.owned_by(self.node_id), reason)
 
     def _abort_requests(self, is_suspect: Callable[[bytes, bytes], bool]) -> None:
@@ -458,7 +455,7 @@ class Node:
         self.replay.table_changed()
 
     def _wrap_forward_replies(self, effects: Effects) -> None:
-        """Replies to forwarded requests were collected under the negative connection; send them as one message."""
+        """Send the replies to forwarded requests, collected under negative connection ids, to their peers."""
         if not effects.sends or min(effects.sends) >= 0:
             return
         wrapped = [connection for connection in effects.sends if connection < 0]

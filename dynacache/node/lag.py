@@ -35,7 +35,7 @@ class _Pulled:
 
 @attrs.define(eq=False)
 class LagWatch:
-    """Maintains ``cluster.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy has covered the writes up to then."""
+    """Maintains ``ClusterView.is_lagging``. ``is_repaired(peer, ms)``: anti-entropy covers the writes until then."""
 
     turn: Turn
     cluster: ClusterView

@@ -1,13 +1,8 @@
-"""The node's view of the cluster: who belongs to it, who is alive, and who must be told.
+"""Cluster membership on one node: combines the member table, SWIM and bootstrap.
 
-What: ``Members`` joins the three sources of that view: the member table (placement), SWIM (liveness) and the birth
-machine (what strangers are answered). It turns their effects into the node's: datagrams, stream messages, links to
-keep, tables to send, the topology for clients.
-
-Invariant: the table only grows (merges); routes and digest always follow the table that is current; every member that
-keeps a place has a link and is known to SWIM as one to contact for ever.
-
-Why apart from the data path: nothing here happens per request.
+The table says who owns partitions, SWIM says who is alive, and bootstrap answers nodes that want to join.
+``Members`` keeps the routes, the placement digest and the connections in step with the table, and pushes the
+topology to clients.
 """
 
 from collections.abc import Callable
@@ -48,16 +43,16 @@ class Members:
     swim: Swim
     birth: Birth
     owners_changed: Callable[[Placement, Placement], None]
-    """Called with the placements before and after whenever the owners change."""
+    """Called with the old and new placement."""
     place_learned: Callable[[str], None]
-    """Called, with the reason in words, when others knew more of our own place than we did."""
+    """Called with a reason when a peer's table has a newer ring membership of this node."""
     peers: dict[NodeId, Address] = attrs.field(factory=dict)
     clients: set[ConnectionId] = attrs.field(factory=set)
     inbound: dict[NodeId, ConnectionId] = attrs.field(factory=dict)
     versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
     swim_due_s: float = float("-inf")
-    """When SWIM must be called; looked up after each call of it and not in every turn."""
+    """SWIM's next deadline, cached after each call."""
 
     def __attrs_post_init__(self) -> None:
         self.cluster.digest = _placement_digest(self.table)
@@ -68,14 +63,14 @@ class Members:
         return self.cluster.routes.placement
 
     def start(self, now: Instant) -> None:
-        """Ask for links to every member and tell SWIM about them."""
+        """Connect to every member and join them in SWIM."""
         self._follow_table()
         self._warn_of_zones()
         known = [entry for entry in self._others() if entry.state not in _GONE]
         self._perform(self.swim.join(now.monotonic_s, now.wall_ms, [(entry.host, entry.port) for entry in known]))
 
     def merge_table(self, wire: object, connection: ConnectionId) -> None:
-        """Take another node's table; answer with ours where it knows less, tell everyone what is new."""
+        """Merge a peer's table. Broadcast what is new, and answer a peer that knows less."""
         try:
             theirs = MemberTable.from_wire(wire)
             merged = self.table.merge(theirs)
@@ -88,24 +83,24 @@ class Members:
             self._set_table(merged)
             own = merged.entries[self.cluster.node_id]
             if (known.place, known.version) != (own.place, own.version):
-                # We were started with an older table: whatever was filled by it may have missed what came later.
-                self.place_learned("this node's place had changed since the table it was started with")
+                # Data transferred under the older table may be incomplete.
+                self.place_learned("this node's ring membership changed after the table it started with")
         if theirs.digest != self.table.digest:
             self.turn.effects.send(connection, self.table_message())
 
     def refuse_stale(self, connection: ConnectionId, request_id: int) -> None:
-        """Refuse a request unread, because its sender's table is not ours; it asks again after merging."""
+        """Refuse a request from a peer with a different table. It merges this node's table and retries."""
         self.turn.counters.stale_tables += 1
         self.turn.effects.send(connection, (STALE_TABLE, request_id, self.turn.clock.last, self.table.to_wire()))
 
     def write_entry(self, entry: MemberEntry) -> None:
-        """Merge an entry that this node wrote into the table, and tell everyone."""
+        """Merge an entry into the table and broadcast it."""
         merged = self.table.with_entry(entry)
         if merged is not self.table:
             self._set_table(merged)
 
     def add_factor(self, factor: int, born_ms: int) -> None:
-        """Let there be partitions of a further replication factor, which nobody had before a hybrid millisecond."""
+        """Add the partitions of another replication factor, first used at ``born_ms``."""
         table = self.table
         if table.partition_count <= FACTORS_PARTITION_LIMIT and (merged := table.with_factor(factor, born_ms)) != table:
             self._set_table(merged)
@@ -153,18 +148,18 @@ class Members:
         self.swim_due_s = self.swim.next_deadline()
 
     def stop(self, now: Instant) -> None:
-        """Announce that this node stops: it keeps its place, or it is gone for good where it gave that up."""
+        """Announce that this node stops, or that it is gone for good if it has left the ring."""
         has_left = self.table.entries[self.cluster.node_id].state is MemberState.LEFT
         announce = self.swim.leave if has_left else self.swim.stop
         self._perform(announce(now.monotonic_s, now.wall_ms))
 
     def links_changed(self) -> None:
-        """Tell the birth machine which members are linked; the others are asked whether they know the cluster."""
+        """Report the connected members to bootstrap, which probes the others."""
         linked = [link.node_id for link in self.cluster.links.by_node.values() if link.connection]
         self.birth.set_connected(frozenset(linked))
 
     def push_topology(self) -> None:
-        """Tell every client who owns what and who is alive, if that changed since they were told."""
+        """Send the topology to every client if it has changed."""
         if not self.topology_changed:
             return
         self.topology_changed = False
@@ -174,8 +169,7 @@ class Members:
     def topology_message(
         self,
     ) -> tuple[int, int, object, dict[NodeId, int], int, dict[str, str], dict[str, int]]:
-        """Return the message that tells a client the table, the states, this node's monotonic time, and what it must
-        know of namespaces."""
+        """Return the table, member states, monotonic time and namespace settings for a client."""
         states = self.states()
         if self.cluster.is_stopping:
             states[self.cluster.node_id] = MEMBER_STOPPING
@@ -184,7 +178,7 @@ class Members:
         return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told)
 
     def tell_stopping(self, stopping: bool) -> None:
-        """Tell every client whether to ask other nodes instead of this one."""
+        """Start or stop refusing clients, and let them know."""
         self.topology_changed = self.topology_changed or stopping != self.cluster.is_stopping
         self.cluster.is_stopping = stopping
 
@@ -216,7 +210,7 @@ class Members:
             self.turn.effects.shared.append((connections, self.table_message()))
 
     def _warn_of_zones(self) -> None:
-        """Say that a zone holds more copies of some partitions than it should, because the zones cannot hold them."""
+        """Log a warning if the zones cannot keep the replicas of some partitions apart."""
         partitions = self.placement.zone_violations
         if partitions:
             self.turn.note("placement.zone_violation", "warning", partitions=partitions)
@@ -280,8 +274,7 @@ class Members:
 
 
 def _placement_digest(table: MemberTable) -> int:
-    """Return 64 bits of what the owners depend on. A restart or a node that owns nothing changes the table, but it
-    moves no partition and need not make nodes refuse each other's requests."""
+    """Hash what placement depends on. A restart or a node outside the ring does not change the result."""
     inputs: list[object] = [
         [entry.node_id, int(entry.state), entry.zone, entry.weight, *_removal(entry)]
         for entry in table.entries.values()
@@ -293,5 +286,5 @@ def _placement_digest(table: MemberTable) -> int:
 
 
 def _removal(entry: MemberEntry) -> tuple[int, ...]:
-    """Return how far the removal of a member has come, and how far the member had: both decide who is complete."""
+    """Return the progress of a member's removal, which decides which replicas are complete."""
     return (entry.removal, int(entry.written), entry.version) if entry.removal else ()

@@ -1,14 +1,4 @@
-"""What a node notes of the requests it serves: hot keys, misses, key events.
-
-What: ``Observed`` puts the counters of ``observability`` and the subscriptions of ``coordinator.key_events`` at the
-places of a turn where they have work: a batch arrives, the turn ends, housekeeping runs, a connection goes.
-
-Invariant: it changes nothing of what is answered. A turn without misses and without subscribers costs it a subtraction
-a batch and two looks at empty containers.
-
-Why here: the counters are of the same rank as coordination and know nothing of it; packages of one rank meet in the
-node.
-"""
+"""Connects hot-key sampling, miss counts and key events to the turns of a node. None of them affects a reply."""
 
 from collections.abc import Callable
 from random import Random
@@ -51,7 +41,6 @@ class Observed:
     key_events: KeyEvents = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Make the parts."""
         self.hot_keys = HotKeys(self.turn.now_s)
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
         self.key_events = KeyEvents(
@@ -59,12 +48,12 @@ class Observed:
         )
 
     def served(self) -> dict[int, Callable[[ConnectionId, Message, int], None]]:
-        """Return what the gate hands to these parts."""
+        """Return the gate's handlers for key events."""
         key_events = self.key_events
         return {SUBSCRIBE: key_events.subscribe, EVENTS: key_events.poll, UNSUBSCRIBE: key_events.unsubscribe}
 
     def sample(self, messages: list[Message]) -> None:
-        """Look at a batch of a client's, if it holds one that is to be looked at."""
+        """Sample a client's batch for hot keys, if a sample is due."""
         hot_keys = self.hot_keys
         hot_keys.countdown -= len(messages)
         if hot_keys.countdown <= 0:
@@ -82,7 +71,7 @@ class Observed:
         self.key_events.tick()
 
     def hot(self) -> dict[str, Any]:
-        """Return the keys that are read most here: [key, reads a second, of which at most so many are not its]."""
+        """Return the most read keys as [key, reads per second, largest possible overcount]."""
         top = self.hot_keys.top(HOT_KEYS_LIMIT, self.turn.now_s)
         return {
             "node": self.cluster.node_id,
@@ -115,7 +104,7 @@ class Observed:
         self.engine.listen("key events", None if tell is None else departures(tell))
 
     def _may_subscribe(self, prefix: bytes) -> bool:
-        """Tell whether the namespace of a qualified prefix has key events on: by its settings, else by the node's."""
+        """Return whether key events are enabled by a prefix's namespace, or else by the node's configuration."""
         name = namespace_of(prefix) if prefix else DEFAULT
         settings = self.namespaces.by_name.get(name)
         return self.settings.key_events if settings is None else settings.key_events

@@ -1,12 +1,7 @@
-"""Messages from peers, dispatched by table.
+"""Dispatches the messages of peers by kind.
 
-What: each kind of ``wire.messages`` that nodes send each other has one handler. Requests of replication are checked
-against the member table first; replies find the request they belong to by its id.
-
-Invariant: a sender whose table differs gets ours before it is served, and asks again. Whatever a message holds, the
-worst that happens is that its connection is closed, with a note that names the peer and the reason.
-
-Why a table: a kind without an entry is the error, and the set of handlers is the protocol at a glance.
+A request from a peer with a different member table is answered with this node's table, and the peer sends it again.
+A malformed message closes its connection and is logged.
 """
 
 from collections.abc import Callable
@@ -93,7 +88,6 @@ class PeerMessages:
     handlers: dict[int, _Handler] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Build the table of kinds."""
         self.handlers = {
             WRITE: self._write,
             WRITE_ACK: self._reply,
@@ -164,11 +158,10 @@ class PeerMessages:
             self.gate.serve(-connection, requests, hops)
 
     def _refuse_late(self, connection: ConnectionId, requests: list[Message]) -> None:
-        """A request that lay somewhere for so long was given up by its client: done now, it would undo what came
-        after it."""
+        """Refuse forwarded requests that their clients have given up on. They could undo newer writes."""
         for request in requests:
             self.turn.counters.old_messages += 1
-            self.turn.fail(-connection, request[1], NotReady("the request came too late to be served"))
+            self.turn.fail(-connection, request[1], NotReady("the request arrived too late and was not run"))
 
     def _forward_reply(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.turn.clock.observe(message[1], self.turn.wall_ms)

@@ -1,32 +1,18 @@
-"""A node whose clock is wrong serves nobody, and comes back clean.
+"""Stops a node whose clock is wrong from serving, and cleans up when the clock is right again.
 
-What: ``Quarantine`` asks the peers for their time, has the ``ClockWatch`` judge, and while the clock is not safe keeps
-the node from coordinating, acknowledging, answering reads, expiring and reaping (``Shared.clock_safe``). Membership
-goes on. When the clock agrees again it decides what its own past is worth.
+While ``Turn.clock_safe`` is false the node does not coordinate, acknowledge, answer reads, expire or reap, and its
+hybrid clock stops following the wall clock. Membership continues. A clock that jumped or was behind leaves no trace.
 
-Invariant: the hybrid clock does not follow a wall clock that is not trusted; it only counts. So a clock that jumps is
-noticed before it has dated anything, and the node goes on as it was. A clock that had *run* ahead, unnoticed until the
-hybrid clock was beyond the allowed skew, has left traces: versions dated in the future, that would win until that time
-has come, and entries that expired or were reaped too early. Then, before the node serves again,
+A clock that ran ahead unnoticed has dated versions in the future and expired entries early. Before serving again:
 
-0. every write under way ends, its fate unknown, and a retry is done anew: it must not be acknowledged for a version
-   that goes now, nor be sent on under the present clock;
-1. every record, hint and entry of the catalogue with a version or an expiry dated later than the present (plus the
-   skew) is removed: nobody whose clock is right has merged it, since messages with such a clock are refused, so at most
-   writes that this node alone acknowledged end, with what they had replaced here, and a counted hint among them is told
-   as lost;
-2. the hybrid clock is set back to the present, once: what it had issued beyond it is gone by step 1, and dots are
-   unique without it (actors and counters, not times);
-3. all its partitions are warming: a miss here means nothing until the other owners have been merged again.
+1. Pending writes fail as uncertain, and their retries are applied anew.
+2. Records, hints and catalogue entries dated in the future are removed. Peers refused them, so only writes that this
+   node alone acknowledged are lost. The rest of the store stays: it may hold the last replica of a write.
+3. The hybrid clock is set back. Dots stay unique, because they consist of actors and counters.
+4. All partitions become warming until a state transfer has refilled them.
 
-A clock that was behind leaves nothing: the hybrid clock never goes back, so it dated what it wrote not before the past.
-What cannot be undone is an expiry that was extended by a touch while the clock ran ahead: it may live so much longer.
-A clock that jumped ahead and was set right again while no peer could be asked looks, by wall clocks alone, like one of
-a cluster whose machines were all set back together, which must go on as it is. What tells them apart is that its move
-ahead was believed without an answer: then the first peer that answers is asked whether our own past is ahead of it.
-
-Why not clear the memory: it may hold the last copy of an acknowledged write, and only what the wrong clock has touched
-is in doubt.
+The same check runs when the first peer answers after a jump forward that no peer could confirm. A TTL that was
+extended while the clock was ahead cannot be corrected.
 """
 
 from collections.abc import Callable
@@ -49,14 +35,14 @@ from dynacache.wire.messages import CLOCK, CLOCKED
 __all__ = ["Quarantine", "is_dated_after"]
 
 _LOOKED_AT_MS = 50
-"""A move of the wall clock by more is judged at once, a smaller one with the next answers."""
+"""A larger move of the wall clock is judged at once, a smaller one with the next answers."""
 
 _CLEANSED_PER_TICK = 10_000
-"""Records looked at in one slice, some 10 ms."""
+"""Records examined in one slice of the clean-up."""
 
 
 def is_dated_after(record: bytes, limit_ms: int) -> bool:
-    """Tell whether a version of a record was written, or found to be expired, after ``limit_ms``."""
+    """Return whether a version of a record was written, or found to be expired, after ``limit_ms``."""
     if record[1] == packed.MANY:
         latest_ms = max((version.time >> 16 for version in decode(record).dots.values()), default=0)
     else:
@@ -66,10 +52,10 @@ def is_dated_after(record: bytes, limit_ms: int) -> bool:
 
 @attrs.define(eq=False)
 class Quarantine:
-    """Keeps one node from doing harm with a wrong clock.
+    """Acts on the verdicts of a ``ClockWatch``.
 
-    ``begin_warming`` has the whole memory filled anew; ``forget_after`` drops what the catalogue holds that is dated
-    beyond a hybrid timestamp; ``give_up_writes`` ends what was minted and is not acknowledged.
+    ``begin_warming`` starts a state transfer, ``forget_after`` drops catalogue entries after a timestamp, and
+    ``give_up_writes`` fails the pending writes.
     """
 
     turn: Turn
@@ -85,12 +71,11 @@ class Quarantine:
     """How often the node has quarantined itself."""
     _ran_ahead: bool = False
     _cleansed: int | None = None
-    """The partition that is looked at next, while traces of a wrong clock are removed."""
+    """The next partition to clean up, None outside a clean-up."""
     _told: set[NodeId] = attrs.field(factory=set)
 
     def look(self, now: Instant) -> bool:
-        """Hold the wall clock against the monotonic one, before anything is dated by it; True when it jumped: then
-        everybody is to be asked at once."""
+        """Check the wall clock before anything is dated by it. Return whether it jumped."""
         before = self.watch.offset_ms
         jumped = self.watch.moved(now)
         if jumped:
@@ -116,20 +101,20 @@ class Quarantine:
         return self.watch.next_round_s if self.turn.clock_safe else self.turn.now_s
 
     def asked(self, connection: ConnectionId, message: Message) -> None:
-        """Tell a peer what this machine's clock shows."""
+        """Answer a peer with this machine's wall clock."""
         self.turn.effects.send(connection, (CLOCKED, message[1], self.turn.wall_ms))
 
     def answered(self, node_id: NodeId, message: Message, now: Instant) -> None:
         """Take a peer's time."""
         sequence, wall_ms = message[1], message[2]
         if type(sequence) is not int or type(wall_ms) is not int:
-            raise TypeError("the time of a peer")
+            raise TypeError("a peer's time must be an integer")
         self.watch.answered(node_id, sequence, wall_ms, now)
         if self.watch.trust is not Trust.SAFE:
             self._judge(now)
 
     def report(self) -> dict[str, object]:
-        """Return what is held of this clock, and of the peers' (ms ahead of ours)."""
+        """Return the verdict on this clock, and how many ms each peer's clock is ahead of it."""
         now = Instant(self.turn.now_s, self.turn.wall_ms)
         differences = self.watch.differences_ms(now, self._linked())
         return {
@@ -164,7 +149,7 @@ class Quarantine:
         self._set(trust is Trust.SAFE and self._cleansed is None)
 
     def _tell_skewed(self, now: Instant, linked: list[NodeId]) -> None:
-        """Note once that a peer's clock is off: it will find out by itself."""
+        """Log once that a peer's clock is skewed. The peer quarantines itself."""
         skewed = set(self.watch.skewed(self.watch.differences_ms(now, linked)))
         for node_id in sorted(skewed - self._told):
             self.turn.note("clock.peer_skewed", "warning", peer=node_id)
@@ -177,7 +162,7 @@ class Quarantine:
         self.turn.note("clock.safe" if safe else "clock.doubted", "info")
 
     def _cleanse(self, now: Instant) -> None:
-        """Remove a slice of what the wrong clock has dated; at the end serve again, as a node that must be filled."""
+        """Remove one slice of the records dated in the future, and serve again after the last."""
         limit_ms = now.wall_ms + self.turn.clock.max_skew_ms
         looked = 0
         while self._cleansed is not None and looked < _CLEANSED_PER_TICK:

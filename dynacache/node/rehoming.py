@@ -1,20 +1,12 @@
-"""Entries that lie under another replication factor than their namespace has: they are moved to where they belong.
+"""Moves entries whose key carries a different replication factor than their namespace now has.
 
-What: a key carries the factor of its namespace (``namespaces.names``), as the node that wrote it knew it. Where a
-namespace was in use before it got its factor, or two sides of a partition gave it different ones, some keys carry
-another than the settings say, and no request would find them any more. ``Rehoming`` looks for such keys and brings
-their records under the right key to the owners of the right partition: as hints, which are kept until enough of them
-have the record, and into this node's own store where it is one of them. Then it drops its copy.
+A key includes its namespace's factor (``namespaces.names``). If the factor was set after the namespace was first
+used, or set differently on two sides of a network partition, requests no longer find the older keys. Each owner
+merges such records under the right key, locally or through hints, and then removes its own. Until then reads miss
+them.
 
-Invariant: a record leaves only when its hints have been taken, all of them; merging decides what it is worth beside
-what has been written under the right key since. What was moved by several owners is the same record, moved several
-times. A copy that is warming or stale is left alone until it is whole. So long after the settings changed that a delete
-under the right key may be forgotten (``stale_after_ms``), records are dropped and counted instead, and told: a value
-must not come back.
-
-Why every owner for itself: each holds all it needs, and there is no one to ask. What an exchange brings back from an
-owner that has not looked yet is found again by the counts of the store (``Census``). Reads that come before a
-record has been moved do not see it; an operator is told so, and gives a namespace its factor before its first use.
+Warming and stale replicas wait until they are complete. If the settings changed more than ``stale_after_ms`` ago, a
+delete under the right key may have been reaped, so the records are dropped and logged instead.
 """
 
 import attrs
@@ -32,21 +24,21 @@ from dynacache.versioning.packed import strip_local
 __all__ = ["ENTRIES_A_TICK", "INTERVAL_S", "PARTITIONS_A_TICK", "RECORDS_A_TICK", "Rehoming"]
 
 INTERVAL_S = 1.0
-"""Pause between two looks at the counts of the store, and before another try where there was no room for a hint."""
+"""The pause between checks for misplaced entries, and before a retry when a hint did not fit."""
 
 PARTITIONS_A_TICK = 256
-"""Partitions looked at in one turn of housekeeping."""
+"""Partitions examined per tick."""
 
 ENTRIES_A_TICK = 8_192
-"""Entries looked at in one turn of housekeeping after which it ends with its partition: a millisecond or two."""
+"""Entries examined per tick, rounded up to a whole partition."""
 
 RECORDS_A_TICK = 256
-"""Records moved in one turn of housekeeping; the rest of a partition follows at once."""
+"""Records moved per tick."""
 
 
 @attrs.define(eq=False)
 class Rehoming:
-    """What one node does about keys with another factor than their namespace has."""
+    """Finds and moves the misplaced entries of one node."""
 
     turn: Turn
     cluster: ClusterView
@@ -58,7 +50,7 @@ class Rehoming:
     """Records too old to be moved."""
     _wanted: bool = False
     _left: list[int] = attrs.field(factory=list)
-    """Partitions that the present walk has not come to, the next one last."""
+    """The partitions still to examine, the next one last."""
     _next_look_s: float = 0.0
     _untold: int = 0
 
@@ -68,12 +60,12 @@ class Rehoming:
 
     @property
     def is_walking(self) -> bool:
-        """Whether the next turn of housekeeping has partitions to look at."""
+        """Whether partitions remain to be examined."""
         return bool(self._left)
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is known that would have to be moved."""
+        """Whether no entry is known to be misplaced."""
         return not self._wanted and not self._left and not self._holds_misplaced()
 
     def tick(self) -> None:
@@ -125,7 +117,7 @@ class Rehoming:
         return [] if partition in engine.warming or partition in engine.stale else engine.items(partition)
 
     def _move(self, partition: int, key: bytes, record: bytes) -> bool:
-        """Bring one record to its place; False if there is no room for it now."""
+        """Move one record. Return False if there is no room for it now."""
         namespaces, placement = self.namespaces, self.cluster.routes.placement
         since_ms = namespaces.version(namespace_of(key)) >> 16
         if self.turn.now_ms - since_ms > self.local.stale_after_ms:

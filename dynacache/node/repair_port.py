@@ -1,13 +1,4 @@
-"""The node as the repair cores see it: time, owners, peers, questions and answers.
-
-What: ``NodeRepairPort`` is ``repair.ports.RepairPort`` over the coordinator's shared state. A question becomes a
-pending request like any other, on the bulk link, so that it never delays acknowledgements.
-
-Invariant: a waiter hears exactly one of ``answered`` and ``failed``, once, never inside ``ask``. A question that was
-refused because the member tables differ counts as failed; the tables have been merged by then.
-
-Why an adapter: the repair cores know neither the coordinator nor each other (ranks).
-"""
+"""Implements ``repair.ports.RepairPort``, so that the repair cores need not know the coordinator."""
 
 from random import Random
 
@@ -101,11 +92,11 @@ class NodeRepairPort:
 
     @property
     def load(self) -> float:
-        """Requests in flight beside ``BUSY_PENDING_COUNT``, at most 1."""
+        """The requests in flight as a share of ``BUSY_PENDING_COUNT``, at most 1."""
         return min(1.0, len(self.in_flight.pending) / BUSY_PENDING_COUNT)
 
     def is_up(self, node_id: NodeId) -> bool:
-        """Tell whether a peer can be asked now."""
+        """Return whether a peer can be asked now."""
         return self.cluster.links.usable(node_id)
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:

@@ -1,14 +1,7 @@
-"""The cores that keep replicas whole, driven together.
+"""Drives the background protocols: state transfer, anti-entropy, ring changes and touch digests.
 
-What: ``Upkeep`` holds the repair cores of a node (exchange, transfer, ring change, ...), hands each the messages of its
-kinds, lets it act when it is due, and tells it of new owners.
-
-Invariant: a request of a sender whose member table differs is corrected before a core sees it; one whose clock is
-beyond the allowed skew is not served, and while this node distrusts its own clock it serves fences alone, which carry
-no time. The cores never run before the node's own messages of the turn were served.
-
-Why one table of them beside the node's own names: a core is added in one line, and no place that drives, tells or
-counts them can forget one.
+They only see requests from peers with the same member table and an acceptable clock. While this node distrusts its
+own clock it serves only fences, which carry no time.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,7 +22,7 @@ __all__ = ["Upkeep"]
 
 @attrs.define(eq=False)
 class Upkeep:
-    """The repair cores of one node. ``refuse_stale(connection, request_id)`` corrects a sender's member table."""
+    """The background cores of one node. ``refuse_stale`` answers a peer whose member table differs."""
 
     turn: Turn
     cluster: ClusterView
@@ -42,7 +35,7 @@ class Upkeep:
         self._handlers = {kind: handler for core in self.cores.values() for kind, handler in core.handlers.items()}
 
     def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Serve a request of a peer: (kind, request id, clock, digest, ...). Raises what a malformed one raises."""
+        """Serve a peer's (kind, request id, clock, digest, ...). Raises if it is malformed."""
         turn = self.turn
         if not turn.clock_safe and message[0] != FENCE:
             return
@@ -66,12 +59,12 @@ class Upkeep:
         return min((core.next_due_s() for core in self.cores.values()), default=float("inf"))
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Tell every core of other owners."""
+        """Report a change of owners to every core."""
         for core in self.cores.values():
             core.table_changed(before, after)
 
     def statistics(self) -> Mapping[str, object]:
-        """Return the figures of every core, each name with the core's before it."""
+        """Return the statistics of every core, prefixed with its name."""
         return {
             f"{name}_{figure}": value
             for name, core in self.cores.items()

@@ -4,7 +4,7 @@ What: three things are demanded of each batch. Its versions are minted by one no
 that was refused has minted none, one that was acknowledged all. And when a node takes the message that brings a batch,
 it holds, or has seen superseded, every version of it from then on, or it took none of them.
 
-Invariant kept by: ``coordinator.write.batch``, ``coordinator.write.batch_group``, ``coordinator.replica``,
+Invariant kept by: ``coordinator.update.updater``, ``coordinator.write.batch_group``, ``coordinator.replica``,
 ``storage.memory.admission``.
 
 Why by the message and not by the state of a store at any time: what repair, a hint or a transfer brings to a copy that

@@ -367,9 +367,9 @@ def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
         ([SUBSCRIBE, b"", 0], "changes: got 0"),
         ([SUBSCRIBE, b"", 16], "changes: got 16"),
         ([SUBSCRIBE, b"", 15, b"1"], "subscription: got b'1'"),
-        ([UNSUBSCRIBE, b""], "expected the number"),
+        ([UNSUBSCRIBE, b""], "expected a subscription id"),
         ([UNSUBSCRIBE], "fields of the wrong number"),
-        ([EVENTS, b"", 0], "expected the number"),
+        ([EVENTS, b"", 0], "expected a subscription id"),
         ([EVENTS, 1, 0, 60_000], "wait_ms: got 60000"),
         ([EVENTS, 1], "fields of the wrong number"),
     ],
@@ -384,7 +384,7 @@ def cluster_error(cluster: FakeCluster, message: list[object]) -> tuple[int, str
     assert reply[0] == ERROR
     known = (
         *("key events are off", "64 clients already subscribe", "prefix: got None", "prefix: got 'text'"),
-        *("changes: got 0", "changes: got 16", "expected the number", "wait_ms: got 60000"),
+        *("changes: got 0", "changes: got 16", "expected a subscription id", "wait_ms: got 60000"),
         *("fields of the wrong number", "expected a namespace prefix", "subscription: got b'1'"),
     )
     return reply[2], next((text for text in known if text in reply[3]), reply[3])

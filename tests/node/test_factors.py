@@ -217,7 +217,7 @@ def test_a_factor_is_chosen_once() -> None:
         assert set_factor(cluster, "n1", f"name{number}", factor)[0] == REPORTED
     reply = set_factor(cluster, "n1", "more", 6)
     assert reply[0] == ERROR
-    assert "at most 4 beside its own" in reply[3]
+    assert "at most 4 additional factors" in reply[3]
     assert set_factor(cluster, "n1", "again", 5)[0] == REPORTED
 
 

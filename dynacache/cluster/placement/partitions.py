@@ -18,7 +18,7 @@ computes the same partition of a key whatever it has heard of namespaces.
 
 A key that begins with a *hash tag*, ``{tag}`` with something between the braces, lives in the partition of its tag: of
 its namespace and the tag alone. So ``{user:7}:cart`` and ``{user:7}:profile`` have the same owners, and what is done to
-both can be done as one (``coordinator.write.batch``). Its leaf, and all else that goes by a key's hash, still goes by
+both can be done as one (an atomic batch). Its leaf, and all else that goes by a key's hash, still goes by
 the whole key, so that a tag with many keys fills its tree evenly.
 
 Hot code writes ``mmh3_32_uintdigest(key, 0) >> shift`` in line for keys that do not begin with a zero byte; the

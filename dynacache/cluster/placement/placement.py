@@ -61,7 +61,7 @@ class Placement:
     table: MemberTable
     """The member table that this follows from."""
     digest: int
-    """The digest of the whole member table. What travels with requests is another (``Shared.digest``): of the part that
+    """The digest of the whole member table. Requests carry another (``ClusterView.digest``): of the part that
     decides who owns what."""
     partition_count: int
     """Of one replication factor; see ``partitions``."""

@@ -1,17 +1,8 @@
-"""Several writes to keys of one partition, done as one: all of them or none.
+"""Validates an atomic batch and passes it to the updater, or forwards it.
 
-What: a ``BATCH`` carries sets, deletes, touches, increments and changes of collections. Where one of them must know
-more than this node holds, a quorum is read for its key first; when all reads have ended, one turn judges every request,
-mints every version, stores them all and sends them on in one message to each replica (``batch_group``).
-
-Invariants: nothing is stored before every condition was found to hold, every version was minted, and there is room for
-all of them together. A batch that is refused has changed nothing, and its answer says which requests did not hold. All
-keys are different and lie in one partition: keys with the same hash tag do (``cluster.placement.partitions``).
-
-What is promised is as much as one coordinator can promise below level ``strong``: whoever takes the batch takes it
-whole, so that readers of one copy see all of it or nothing. Two sides of a partition may both apply theirs; versions
-then merge key by key, as those of single writes do, and since all of a batch have one time, the same of two batches
-wins for every key that both have set. What repair brings to a copy that missed a batch comes key by key.
+A batch holds sets, deletes, touches, increments and collection changes on distinct keys of one partition, which keys
+with the same hash tag share. Each replica applies all of it or nothing. Repair, however, works key by key, and both
+sides of a network partition may accept conflicting batches.
 """
 
 from collections.abc import Callable
@@ -39,15 +30,14 @@ from dynacache.wire.messages import BATCH_LIMIT_COUNT, CALL, INCREMENT
 __all__ = ["Batcher"]
 
 _RID = 0
-"""What stands for the request id of the requests in a batch, which have none."""
+"""The request id given to the requests inside a batch."""
 _BUILDING = (CALL, INCREMENT)
-"""What builds on what is there, so that a session must have it here first."""
+"""Operations that build on the current value, so the coordinator must have what the session has seen."""
 
 
 @attrs.define(eq=False)
 class Batcher:
-    """Serves BATCH. ``read_request`` checks one request as the gate does: (message, hops) to the message with its key
-    as nodes know it, and the request."""
+    """Serves BATCH. ``read_request`` is the gate's parser for one of its requests."""
 
     turn: Turn
     cluster: ClusterView
@@ -92,7 +82,7 @@ class Batcher:
 
 
 def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | None]:
-    """Return (rid, requests, level, timeout_ms, seen) of a BATCH; what a request holds is checked by who reads it."""
+    """Return (rid, requests, level, timeout_ms, seen). The requests themselves are not validated."""
     given: list[Any] = [*message[2:], *(0, 0, 0, None)[len(message) - 2 :]]
     if len(given) != 4:
         raise InvalidRequest(f"batch: got {len(message)} fields, expected 3 to 6")
@@ -109,15 +99,15 @@ def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | N
 
 
 def _check_keys(requests: list[Update]) -> None:
-    """Raise ``InvalidRequest`` unless the keys are different ones of one partition."""
+    """Raise ``InvalidRequest`` unless the keys are distinct and in one partition."""
     first = requests[0]
     seen: set[bytes] = set()
     for each in requests:
         key = each.request.key
         if each.partition != first.partition:
             raise InvalidRequest(
-                f"batch: {_shown(first)} and {_shown(each)} live on different nodes; keys that shall be written as one"
-                " begin with the same hash tag, as {user:7}:cart and {user:7}:profile do"
+                f"batch: {_shown(first)} and {_shown(each)} are in different partitions; the keys of a batch must"
+                " begin with the same hash tag, such as {user:7}:cart and {user:7}:profile"
             )
         if key in seen:
             raise InvalidRequest(f"batch: got {_shown(each)} twice, expected every key once")

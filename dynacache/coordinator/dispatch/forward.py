@@ -40,10 +40,10 @@ LOOPBACK = -(1 << 61)
 
 _OPERATION_ID_FIELD = {SET: 11, DELETE: 8}
 _NOT_SERVING = (ClockUnsafe.code, NotReady.code)
-"""What a node answers that serves nothing at all for a while: another owner may."""
+"""Errors after which another owner may serve the request."""
 _RESEND_LIMIT = 3
 _GRACE_MS = 200
-"""Time beyond the request's own timeout in which the serving node's answer may still arrive."""
+"""How long after the request's own timeout the serving node's answer is still awaited."""
 
 
 @attrs.define(eq=False)
@@ -63,15 +63,14 @@ class _Forwarded(Pending):
     _resends: int = 0
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Hand the reply to the client under its own id; a refusal is not definite if an earlier try may have been
-        applied."""
+        """Pass the reply to the client. A refusal is not definite if an earlier attempt may have been applied."""
         if message[0] == ERROR and self._may_ask_another(message[2]) and self.forwarder.elsewhere(self):
             return True
         reply = list(message)
         reply[1] = self.rid
         if self.uncertain and reply[0] == ERROR and error_from_code(reply[2], "").definite:
             reply[2] = ConnectionLost.code
-            reply[3] = f"the write may have been applied before a connection ended; a later try was refused: {reply[3]}"
+            reply[3] = f"the write may have been applied before a connection closed; its retry was refused: {reply[3]}"
         self.forwarder.turn.effects.send(self.client, reply)
         return True
 
@@ -79,23 +78,22 @@ class _Forwarded(Pending):
         return code in _NOT_SERVING or (code == NotEnoughReplicas.code and self.message[0] == SCAN)
 
     def lost(self, connection: ConnectionId) -> bool:
-        """The link ended: try the next node where a repetition is harmless."""
+        """Try the next node if repeating the request is harmless."""
         if connection != self.connection:
             return False
         self.forwarder.again(self)
         return True
 
     def overdue(self) -> None:
-        """No answer within the deadline."""
         links = self.forwarder.cluster.links
         if link := links.by_connection.get(self.connection):
             links.failed(link, self.forwarder.turn.now_s)
-        error = TimedOut("the node that serves this key did not answer in time")
+        error = TimedOut("the key's coordinator did not answer in time")
         self.forwarder.turn.counters.timeouts += 1
         self.forwarder.turn.fail(self.client, self.rid, error)
 
     def refused(self, connection: ConnectionId) -> bool:
-        """The other node's table differs, and it looked at nothing: ask again."""
+        """Resend: the peer has a different member table and did not read the request."""
         if connection != self.connection:
             return True
         self._resends += 1
@@ -104,7 +102,7 @@ class _Forwarded(Pending):
 
 @attrs.define(eq=False)
 class Forwarder:
-    """Sends requests on, in batches."""
+    """Forwards requests, one message per peer and turn."""
 
     turn: Turn
     cluster: ClusterView
@@ -118,7 +116,7 @@ class Forwarder:
     def forward(self, client: ConnectionId, message: Message, timeout_ms: int, hops: int) -> None:
         """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``."""
         if hops >= self.settings.forward_hops and self._choices(message, hops) != [LOOPBACK]:
-            raise NotReady(f"forwarded {hops} times without reaching an owner; the nodes' tables are still settling")
+            raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
         self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms))
 
     def earlier_owners(self, partition: int, hops: int) -> list[ConnectionId]:
@@ -140,26 +138,24 @@ class Forwarder:
                 request.replied(connection, reply)
 
     def again(self, forwarded: _Forwarded) -> None:
-        """Send a request to the next choice after its link ended, if that cannot apply it twice."""
+        """Send a request to the next node after a connection loss, unless that could apply it twice."""
         message = forwarded.message
         field = _OPERATION_ID_FIELD.get(message[0], 0)
         is_read = message[0] == SCAN or only_reads(message)
         repeatable = is_read or (field and len(message) > field and message[field] is not None)
         if not repeatable or not self.key_order.runs_alone(forwarded.client, forwarded.rid):
-            error = ConnectionLost("the connection to the node that serves this key ended; the write may be applied")
+            error = ConnectionLost("the connection to the key's coordinator closed; the write may have been applied")
             self.turn.fail(forwarded.client, forwarded.rid, error)
             return
         forwarded.uncertain = not is_read
         try:
             self._send(forwarded)
         except NotEnoughReplicas as error:
-            unsure = ConnectionLost(
-                "the connection to the node that serves this key ended, and no other can be reached"
-            )
+            unsure = ConnectionLost("the connection to the key's coordinator closed, and no other node can be reached")
             self.turn.fail(forwarded.client, forwarded.rid, unsure if forwarded.uncertain else error)
 
     def elsewhere(self, forwarded: _Forwarded) -> bool:
-        """Send a request that was refused, with nothing changed, to the next choice; False when there is none."""
+        """Send a refused request to the next node. Return False if there is none."""
         try:
             self._send(forwarded)
         except NotEnoughReplicas:
@@ -167,7 +163,7 @@ class Forwarder:
         return True
 
     def repeat(self, forwarded: _Forwarded) -> bool:
-        """Send a request that was refused unread once more, within its deadline; False when there is nobody to ask."""
+        """Resend a request that was refused unread, keeping its deadline. Return False if no node is left."""
         choices = self._choices(forwarded.message, forwarded.hops)
         if not choices:
             return False

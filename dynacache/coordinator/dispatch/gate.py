@@ -1,15 +1,12 @@
-"""The gate through which every client request enters, from a client's connection or forwarded by a peer.
+"""The entry point of every client request, whether it comes from a client or is forwarded by a peer.
 
-What: plain gets and sets are checked inline and go straight to the reader and the writer; everything else is parsed
-into a ``Request`` first. A request for a partition this node may not coordinate is forwarded, and so is one that
-needs the key's first owner (``forward``). A request waits for earlier ones on its key (``key_order``).
+Plain gets and sets are validated inline and go straight to the reader and the writer. Other requests are parsed into
+a ``Request`` first. A request waits for earlier ones on its key (``key_order``) and is forwarded if another node
+must coordinate it (``forward``).
 
-Invariant: every message gets exactly one answer, now or later; a malformed one gets an error that names what was
-wrong, and nothing is changed. A message whose request id cannot be read gets none: the connection is closed. What a
-stamp says to have been sent too long ago is refused unread: a write when its own timeout is over, since its sender may
-have sent it again elsewhere by then, and anything after ``max_message_age_ms``.
-
-Why one loop: the batch is the unit of the hot path, and two branches per message are all that the common case pays.
+Every message gets exactly one reply. A malformed one gets an error, or closes the connection if it has no request
+id. A write is refused once its timeout has passed, because the client may have retried it elsewhere; any request is
+refused after ``max_message_age_ms``.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -80,10 +77,10 @@ _QUORUM = int(Level.QUORUM)
 _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
-"""Payload flags that say nothing to a node."""
+"""The payload flags of a plain set."""
 _LARGE_BYTES = BULK_BYTES // 2
 _AGE_SLACK_MS = 250
-"""Nothing younger is late, however short its timeout: a client knows this node's time only so well."""
+"""A request this young is never late, because a client only estimates this node's time."""
 
 
 @attrs.define(eq=False)
@@ -283,26 +280,24 @@ class Gate:
         self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
 
     def _other(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
-        """Serve any request. ``follows``: the one before it on its key was forwarded, so it takes the same way."""
+        """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""
         kind, rid = message[0], message[1]
         if type(rid) is not int:
             raise TypeError("request id")
         if kind == PING:
             self.turn.effects.send(connection, (PONG, rid))
             return
-        if kind == COMMAND and connection > 0:  # a client's own: orders are never forwarded
+        if kind == COMMAND and connection > 0:  # commands are never forwarded
             self.command(connection, message)
             return
         serve = self.handlers.get(kind)
         if serve is None and kind not in KEYED and kind != BATCH:
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
         if self.cluster.is_stopping:
-            raise NotReady("this node is stopping or drained; ask another one")
+            raise NotReady("this node is stopping or drained; try another node")
         if not self.turn.clock_safe:
             self.turn.counters.clock_refusals += 1
-            raise ClockUnsafe(
-                "this node's clock differs from its peers'; it serves nothing until that is known or over"
-            )
+            raise ClockUnsafe("this node refuses requests until its clock agrees with its peers' clocks")
         if serve is not None:
             serve(connection, message, hops)
             return
@@ -333,7 +328,7 @@ class Gate:
             self.updater.start(connection, request)
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
-        """Return a write that is part of a batch with its key as nodes know it, and checked."""
+        """Parse one write of a batch. Also return its message with the replication factor in the key."""
         if only_reads(message) or message[0] not in KEYED:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
@@ -346,21 +341,19 @@ class Gate:
         return self.namespaces.of(key) if type(key) is bytes and key else DEFAULTS
 
     def _placed(self, message: Message, namespace: NamespaceSettings, hops: int) -> Message:
-        """Return a request of a namespace with a replication factor of its own with that factor in its key, by which
-        its partition is found. One that a peer has sent on has it, by what that peer knows. Raises ``InvalidRequest``
-        for a client that puts one in itself."""
+        """Put the namespace's replication factor into a request's key, unless a forwarding peer has done so."""
         key = message[2]
         if not factor_in(key):
             key = with_factor(key, namespace.replication_factor)
             message = (*message[:2], key, *message[3:])
         elif not hops:
-            raise InvalidRequest(f"key: got {key!r:.80}, expected the name of a namespace without a factor")
+            raise InvalidRequest(f"key: got {key!r:.80}, expected the name of a namespace without a replication factor")
         if not self.cluster.routes.placement.has(partition_of_key(key, self.cluster.partition_shift)):
             raise NotReady(f"key: no partitions of replication factor {factor_in(key)} are known here yet")
         return message
 
     def _parsed(self, message: Message, reading: bool, namespace: NamespaceSettings) -> Request:
-        """Return the request with what its namespace says where it says nothing itself."""
+        """Parse a request and fill in its namespace's defaults."""
         settings = self.settings
         request = parse(
             message,
@@ -398,7 +391,7 @@ class Gate:
         )
 
     def _age_ms(self, connection: ConnectionId, stamp: Message) -> int:
-        """Return how long ago the requests after a stamp were sent, 0 where it does not say."""
+        """Return how long ago the requests after a stamp were sent, or 0 if that is unknown."""
         now_ms = int(self.turn.now_s * 1000)
         if len(stamp) > 3 and stamp[3]:
             self.turn.effects.send(connection, (TIME, 0, now_ms))
@@ -406,8 +399,10 @@ class Gate:
         return now_ms - sent_ms if type(sent_ms) is int else 0
 
     def _in_time(self, connection: ConnectionId, age_ms: int, left: Iterator[Message]) -> list[Message]:
-        """Return what follows an old stamp, but for what its sender has given up: done now, it would undo what came
-        after it. That is refused, and the time told, lest a sender who is wrong about it be refused again."""
+        """Return the requests after an old stamp that have not timed out, and refuse the others.
+
+        A late write could undo a newer one. The client is sent this node's time, in case its estimate was wrong.
+        """
         turn = self.turn
         served: list[Message] = []
         refused = 0
@@ -419,7 +414,7 @@ class Gate:
             else:
                 refused += 1
                 if len(message) > 1 and type(message[1]) is int:
-                    turn.fail(connection, message[1], NotReady("the request came too late to be served"))
+                    turn.fail(connection, message[1], NotReady("the request arrived too late and was not run"))
         if refused:
             turn.counters.late_requests += refused
             turn.effects.send(connection, (TIME, 0, int(turn.now_s * 1000)))
@@ -432,7 +427,7 @@ class Gate:
         return min(max(timeout_ms, _AGE_SLACK_MS), longest_ms) if timeout_ms > 0 else longest_ms
 
     def _malformed(self, connection: ConnectionId, message: Message) -> None:
-        """Answer what cannot be read; without a request id there is nobody to answer."""
+        """Answer a malformed message, or close the connection if it has no request id."""
         self.turn.counters.malformed_messages += 1
         if len(message) > 1 and type(message[1]) is int:
             error = InvalidRequest(f"message {message[0]!r}: got {len(message)} fields of the wrong number or type")

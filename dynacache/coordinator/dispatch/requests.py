@@ -1,11 +1,7 @@
-"""A client's request with every field checked.
+"""Parses and validates client requests.
 
-What: ``parse`` turns a message into a ``Request`` or raises ``InvalidRequest`` naming the field, the value and what was
-expected. The hot path (plain get and set) checks the same limits inline and comes here only to explain a failure.
-
-Invariant: a ``Request`` that exists is within every limit of ``wire.messages``; nothing was changed before it exists.
-
-Why two paths: an object per request costs more than the whole of a plain read; clarity is needed where options are.
+A ``Request`` is within every limit of ``wire.messages``. Creating one costs more than a whole plain read, so the
+gate checks plain gets and sets inline and comes here only to get the error message.
 """
 
 from collections.abc import Sequence
@@ -49,16 +45,12 @@ __all__ = [
 ]
 
 CONTEXT_LIMIT_BYTES = 8_192
-NOTHING_SLIDES = (
-    "sliding: got no time to live beside it, expected one, from the request or as its namespace's default_ttl: there is"
-    " nothing that reads could renew"
-)
-"""Why a value that asks to slide and would live for ever is refused."""
+NOTHING_SLIDES = "sliding: a sliding value needs a TTL, from the request or from its namespace's default_ttl"
 
-NO_STRONG_LEVEL = "level strong is not in this release, expected one of one, quorum, strict_quorum, all"
+NO_STRONG_LEVEL = "level strong is not in this release, expected one, quorum, strict_quorum or all"
 OPERATION_ID_LIMIT_BYTES = 32
 TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
-"""A time to live is at most a hundred years, so that instants fit their 64-bit field."""
+"""One hundred years, so that expiry times fit in 64 bits."""
 
 _FIELDS: dict[int, tuple[str, ...]] = {
     GET: ("level", "timeout_ms", "flags", "context", "seen", "part"),
@@ -88,7 +80,7 @@ _WRITE_TIMEOUT_AT = {kind: 3 + names.index("timeout_ms") for kind, names in _FIE
 
 @attrs.frozen
 class Request:
-    """One client request: what is asked of which key, at which level, within which time."""
+    """One client request on one key."""
 
     operation: int
     rid: int
@@ -104,18 +96,18 @@ class Request:
     operation_id: bytes | None = None
     delta: int | float = 0
     call: int = 0
-    """Number of an operation on collections."""
+    """The number of a collection operation."""
     arguments: Sequence[Any] = ()
     first_ttl_ms: int = 0
-    """Time to live of a collection that the request begins, if it names none."""
+    """The TTL of a collection that this request creates."""
     tags: tuple[bytes, ...] = ()
     fill: bytes | None = None
     seen: bytes | None = None
-    """The mark of a session."""
+    """The session's mark."""
     part: tuple[int | None, int | None] = (None, None)
-    """Of a text or of bytes, from where to where."""
+    """The start and end of a range read."""
     until_s: float = 0.0
-    """When its client gives up, if it had to be tried again."""
+    """The deadline of a request that waits for a sorted view."""
     ttl_on_create: bool = False
     """An increment sets the TTL only if it creates the key."""
     names_ttl: bool = False
@@ -123,7 +115,7 @@ class Request:
 
     @property
     def wants_part(self) -> bool:
-        """Whether a read wants less than the value."""
+        """Whether this reads a range or the length of a value."""
         return self.operation == GET and (bool(self.flags & FLAG_LENGTH) or self.part != (None, None))
 
 
@@ -159,15 +151,15 @@ def parse(message: Message, default_level: int, default_timeout_ms: int, longest
     if "tags" in fields:
         fields["tags"] = tuple(fields["tags"])
     if "fill" in fields and ("context" in fields or fields.get("condition")):
-        raise InvalidRequest("fill: got a condition or a version beside it, expected neither")
+        raise InvalidRequest("fill: a fill token cannot be combined with a condition or a version")
     request = Request(operation, rid, key, level, timeout_ms, names_ttl=bool(fields.get("ttl_ms")), **fields)
     if request.condition == WriteCondition.IF_VERSION and request.context is None:
-        raise InvalidRequest("context: got nothing, expected the version that condition 3 demands")
+        raise InvalidRequest("context: got nothing, expected a version for this conditional write")
     return request
 
 
 def timeout_of_write_ms(message: Message) -> int:
-    """Return how long the sender of an unchecked message waits for it; 0 where it does not say, or writes no key."""
+    """Return the timeout of an unvalidated write, or 0 if it has none or is not a write."""
     kind = message[0] if message else None
     place = _WRITE_TIMEOUT_AT.get(kind, 0) if type(kind) is int else 0
     timeout_ms = message[place] if 0 < place < len(message) else 0
@@ -208,7 +200,7 @@ def _boolean(name: str, value: Any) -> None:
 
 def _operation(name: str, value: Any) -> None:
     if type(value) is not int or value not in OPERATIONS:
-        raise InvalidRequest(f"{name}: got {_shown(value)}, expected the number of an operation that this release has")
+        raise InvalidRequest(f"{name}: got {_shown(value)}, expected the number of a known operation")
 
 
 def _arguments(name: str, value: Any) -> None:
@@ -224,7 +216,7 @@ def _tags(name: str, value: Any) -> None:
 def _part(name: str, value: Any) -> None:
     places = value if type(value) in (list, tuple) else ()
     if len(places) != 2 or not all(place is None or (type(place) is int and abs(place) < 2**31) for place in places):
-        raise InvalidRequest(f"{name}: got {_shown(value)}, expected where it begins and where it ends")
+        raise InvalidRequest(f"{name}: got {_shown(value)}, expected a start and an end")
 
 
 def _payload_flags(name: str, value: Any) -> None:

@@ -1,13 +1,9 @@
-"""Peers as the data path sees them: connected or not, blocked, failing.
+"""The connections to peers, and fast failure detection for the request path.
 
-What: one ``Link`` per peer with its two connections (requests and bulk), and failure accrual: after a few consecutive
-timeouts a peer is avoided for a second, doubling to ten, long before the membership protocol has an opinion.
+Each peer has a request connection and a bulk connection. After a few consecutive timeouts it is avoided for a while,
+with exponential backoff. Requests cannot wait the seconds that SWIM takes to declare a node dead.
 
-Invariant: ``epoch`` grows whenever the set of reachable peers changes, so that whatever was derived from it (routes)
-can be kept until then. A peer that said it stopped, or whose output is blocked, is not reachable.
-
-Why apart from membership: SWIM answers "is it dead" in seconds and for everybody; a request needs "shall I wait for it
-now" in milliseconds and for itself.
+``Links.epoch`` increases whenever the set of reachable peers changes, so routes can be cached until then.
 """
 
 import attrs
@@ -42,7 +38,7 @@ class Link:
     """The connection on which the peer last asked about missed writes."""
 
     def usable(self) -> bool:
-        """Tell whether requests may be sent to this peer now."""
+        """Return whether requests may be sent to this peer now."""
         return self.connection != 0 and not self.blocked and not self.down and self.avoid_until_s == 0.0
 
 
@@ -96,7 +92,7 @@ class Links:
             self.epoch += 1
 
     def set_down(self, node_id: NodeId, down: bool) -> None:
-        """Note what membership holds: dead or stopped peers are not asked."""
+        """Record whether the membership protocol considers a peer dead or stopped."""
         link = self.link(node_id)
         if link.down != down:
             link.down = down
@@ -125,7 +121,7 @@ class Links:
         self.epoch += 1
 
     def tick(self, now_s: float) -> None:
-        """Let avoided peers be tried again when their time is over."""
+        """Retry the avoided peers whose backoff has elapsed."""
         for node_id in [node_id for node_id, until_s in self._avoided.items() if until_s <= now_s]:
             link = self.by_node[node_id]
             link.avoid_until_s = 0.0
@@ -134,11 +130,11 @@ class Links:
             self.epoch += 1
 
     def any_avoided(self) -> bool:
-        """Tell whether some peer waits to be tried again."""
+        """Return whether some peer waits to be tried again."""
         return bool(self._avoided)
 
     def usable(self, node_id: NodeId) -> bool:
-        """Tell whether requests may be sent to this peer now."""
+        """Return whether requests may be sent to this peer now."""
         link = self.by_node.get(node_id)
         return link is not None and link.usable()
 

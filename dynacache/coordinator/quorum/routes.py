@@ -1,17 +1,10 @@
-"""Where a partition's requests go, computed once per change and shared by all its keys.
+"""Where a partition's requests go, computed once per change instead of once per key.
 
-What: a ``Route`` names, for one partition as seen from this node now: whether this node may coordinate, whom reads ask,
-whom writes are sent to, the owners that are away, and the fallbacks that stand in for them. Partitions whose answers
-are the same share one object, so that a route is also the key by which a turn's writes are grouped.
+Partitions with equal routes share one ``Route`` object, which is also the key by which a turn's writes are grouped.
+A route is cached until the placement, the reachable peers or the completeness of the local replica changes.
 
-Invariant: a route is valid for one placement, links epoch and completeness of this node's copy; the table of routes is
-emptied when any of them changes. Reads ask those who read (Read); writes go to all sets of owners and need their quorum
-in each; the two lists are one object while no owners change. A fallback stands in for exactly one owner, and never for
-one that is reachable. What a copy that is warming or stale holds is data, but does not count (``complete``).
-
-Why: the hot path then asks one list for one object instead of walking the preference list for each key, and a copy
-whose memory is incomplete costs it nothing to recognise. Order of owners and fallbacks is the rendezvous order of
-``placement`` (Dynamo section 4.6 for stand-ins).
+During a ring change, writes need a quorum in every owner set while reads ask only one of them. Each fallback node
+replaces exactly one unreachable owner, in rendezvous order (Dynamo, section 4.6).
 """
 
 import attrs
@@ -29,7 +22,7 @@ __all__ = ["Route", "Routes", "Target"]
 
 @attrs.frozen
 class Target:
-    """One machine to send to: an owner (``stands_for`` is itself) or the fallback for an owner."""
+    """A node to send to: an owner (``stands_for`` is itself), or the fallback node for an owner."""
 
     node_id: NodeId
     connection: ConnectionId
@@ -38,10 +31,10 @@ class Target:
 
 @attrs.frozen(eq=False)
 class Route:
-    """How one partition is reached from here.
+    """How one partition is reached from this node.
 
-    ``coordinates``: this node may mint versions (it reads, or stands in while nobody who does can be reached).
-    ``forward_to``: connections of nodes that may, nearest choice first, when this one may not.
+    ``coordinates``: this node may create versions, because it is a reader or no reader is reachable. Otherwise
+    ``forward_to`` lists the connections of nodes that may, best first.
     """
 
     readers: tuple[NodeId, ...]
@@ -51,34 +44,30 @@ class Route:
     owner_sets: tuple[tuple[NodeId, ...], ...]
     is_owner: bool
     complete: bool
-    """This node's copy answers for itself: it is a reader's, neither warming nor stale."""
+    """This node is a reader, and its replica is neither warming nor stale."""
     counts_self: bool
-    """What this node takes counts toward a write above level one: as an owner's copy that is not stale, or as a
-    stand-in's. At level one a stale copy counts too: what is young survives its becoming whole again."""
+    """This node's own write counts above level one: it is a fallback node, or an owner that is not stale."""
     coordinates: bool
     self_stands_for: NodeId
     sources: tuple[Target, ...]
     """The other readers that can be reached."""
     spares: tuple[Target, ...]
-    """Who else may know something, at the levels that take it: owners that do not read, then fallbacks."""
+    """Other nodes that a sloppy read may ask: owners that are not readers, then fallback nodes."""
     others: tuple[Target, ...]
     fallbacks: tuple[Target, ...]
     absent: tuple[NodeId, ...]
     forward_to: tuple[ConnectionId, ...]
     write_needed: tuple[int, ...]
-    """Answers needed from others at each level (index ``Level``), self counted, in the set of owners that needs most;
-    -1 where some set cannot reach the level now."""
+    """The acknowledgements needed from other nodes, by ``Level``; -1 if the level cannot be reached now."""
 
     @property
     def is_alone(self) -> bool:
-        """Tell whether this node's copy is complete and no other machine could know more."""
+        """Whether the local replica is complete and no other node could know more."""
         return self.complete and len(self.readers) == 1 and not self.spares
 
 
 @attrs.define(eq=False)
 class _AllComplete:
-    """Copies that lack nothing."""
-
     warming: BitMap = attrs.field(factory=BitMap)
     stale: BitMap = attrs.field(factory=BitMap)
 
@@ -103,7 +92,7 @@ class Routes:
         self.table = [None] * self.placement.numbers_end
 
     def refresh(self) -> None:
-        """Empty the table of routes if anything it rests on has changed."""
+        """Drop the cached routes that are out of date."""
         copies = self.copies
         if copies.warming or copies.stale or self._lacking:
             self._follow_copies()
@@ -125,7 +114,7 @@ class Routes:
         return known
 
     def _follow_copies(self) -> None:
-        """Forget the routes of partitions whose copy has become complete, or is no longer."""
+        """Drop the routes of partitions whose local replica has become complete or incomplete."""
         warming, stale = self.copies.warming, self.copies.stale
         if warming != self._warming or stale != self._stale:
             for partition in (warming ^ self._warming) | (stale ^ self._stale):
@@ -207,7 +196,7 @@ class Routes:
 
 @attrs.frozen
 class _Reachable:
-    """The owners for whom somebody can answer: themselves, this node, or fallbacks."""
+    """The owners that can acknowledge a write, directly or through a fallback node."""
 
     others: set[NodeId]
     own: set[NodeId]
@@ -216,7 +205,7 @@ class _Reachable:
     counts_self: bool
 
     def needed(self, owner_sets: tuple[tuple[NodeId, ...], ...]) -> tuple[int, ...]:
-        """Return, per level, the answers needed from others in the set that needs most; -1 where they cannot come."""
+        """Return ``Route.write_needed``."""
         by_level = [-1] * (max(Level) + 1)
         for level in (Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL):
             sloppy = level in (Level.ONE, Level.QUORUM)

@@ -1,12 +1,7 @@
-"""The tally of one quorum: who must answer, who has, and whether it is won.
+"""Counts the acknowledgements of one quorum.
 
-What: a tally counts answers of distinct machines for each owner set (during a ring change a write needs its quorum in
-each of three sets). A fallback's answer counts in place of the one owner it stands in for, never beside it.
-
-Invariant: a tally that is won stays won; one machine counts at most once, and so does one owner in each set.
-
-Why a pure object: "W acknowledgements" is the promise everything else rests on, and a counter hidden in a handler is
-where other systems got it wrong (Riak's put and get cores are the model).
+During a ring change a write needs a quorum in each of several owner sets. Each node counts at most once, and so does
+each owner: a fallback node's answer counts instead of the owner it replaces, never in addition.
 """
 
 from collections.abc import Iterable, Sequence
@@ -47,17 +42,14 @@ class Tally:
         return cls(distinct, tuple(required_answers(level, len(owners)) for owners in distinct))
 
     def add(self, machine: NodeId, stands_for: NodeId) -> bool:
-        """Count a machine's answer, for itself or the owner it stands in for; returns whether the tally is won.
-
-        A machine counts once, and an owner counts once however many machines answered for it.
-        """
+        """Count a node's answer on behalf of an owner, and return whether the quorum is reached."""
         if machine not in self.machines:
             self.machines[machine] = stands_for
             self.covered.add(stands_for)
         return self.won()
 
     def won(self) -> bool:
-        """Tell whether every owner set has its answers."""
+        """Return whether every owner set has its answers."""
         covered = self.covered
         for owners, needed in zip(self.owner_sets, self.required, strict=True):
             if len(owners & covered) < needed:

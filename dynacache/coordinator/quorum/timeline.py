@@ -1,13 +1,7 @@
-"""Deadlines in time order, without a timer per request.
+"""Deadlines without a timer per request.
 
-What: every wait is a delay chosen from few values (the timeout classes), so one queue per delay is in time order by
-construction: what is appended later is due later. ``due`` pops from the fronts of those few queues.
-
-Invariant: within one queue due times never decrease; a request id is returned once at most, at or after its due time.
-Whoever finished early is simply not found any more when its id comes up, or when the next due time is asked for.
-
-Why this way: a heap costs a comparison tree per request and cancelling costs more; a queue append costs 40 ns and
-cancelling costs nothing.
+Delays are rounded up to a few timeout classes, so one FIFO queue per class is already sorted by due time. Adding is
+an append. Nothing is cancelled: the id of a finished request is ignored when it comes up.
 """
 
 from collections import deque
@@ -66,8 +60,7 @@ class Timeline:
         return found
 
     def next_due(self, waiting: Container[int]) -> float:
-        """Return the earliest due time of those that are still ``waiting``, infinity when there are none: nobody need
-        wake for a request that has been answered."""
+        """Return the earliest due time of the ids in ``waiting``, or infinity."""
         if self._first is not _NOTHING and self._first[1] not in waiting:
             for queue in self._queues.values():
                 while queue and queue[0][1] not in waiting:

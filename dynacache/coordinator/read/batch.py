@@ -1,15 +1,11 @@
-"""Questions to one peer, collected over a turn and asked in one message.
+"""Collects a turn's reads into one ``READ`` message per peer.
 
-What: a ``ReadBatch`` holds what one ``READ`` message asks: plain items (tuples, the hot path: this node holds a copy
-and one more answer makes the quorum) and ``ReadOperation`` objects (everything else). Each key travels with the version
-held here; a peer that holds the same version answers one byte, and only a difference carries a record.
+Each key is sent with the version held here. A peer with the same version answers with one byte, and any other sends
+its record, so a difference needs no second round trip.
 
-Invariant: every item is answered exactly once: by the reply, by the link's end, or by the deadline. A plain item whose
-answer is anything but "the same" becomes an operation that knows both answers.
-
-Why compare versions and not values: equal versions mean equal values, and a version is 44 bytes for a key that one
-actor wrote. It replaces the hash of a digest read by the thing itself, and the second round trip by sending the record
-at once.
+An item is a ``ReadOperation``, or a tuple for the common case in which one matching answer completes the quorum. A
+tuple becomes an operation if the answer differs. Every item is settled exactly once: by the reply, a connection loss
+or the deadline.
 """
 
 from collections.abc import Callable
@@ -38,7 +34,7 @@ FastItem = tuple[ConnectionId, int, bytes, bytes | None, int, int, int, int]
 """(client connection, rid, key, record held here, offset of its payload, partition, level, timeout in ms)."""
 
 HEDGES_LIMIT = 100.0
-"""Hedged reads that a node may save up."""
+"""The largest hedging budget that a node can accumulate."""
 
 _RESEND_LIMIT = 3
 
@@ -64,7 +60,7 @@ class ReadBatch(Pending):
     _held: list[Any] = attrs.field(factory=list)
 
     def start(self) -> None:
-        """Send the question."""
+        """Send the message."""
         self._sent_at_s = self.turn.now_s
         link = self.cluster.links.link(self.target.node_id)
         hedge_ms = timeout_class_ms(max(self.asker.settings.hedge_floor_ms, int(link.latency_ms * 4)))
@@ -90,14 +86,14 @@ class ReadBatch(Pending):
         return not self.items
 
     def caught_up(self, reached: bool) -> None:
-        """Conclude the items whose answers had to wait for what the peer knew of invalidations."""
+        """Settle the items that waited for this node to learn the peer's invalidations."""
         held, self.items = self.items, []
         answers, self._held = self._held, []
         self.in_flight.pending.pop(self.request_id, None)
         if not held:
             return
-        # What this node's own copy has of the key may be invalid by now, or another one: it answers afresh, and "the
-        # same" still means what the peer was asked about.
+        # The local record may have changed or been invalidated meanwhile, so it is loaded again. "The
+        # same" refers to the record that the peer was asked about.
         for position, item in enumerate(held):
             if answers[position] is True and not isinstance(item, ReadOperation) and item[3] is not None:
                 answers[position] = packed.strip_local(item[3])
@@ -110,8 +106,7 @@ class ReadBatch(Pending):
     def _hold(
         self, items: list[FastItem | ReadOperation], answers: list[Any], sequence: int
     ) -> tuple[list[FastItem | ReadOperation], list[Any]]:
-        """Keep back what is asked for above level one until this node knows of every invalidation that the peer knew
-        of; return the rest."""
+        """Hold back the items above level one until this node knows the peer's invalidations. Return the others."""
         waits = [(item.level if isinstance(item, ReadOperation) else item[6]) > Level.ONE for item in items]
         if any(waits):
             self.items = [item for item, held in zip(items, waits, strict=True) if held]
@@ -124,7 +119,7 @@ class ReadBatch(Pending):
         )
 
     def lost(self, connection: ConnectionId) -> bool:
-        """The link ended: every item asks someone else."""
+        """Let every item ask another replica."""
         if connection != self.target.connection:
             return False
         items, self.items = self.items, []
@@ -132,7 +127,7 @@ class ReadBatch(Pending):
         return True
 
     def slow(self) -> None:
-        """The peer is silent: ask another for as many items as the hedging budget allows, later for all."""
+        """Hedge as many items as the budget allows. The second time, hedge all of them."""
         self._slow_calls += 1
         if self._slow_calls == 1 and self.asker.settings.replica_timeout_ms < self.timeout_ms:
             self.in_flight.attention.add(self.turn.now_s, self.asker.settings.replica_timeout_ms, self.request_id)
@@ -148,13 +143,13 @@ class ReadBatch(Pending):
             operation.hedge()
 
     def overdue(self) -> None:
-        """The deadline has passed: every item concludes with what it knows."""
+        """Let every item conclude with the answers it has."""
         items, self.items = self.items, []
         for item in items:
             self._operation(item).expired(self.target)
 
     def refused(self, connection: ConnectionId) -> bool:
-        """Ask once more after the tables were made equal; if ours has changed, every item begins again."""
+        """Resend after the member tables were merged. If this node's table changed, restart every item."""
         self._resends += 1
         if self._digest != self.cluster.digest:
             items, self.items = self.items, []
@@ -213,8 +208,7 @@ class ReadBatch(Pending):
             self._operation(item).unanswered(self.target)
 
     def _operation(self, item: FastItem | ReadOperation, *, afresh: bool = False) -> ReadOperation:
-        """Return the item as an operation that has heard this node's own answer (``afresh``: asked once more) and
-        waits for the peer's."""
+        """Return an item as an operation that waits for this peer. ``afresh`` reloads the local record."""
         if isinstance(item, ReadOperation):
             return item
         connection, rid, key, record, _, partition, level, timeout_ms = item
@@ -233,7 +227,7 @@ class ReadBatch(Pending):
             self._sent_at_s + timeout_ms / 1000,
             reply_to_read,
         )
-        # A batch goes to one machine for many partitions: of this key it is an owner, whatever it is for the others.
+        # The peer owns this key, even if the batch reached it as a fallback node for another one.
         owner = Target(self.target.node_id, self.target.connection, self.target.node_id)
         operation.resume(operation.own_answer() if afresh or record is None else record, owner)
         return operation

@@ -1,14 +1,7 @@
-"""Operations on collections: the requests of kind ``CALL``.
+"""Read-only operations on collections. Those that write go through ``update.updater``.
 
-What: ``Caller.read`` answers an operation that reads: from this node's copy at level ``one``, else from what a read at
-the level has merged. Operations that write are ``conditional``'s, as increments are: where this node holds the
-collection it changes it and sends the delta, else it reads a quorum first.
-
-Invariant: an operation is carried out on a whole collection or not at all. What only deltas are known of (a stand-in's
-hints) counts as unknown.
-
-Why here and not at the client: a client that read, changed and wrote back would ship the whole collection each time,
-and lose what others changed meanwhile.
+At level ``one`` an operation runs on the local replica, and otherwise on the merged result of a quorum read. It
+needs the whole collection: the deltas in a fallback node's hints are not enough.
 """
 
 from functools import partial
@@ -43,7 +36,7 @@ __all__ = ["Caller"]
 
 @attrs.define(eq=False)
 class Caller:
-    """Answers operations that read."""
+    """Serves the CALL requests that only read."""
 
     turn: Turn
     local: LocalStore
@@ -53,7 +46,7 @@ class Caller:
     reader: Reader
 
     def read(self, connection: ConnectionId, request: Request, partition: int, route: Route) -> None:
-        """Answer now, or once enough replicas have. Raises errors of the tree."""
+        """Answer now, or once enough replicas have. Raises ``DynacacheError``."""
         if request.seen is not None:
             digest = follow(self.turn, request.seen)
             level = level_for(self.local, route, partition, request.key, digest, request.level)
@@ -69,7 +62,6 @@ class Caller:
         )
 
     def _read_done(self, request: Request, operation: ReadOperation, outcome: Concluded) -> None:
-        """Take the outcome of a read."""
         connection, record = operation.connection, outcome.record
         try:
             if outcome.error is not None:
@@ -117,7 +109,7 @@ class Caller:
 
 
 def _has_members(record: bytes, now_ms: int) -> bool:
-    """Tell quickly of nearly every collection that there is something to read in it."""
+    """Return cheaply whether a record is an unexpired collection with members."""
     return member_count(record) > 0 and not 0 < packed.HEADER.unpack_from(record)[6] <= now_ms
 
 

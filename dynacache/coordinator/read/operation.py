@@ -1,20 +1,15 @@
-"""One read that needs more than a plain comparison: several answers, differences, repair, metadata.
+"""The general read: collects answers from replicas, merges them, and repairs the replicas that are behind.
 
-What: collects answers (found or tombstone record, same, absent, evicted, unknown) from this node and others until the
-level has enough that count, widens to every reachable owner when someone has evicted the key, merges what was found,
-repairs those who were older, and concludes.
-
-Invariant: UNKNOWN never counts toward a miss; EVICTED counts, and a version older than an evicted one is not returned.
-What an incomplete copy found is data, but its answer does not count; of a stale copy, once a complete one has answered,
-only what is too young to have been deleted and forgotten meanwhile. At the quorum levels the answer leaves only when a
-write quorum holds the merged version (or marked ``unrepaired``), at the strict ones in every set of owners: that makes
-them monotonic, also while owners change. Merging never resolves; only the reply picks a winner.
+A replica answers with a record, "same", "absent", "evicted" or "unknown". "Unknown" never counts toward the
+consistency level. "Evicted" counts, makes the read ask all owners, and hides older versions. A warming or stale
+replica contributes data but does not count. Once a complete replica has answered, a stale one contributes only
+versions too recent to have been deleted and reaped.
 
 A replica that holds nothing abstains on a record below its watermark. The read then asks all owners, and is a miss
 unless a majority of them remains.
 
-Why an object here and not on the hot path: almost every read finds equal versions; those that do not are worth a
-microsecond. (Dynamo section 5; blocking repair as in Cassandra.)
+Above level ``one`` the reply waits until a write quorum holds the merged version, which makes reads monotonic. If
+that fails, ``quorum`` marks the reply as unrepaired and the strict levels return an error.
 """
 
 from collections.abc import Callable
@@ -40,7 +35,7 @@ from dynacache.versioning.sketches import is_large, sketch, told_by_difference
 __all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "Concluded", "Questioner", "ReadOperation", "Then"]
 
 RESTARTS_LIMIT = 3
-"""Times a read begins again because the owners have changed under it; then it ends with what it knows."""
+"""How often a read restarts because its owners changed."""
 
 STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL})
 """Levels that count owners only."""
@@ -102,9 +97,9 @@ class ReadOperation:
     """Of the replicas that hold nothing and may have forgotten the key."""
     unknown: list[NodeId] = attrs.field(factory=list)
     incomplete: dict[NodeId, bytes] = attrs.field(factory=dict)
-    """What copies that are warming or stale found: data, but no answers that count."""
+    """The records of warming and stale replicas."""
     trusted: bool = True
-    """What was merged may be brought to others: not so while only stale copies have answered."""
+    """The merged record may be used for read repair. False while only stale replicas have answered."""
     asked: dict[NodeId, Target] = attrs.field(factory=dict)
     outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
     _restarts: int = 0
@@ -112,17 +107,17 @@ class ReadOperation:
     _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
 
     def begin(self) -> None:
-        """Answer from this node's own copy, then ask as many others as the level needs."""
+        """Take the local answer, then ask as many peers as the level needs."""
         self._take(self.cluster.node_id, self.own_answer())
         self._step()
 
     def resume(self, own_answer: Any, target: Target) -> None:
-        """Continue what began as a plain item: this node answered, ``target`` was asked."""
+        """Continue a fast-path read that has the local answer and has asked ``target``."""
         self._take(self.cluster.node_id, own_answer)
         self.asked[target.node_id] = self.outstanding[target.node_id] = target
 
     def answered(self, target: Target, answer: Any) -> None:
-        """Take one machine's answer."""
+        """Take a peer's answer."""
         if self.outstanding.pop(target.node_id, None) is None or self.done or self.repairing:
             return
         own = self._own_record()
@@ -139,13 +134,15 @@ class ReadOperation:
         self._step()
 
     def unanswered(self, target: Target) -> None:
-        """A machine's answer will not come: ask another."""
+        """Ask another peer, because this one will not answer."""
         if self.outstanding.pop(target.node_id, None) is not None and not self.done and not self.repairing:
             self._step()
 
     def restart(self) -> bool:
-        """Begin again as another operation: the owners changed, and answers under two member tables make no quorum of
-        either. False when that has happened too often, or it is too late for it."""
+        """Start again as a new operation, because answers under two member tables make no quorum.
+
+        Returns False if it is too late or has happened too often.
+        """
         if self.done or self.repairing or self._restarts >= RESTARTS_LIMIT:
             return False
         self.done = True
@@ -171,19 +168,19 @@ class ReadOperation:
         return True
 
     def hedge(self) -> None:
-        """Ask one more machine while another is silent."""
+        """Ask one more peer while another is slow."""
         if not self.done and not self.repairing:
             self._ask(1)
 
     def expired(self, target: Target) -> None:
-        """The deadline has passed for one machine; conclude unless others may still answer."""
+        """Give up on one peer, and conclude unless others may still answer."""
         if self.outstanding.pop(target.node_id, None) is None or self.done or self.repairing:
             return
         if not self.outstanding:
             self._conclude()
 
     def repaired(self, reached: bool) -> None:
-        """Blocking repair ended: answer, or refuse where the level promises it."""
+        """Finish after a blocking read repair."""
         if not self.done:
             self._finish(unrepaired=not reached)
 
@@ -192,13 +189,13 @@ class ReadOperation:
         return int((self.deadline_s - self.turn.now_s) * 1000)
 
     def own_answer(self) -> Any:
-        """Return what this node's own copy, or the hint it keeps, answers."""
+        """Return the answer of the local replica or hint."""
         local = self.local
         route = self.route
         if not route.is_owner:
             hinted = local.hints.find(self.key, self.turn.now_ms)
             if hinted is not None and (self.level in STRICT_LEVELS or packed.is_partial(hinted)):
-                return [packed.strip_local(hinted)]  # a stand-in's, so it helps and does not count
+                return [packed.strip_local(hinted)]  # a fallback node's data does not count
             return hinted or False
         record = local.store.get(self.partition, self.key, self.turn.now_ms)
         if not route.complete:
@@ -227,8 +224,7 @@ class ReadOperation:
             self.turn.counters.malformed_messages += 1
 
     def _take_incomplete(self, node_id: NodeId, answer: list[Any]) -> None:
-        """Take what a copy holds that is warming ([record]) or stale ([record, time before which it may lack
-        deletions])."""
+        """Take the answer of a warming ([record]) or stale ([record, cutoff timestamp]) replica."""
         stale = len(answer) == 2 and type(answer[1]) is int
         if not answer or not (len(answer) == 1 or stale) or not packed.is_well_formed(answer[0]):
             self.turn.counters.malformed_messages += 1
@@ -247,12 +243,12 @@ class ReadOperation:
             self.cluster.links.link(node_id).incomplete_until_s = self.turn.now_s + 1.0
 
     def _join(self, record: bytes) -> bool:
-        """Merge a record into what was found; False when their clocks together are too large."""
+        """Merge a record into the result. Return False if their vector clocks are too large together."""
         try:
             merged = record if self.merged is None else packed.merge(self.merged, record)
         except Overloaded:
             return False
-        # What is left out here is gone for good once the others are repaired, who never see both and count nothing.
+        # Count discarded siblings here: the replicas that are repaired never see both versions.
         self.merged = self.local.store.newest_alone(self.key, merged) if merged[1] == packed.MANY else merged
         return True
 
@@ -305,7 +301,7 @@ class ReadOperation:
         return self.records.get(own) or self.incomplete.get(own)
 
     def _ask(self, count: int) -> None:
-        """Ask up to ``count`` machines that were not asked yet, complete ones first, fallbacks last."""
+        """Ask up to ``count`` more peers: complete replicas first, fallback nodes last."""
         if count <= 0:
             return
         now_s, links = self.turn.now_s, self.cluster.links
@@ -325,7 +321,7 @@ class ReadOperation:
                 self.asker.ask(current, remaining_ms, self.key, prefix, self)
 
     def _evaluate(self) -> None:
-        """Enough answers: repair what is older, blocking where the level asks for it, then answer."""
+        """Repair the replicas that are behind, waiting for that if the level requires it, and finish."""
         self._settle()
         if self.merged is None or not self.trusted:
             self._finish(unrepaired=False)
@@ -352,7 +348,7 @@ class ReadOperation:
         group.start()
 
     def _fill(self, unfilled: list[Target]) -> None:
-        """Give what was found to owners whose memory is incomplete, so that they can answer the next time."""
+        """Send the merged record to owners without waiting for them."""
         if unfilled and self.merged is not None:
             self._repair(self.merged, unfilled).start()
 
@@ -383,10 +379,9 @@ class ReadOperation:
         return tally
 
     def _settle(self) -> None:
-        """Add what stale copies found, then leave out what is known to have been superseded.
+        """Merge in the records of stale replicas, then drop what is known to be superseded.
 
-        Where a complete copy has answered, a stale one is believed only as far as it would keep its versions on
-        meeting it. Where none has, what it holds is better than nothing for the reader, and for nobody else.
+        If no complete replica has answered, stale data is returned to the client but not used for repair.
         """
         stale, self._stale = self._stale, {}
         met_complete = self._counting() > 0
@@ -424,7 +419,7 @@ class ReadOperation:
             self.local.store.evict(self.partition, self.key)
 
     def _repair_self(self) -> None:
-        """Bring this node's own copy up to date; what it evicted stays evicted."""
+        """Update the local replica, unless it has evicted the key."""
         merged = self.merged
         own = self.cluster.node_id
         # It may have handed the partition over while it waited: nothing would ever replace or drop the record then.
@@ -441,7 +436,7 @@ class ReadOperation:
             self.records[own] = merged
 
     def _conclude(self) -> None:
-        """No more answers will come: say what is known, or fail where the level promises more."""
+        """Finish with the answers so far, or fail at a strict level."""
         if self._counting() >= self._needed():
             self._evaluate()
             return
@@ -453,7 +448,7 @@ class ReadOperation:
         self._finish(unrepaired=False, degraded=True)
 
     def _repair_in_passing(self) -> None:
-        """Too few answered, but what was found helps those that lack it: the next read may then reach its level."""
+        """Repair even though too few replicas answered, so that the next read may reach its level."""
         self._settle()
         if self.merged is None or not self.trusted:
             return
@@ -469,7 +464,7 @@ class ReadOperation:
         if unrepaired:
             self.turn.counters.unrepaired_reads += 1
             if self.level in STRICT_LEVELS:
-                self._error(NotEnoughReplicas("the newest version could not be brought to enough replicas in time"))
+                self._error(NotEnoughReplicas("read repair did not reach enough replicas in time"))
                 return
         self.done = True
         self.then(self, Concluded(self.merged, self._absence_reason(degraded), unrepaired, degraded))

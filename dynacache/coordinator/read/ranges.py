@@ -1,11 +1,6 @@
-"""Reads that want less than the value: how long it is, or a part of it.
+"""Reads of a value's length or of a range of it.
 
-What: ``Part`` takes the outcome of a read in place of the client, and sends on what was asked for.
-
-Invariant: it answers as the whole read would: with the same miss, or the same error. A value that is stored compressed
-is sent whole, and its flags say so: clients that compress can look into it themselves.
-
-Why a waiter of the read: how a read comes to its end is the same whatever becomes of it.
+Misses and errors are those of a whole read. A compressed value is sent whole, for the client to decompress.
 """
 
 from dynacache.coordinator.dispatch.requests import Request

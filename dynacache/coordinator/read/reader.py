@@ -1,13 +1,8 @@
-"""Reads at the coordinator: the hot path, and the door to everything slower.
+"""Starts reads, with a fast path for plain gets.
 
-What: ``Reader.get`` answers a plain read at ``one`` from this node's copy, asks one peer to compare versions for a
-quorum of two, and makes a ``ReadOperation`` of all other reads.
-
-Invariant: the plain path is taken only where it gives exactly what the operation would: no flags, this node's copy is a
-reader's and complete, the record holds one live value or there is none and none was evicted, and either the owners are
-not changing or the level does not promise that reads never go back.
-
-Why: four reads in five of a cache are plain; they must cost a dict lookup and a comparison elsewhere.
+The fast path applies when the local replica is complete and holds one live value, or nothing that was evicted. It
+answers level ``one`` at once, and compares versions with one peer for a quorum of two. Its result is always the one
+that a ``ReadOperation``, which handles every other read, would give.
 """
 
 import attrs
@@ -101,7 +96,7 @@ class Reader:
         flags: int = 0,
         minimum_context: Context | None = None,
     ) -> None:
-        """Start a read that may need several answers. Raises ``Overloaded``."""
+        """Start a general read; ``then`` receives its outcome. Raises ``Overloaded``."""
         self.in_flight.require_room()
         if self.turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
@@ -112,7 +107,7 @@ class Reader:
         ).begin()
 
     def _miss(self, connection: ConnectionId, rid: int, key: bytes, partition: int, level: int) -> None:
-        """Answer that there is nothing, where nobody else could know more: what an operation would conclude."""
+        """Answer a miss on a node that is the key's only replica."""
         turn = self.turn
         evicted = self.local.store.missing(partition, key) or 0
         reason = self.local.gone_reason(partition, key, evicted)
@@ -122,10 +117,10 @@ class Reader:
         turn.effects.send(connection, (MISS, rid, reason))
 
     def refuse(self) -> None:
-        """Raise the reason why a read cannot begin now."""
+        """Raise ``Overloaded``, because this turn's replies are too large."""
         self.in_flight.require_room()
         limit_bytes = self.settings.turn_reply_limit_bytes
-        raise Overloaded(f"the reads sent together ask for more than {limit_bytes} bytes; send fewer at once")
+        raise Overloaded(f"the pipelined reads ask for more than {limit_bytes} bytes; send fewer at once")
 
     def _one_more_is_enough(self, route: Route, level: int) -> bool:
         if level != _ONE and (
@@ -136,7 +131,7 @@ class Reader:
         return bool(route.sources)
 
     def _peer(self, route: Route) -> Target:
-        """Return the owner to compare with: another one in each round, so that load is spread."""
+        """Return the owner to compare with. It rotates to spread the load."""
         others, rounds = route.sources, self.asker.rounds
         chosen = others[rounds % len(others)]
         if len(others) > 1:

@@ -20,7 +20,7 @@ from dynacache.types import Level
 __all__ = ["LIMIT", "VERIFY_LIMIT", "Reconciler"]
 
 LIMIT = 8
-"""Collections that a node brings together at a time."""
+"""Collections that a node reconciles at a time."""
 
 VERIFY_LIMIT = 256
 """Values that a node verifies at a time."""
@@ -39,7 +39,7 @@ class Reconciler:
     _under_way: set[bytes] = attrs.field(factory=set)
 
     def reconcile(self, key: bytes) -> None:
-        """Bring the replicas of a large collection together, unless enough reads are under way."""
+        """Merge the replicas of a large collection, unless too many reads are running."""
         if len(self._under_way) < LIMIT:
             self._read(key)
 

@@ -1,12 +1,6 @@
-"""Read repair: the merged version goes to those who answered with less.
+"""Read repair: sends the merged record to the replicas that lack it.
 
-What: ``repair_targets`` names who is older (found an older version, or absent) and who is unfilled (unknown, because
-its memory is incomplete); ``RepairGroup`` sends the record and, for a blocking repair, counts until enough hold it.
-
-Invariant: a replica that evicted the key is left alone, otherwise repair would pour back what memory pressure threw
-out. A repair only ever merges.
-
-Why some repairs come before the answer: without that a later quorum read could show an older value than an earlier one.
+A replica that evicted the key is never repaired, because that would undo the eviction.
 """
 
 from collections.abc import Callable, Mapping
@@ -29,10 +23,10 @@ __all__ = ["RepairGroup"]
 
 @attrs.define(eq=False)
 class RepairGroup(Pending):
-    """One record on its way to the replicas that lack it.
+    """One record on its way to some replicas.
 
-    ``then`` is told once whether ``tally`` was won by their acknowledgements. Of a large collection a target that is
-    known to have ``held`` another version of it gets what it lacks.
+    ``then`` is told once whether their acknowledgements completed ``tally``. A target whose version of a large
+    collection is in ``held`` gets only the difference.
     """
 
     turn: Turn
@@ -74,18 +68,18 @@ class RepairGroup(Pending):
         return self._finished()
 
     def lost(self, connection: ConnectionId) -> bool:
-        """A link ended."""
+        """Stop waiting for a target."""
         self.waiting.pop(connection, None)
         return self._finished()
 
     def overdue(self) -> None:
-        """The deadline has passed."""
+        """Report failure, unless the quorum was reached."""
         self._tell(False)
 
     def _send(self, connection: ConnectionId, target: Target) -> None:
         hint_for = None if target.stands_for == target.node_id else target.stands_for
         held = self.held.get(target.node_id)
-        # What a stand-in answers it holds for several owners, but it takes this for one of them.
+        # A fallback node's answer merges its hints for several owners, but the repair updates only one.
         tells_all = held is None or hint_for is not None or not (is_large(held) and is_large(self.record))
         payload = [self.key, packed.wire(self.record) if tells_all or held is None else gain(held, self.record)]
         clock, digest = self.turn.clock.last, self.cluster.digest

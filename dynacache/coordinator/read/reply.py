@@ -1,12 +1,6 @@
-"""What a read tells the client: value or miss with its reason, metadata, siblings, receipt.
+"""Builds the reply to a read: the value or the reason for the miss, with metadata, siblings and receipt on request.
 
-What: ``reply_to_read`` turns an operation's outcome into one message; ``note_miss`` finds the reason of a miss and has
-it counted, for reads of collections as well.
-
-Invariant: a miss always has a reason; a receipt says who was asked, who answered, and what is weaker than the level's
-full promise (a fallback stood in, repair not confirmed, fewer complete replicas than asked for).
-
-Why apart: the operation decides, this module only words it.
+A receipt says which nodes were asked, which answered, and where the result is weaker than its consistency level.
 """
 
 from typing import Any
@@ -38,7 +32,7 @@ __all__ = ["metadata_of", "note_miss", "reply_to_read"]
 
 
 def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
-    """Send the client its value or miss."""
+    """Send the client its value, miss or error."""
     turn = operation.turn
     if outcome.error is not None:
         turn.fail(operation.connection, operation.rid, outcome.error)
@@ -48,7 +42,7 @@ def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
     message: Message
     if view is not None and view.collection and not operation.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
         kind = TYPE_NAMES[view.collection].replace("_", " ")
-        error = WrongType(f"the key holds a {kind}; read it by the operations of that type")
+        error = WrongType(f"the key holds a {kind}; read it with that type's operations")
         turn.fail(operation.connection, operation.rid, error)
         return
     if view is not None and view.found:
@@ -65,12 +59,12 @@ def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
 
 
 def note_miss(operation: ReadOperation, outcome: Concluded, view: View | None) -> MissReason:
-    """Count a read that found nothing; return why."""
+    """Record a miss and return its reason."""
     turn, store, reason = operation.turn, operation.local.store, _miss_reason(outcome, view)
     if reason == MissReason.EXPIRED and view is not None and view.tombstone:
         gone = store.why_gone(operation.partition, operation.key)
         if gone == MissReason.INVALIDATED or view.time <= store.ended_until(operation.key, ()):
-            reason = MissReason.INVALIDATED  # what it leaves looks like an expiry
+            reason = MissReason.INVALIDATED  # its tombstone looks like that of an expiry
     turn.counters.misses += 1
     own, answers = operation.cluster.node_id, _answers(operation)
     turn.misses.fresh.append((operation.key, turn.now_ms, operation.level, reason, own, answers))
@@ -78,7 +72,6 @@ def note_miss(operation: ReadOperation, outcome: Concluded, view: View | None) -
 
 
 def _miss_reason(outcome: Concluded, view: View | None) -> MissReason:
-    """Return why there is no value to show."""
     if outcome.unrepaired:
         return MissReason.UNREPAIRED
     if view is None or outcome.reason == MissReason.INVALIDATED:
@@ -87,7 +80,7 @@ def _miss_reason(outcome: Concluded, view: View | None) -> MissReason:
 
 
 def _answers(operation: ReadOperation) -> dict[NodeId, str]:
-    """Return in a word what each machine asked has answered."""
+    """Describe the answer of each node that was asked."""
     now_ms = operation.turn.now_ms
     told = dict.fromkeys(operation.asked, "silent") | dict.fromkeys(operation.unknown, "unknown")
     for node_id, record in operation.records.items():
@@ -97,7 +90,7 @@ def _answers(operation: ReadOperation) -> dict[NodeId, str]:
 
 
 def metadata_of(record: bytes, view: View, key: bytes) -> dict[str, Any]:
-    """Return context, timestamps (ms), expiry (ms), size (bytes of key and record in one copy) and tags of a record."""
+    """Return a record's version, timestamps and expiry (in ms), size with its key, and tags."""
     metadata = {
         "c": make_context(record, fingerprint(key), view.found),
         "t": milliseconds(view.time),

@@ -1,18 +1,12 @@
-"""Scans: the keys of one namespace, page by page, in the order of partitions and, within one, of the keys.
+"""Scans the keys of one namespace, page by page, ordered by partition and then by key.
 
-What: a question brings a cursor, a prefix, perhaps a pattern, and how many keys it wants; the answer is a page of keys
-and the cursor behind it. A node answers for the partitions of which its copy is complete, and stops before the first of
-which it is not; a question that begins there is passed on to an owner.
+The cursor holds all the state of a scan, so any node can continue it. A key that every replica holds throughout the
+scan is returned exactly once. Expired, deleted and invalidated keys are not returned, and scanning does not count as
+a use for eviction.
 
-Invariants: a key that is held throughout the scan by every copy that is asked is returned once, whatever is evicted,
-written, moved or lost meanwhile: keys are passed in one order that depends on them alone, and the cursor says all about
-a scan. Nothing that has expired, was deleted or is invalidated is returned. One call looks at about
-``LOOKED_LIMIT_COUNT`` keys, and returns ``PAGE_LIMIT_COUNT`` keys or ``PAGE_LIMIT_BYTES`` at most. While a large
-partition is put in order (``storage.key_orders``) the call waits, and others are served; after half of its time it is
-answered with no keys and its own cursor.
-
-Why looking marks nothing as used: a scan must not push out what is. What one owner lacks, since a write reached only
-the others, a scan at level one does not see; the client asks more of them (``client.scanning``).
+A page stops before the first partition whose local replica is incomplete; a request that starts there is forwarded.
+While a large partition is being sorted the request waits, for at most half its timeout, and then gets an empty page
+with the same cursor. The client merges pages of several replicas above level ``one`` (``client.scanning``).
 """
 
 from collections.abc import Callable
@@ -40,17 +34,16 @@ from dynacache.wire.patterns import compile_pattern, match_cost
 __all__ = ["LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner"]
 
 PAGE_COUNT = 1_000
-"""Keys of a page when the client names no number."""
+"""The default number of keys in a page."""
 
 PAGE_LIMIT_BYTES = 1024 * 1024
-"""Bytes of keys in a page after which it ends."""
+"""A page is full at this many bytes of keys."""
 
 _COMPILE_COST = 4
 """Keys that compiling one byte of a pattern counts as."""
 
 LOOKED_LIMIT_COUNT = 5_000
-"""Keys looked at in one call, to sort them or to judge them, after which it ends. Matching a pattern counts as further
-keys, by its cost. Once the scans of one turn have looked at this many, the others wait for a later turn."""
+"""Keys examined per page, and per turn over all scans. Matching a pattern counts as further keys."""
 
 
 @attrs.define(eq=False)
@@ -69,12 +62,14 @@ class _Page:
 
     @property
     def is_full(self) -> bool:
-        """Whether it shall end here."""
+        """Whether the page has reached one of its limits."""
         return len(self.keys) >= self.count or self.size_bytes >= PAGE_LIMIT_BYTES or self.looked >= LOOKED_LIMIT_COUNT
 
     def take(self, partition: int, after: bytes) -> bytes | None:
-        """Take the keys of a partition behind one. Return the last one looked at, which is ``after`` itself while they
-        are not in order yet; None at the end of the partition."""
+        """Add a partition's keys after ``after``, and return the last key examined.
+
+        Returns ``after`` while the keys are being sorted, and None at the end of the partition.
+        """
         ordered = self.store.keys_behind(partition, self.prefix, after, self.now_ms)
         if ordered is None:
             return after
@@ -116,9 +111,9 @@ class Scanner:
     _looked_in_turn: float = 0
 
     def serve(self, connection: ConnectionId, message: Message, hops: int, until_s: float = 0.0) -> None:
-        """Answer with a page, or pass it on. Raises ``InvalidRequest``, ``NotReady``, ``NotEnoughReplicas``.
+        """Answer with a page, or forward the request. Raises ``DynacacheError``.
 
-        ``until_s`` is the monotonic second up to which it waits for an order of keys, 0 at first.
+        ``until_s`` is the deadline for waiting until the keys are sorted, 0 at first.
         """
         turn = self.turn
         rid, cursor, prefix, pattern, count, timeout_ms, flags = _fields(message)
@@ -130,7 +125,7 @@ class Scanner:
             raise InvalidRequest(f"timeout_ms: got {timeout_ms}, expected at most {self.settings.longest_timeout_ms}")
         if not self.cluster.routes.route(partition).complete:
             if hops or flags & FLAG_ONE_PARTITION:
-                raise NotEnoughReplicas(f"scan: this copy of partition {partition} is not complete")
+                raise NotEnoughReplicas(f"scan: this node's replica of partition {partition} is incomplete")
             self.forwarder.forward(connection, message, timeout_ms or self.settings.read_timeout_ms, hops)
             return
         factor = partition // self.cluster.routes.placement.partition_count
@@ -156,9 +151,11 @@ class Scanner:
         turn.effects.send(connection, (SCANNED, rid, following, keys))
 
     def _numbers(self, prefix: bytes, partition: int, cursor: bytes, hops: int) -> range:
-        """Return the partitions in which keys with a prefix are: those of the replication factor of their namespace. A
-        peer that passes a question on has begun it by what it knows. Raises ``NotReady`` where nobody knows: an empty
-        answer would say that the namespace is."""
+        """Return the partitions for the replication factor of a prefix's namespace; a forwarding peer has chosen
+        them.
+
+        Raises ``NotReady`` if the factor is unknown, because an empty answer would mean an empty namespace.
+        """
         namespaces, placement = self.namespaces, self.cluster.routes.placement
         factor = 0
         if hops and cursor:
@@ -170,12 +167,12 @@ class Scanner:
         numbers = range(first, first + placement.partition_count)
         if not placement.has(first) or (cursor and partition not in numbers) or (factor and not prefix):
             raise InvalidRequest(
-                f"cursor: got partition {partition}, expected {first} to {numbers.stop - 1}; begin the scan anew"
+                f"cursor: got partition {partition}, expected {first} to {numbers.stop - 1}; restart the scan"
             )
         return numbers
 
     def _fill(self, page: _Page, partition: int, after: bytes, one: int, stop: int) -> bytes:
-        """Fill a page from a place on, before the partition ``stop``; return the cursor behind it."""
+        """Fill a page from the partitions before ``stop``, and return the next cursor."""
         routes = self.cluster.routes
         while True:
             reached = page.take(partition, after)
@@ -189,7 +186,7 @@ class Scanner:
 
 
 def _fields(message: Message) -> tuple[int, bytes, bytes, bytes | None, int, int, int]:
-    """Return the checked fields of a question; what the cursor and the pattern hold is checked by who reads them."""
+    """Return the fields of a request. The cursor and the pattern are validated by their parsers."""
     given: list[Any] = [*message[1:8], *(None,) * (8 - len(message))]
     rid, cursor, prefix, pattern, count, timeout_ms, flags = given
     if len(message) > 8:

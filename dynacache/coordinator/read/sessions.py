@@ -1,15 +1,11 @@
-"""Sessions at the coordinator: one copy answers if it has exactly what the session saw last, else a strict quorum does.
+"""Read-your-writes and monotonic reads for sessions. The node keeps no session state.
 
-What: a request of a session brings a mark (``versioning.marks``). ``follow`` takes its time into this node's clock,
-``level_for`` chooses the level of a read, ``mark_of`` makes the mark that goes back with the answer.
+Each request carries a mark (``versioning.marks``) with the session's latest timestamp and the digest of the version
+it last saw. The local replica answers alone if it has exactly that version. Otherwise a strict quorum answers, which
+intersects the quorum that holds whatever the session has read or written.
 
-Invariant: what a session is given, or has written, is held by a quorum of the owners at that moment, or is the very
-version that it was given last. So any later read at the strict quorum meets it or something newer, whether the session
-remembers the key or not, and the session never goes back. The node keeps nothing of a session.
-
-Why the clock: a coordinator that lacks what the session has read writes beside it and not over it, and of two such
-versions the later one shows. And whoever was told that a value has expired must not find it alive where a clock is
-behind. (Invariant I7.)
+The node's clock follows the mark, so that a session's write wins over what it has read, and a value that it saw
+expire stays expired on a node whose clock is behind.
 """
 
 from typing import Final
@@ -25,24 +21,21 @@ from dynacache.versioning.marks import make_mark, parse_mark
 __all__ = ["FLAG_MARK", "follow", "has_seen", "level_for", "mark_of"]
 
 FLAG_MARK: Final = 256
-"""Answer a read with a mark: beside the flags of ``wire.messages``, where no client can set it."""
+"""An internal read flag, outside the range that clients can set: include a mark in the reply."""
 
 
 def follow(turn: Turn, mark: bytes) -> int:
-    """Let this node's clock be no earlier than what a session has seen, and return the digest of the version it saw.
-
-    Raises ``SessionAhead`` where that is further ahead than clocks may differ.
-    """
+    """Advance the clock to a mark's timestamp and return its digest. Raises ``SessionAhead`` beyond the clock skew."""
     time, digest = parse_mark(mark)
     if not turn.clock.observe(time, turn.wall_ms):
         ahead_ms = (time >> 16) - turn.wall_ms
-        raise SessionAhead(f"the session has seen a time {ahead_ms} ms ahead of this node's clock; ask another one")
+        raise SessionAhead(f"the session is {ahead_ms} ms ahead of this node's clock; try another node")
     turn.now_ms = max(turn.now_ms, turn.clock.last >> 16)
     return digest
 
 
 def level_for(local: LocalStore, route: Route, partition: int, key: bytes, digest: int, level: int) -> int:
-    """Return level one if this node's copy is the very version that the session saw, else the level asked for."""
+    """Return level one if the local replica has the version that the session saw, and otherwise ``level``."""
     local.turn.counters.session_reads += 1
     if not digest or not route.complete:
         return level
@@ -54,14 +47,15 @@ def level_for(local: LocalStore, route: Route, partition: int, key: bytes, diges
 
 
 def has_seen(held: bytes, mark: bytes) -> bool:
-    """Tell whether a held record is the very version that a session saw last. A change of a collection or a counter
-    begins with a read where it is not: what the session has seen and this copy lacks could not be taken out of it, and
-    what the session had replaced would count again."""
+    """Return whether a record is the version that a session saw last.
+
+    If not, an update of a collection or counter reads a quorum first, to apply on top of what the session has seen.
+    """
     return packed.version_digest(held) == parse_mark(mark)[1]
 
 
 def mark_of(turn: Turn, record: bytes | None) -> bytes:
-    """Return the mark of an answer that showed, or wrote, this record (None: nothing)."""
+    """Return the mark for a reply that returns or wrote ``record``."""
     if record is None:
         return make_mark(turn.clock.last)
     time: int = packed.HEADER.unpack_from(record)[5]

@@ -1,18 +1,12 @@
-"""Sliding lives: a read of a value renews its time to live.
+"""Sliding TTLs: reading a value renews its expiry in the background.
 
-What: a sliding value carries the time to live that its write asked for (``versioning.attachments``). Reads leave what
-they met in ``Shared.sliding``; at the end of the turn ``Slider`` looks at each key once. If less than seven eighths of
-the life are left, it reads the owners at the strict quorum and raises the expiry of the version that they agree on, as
-a touch does.
+Reads leave sliding records in ``Turn.sliding``. Once an eighth of the TTL has passed, the slider reads a strict
+quorum and extends the expiry of the version it finds. So a key costs at most eight renewals per TTL, however often
+it is read.
 
-Invariants: a read never waits for any of this and never fails by it. No dot is minted and no order changes; what has
-been deleted, overwritten or invalidated is not seen by the strict read, and what this node saw superseded during that
-read is left to end, so nothing comes back (I3). A life never becomes shorter, and never longer than its own time to
-live, or its namespace's maximum, from now. Of a key at most one renewal is under way, and after it the next one waits
-for another eighth of the life; one that failed is not tried again for ``PATIENCE_S``.
-
-Why coarsely: renewed to the millisecond each read would be a write at every owner. So at most eight renewals in a
-life are, however often it is read. Of concurrent values only the winner is renewed.
+A renewal creates no version, never shortens a TTL, respects the namespace's maximum, and cannot resurrect an
+overwritten value. Of concurrent values only the winner is renewed. A read never waits for a renewal or fails with
+it.
 """
 
 from collections.abc import Iterable
@@ -40,18 +34,17 @@ __all__ = ["PATIENCE_S", "SLIDES_LIMIT", "Slider", "life_of"]
 
 
 PATIENCE_S = 1.0
-"""How long a renewal is given, and how long its key is left alone when it failed."""
+"""How long after starting a renewal another one may be tried, unless the first succeeded."""
 
 SLIDES_LIMIT = 10_000
-"""Renewals under way at one node; beyond it reads renew nothing, and are counted."""
+"""Concurrent renewals per node. Further ones are skipped and counted."""
 
 _SHARE = 8
 _TIMEOUT_MS = 1_000
 
 
 def life_of(record: bytes) -> tuple[int, int]:
-    """Return (time to live, expiry), both in ms, of a record that shows a sliding value or collection; (0, 0) for any
-    other."""
+    """Return the TTL and expiry time, in ms, of a sliding value or collection; (0, 0) for any other record."""
     if packed.is_collected(record):
         lives = [version for version in decode(record).dots.values() if version.kind == COLLECTION]
         newest = max(lives, key=lambda version: version.time, default=None)
@@ -67,7 +60,7 @@ def life_of(record: bytes) -> tuple[int, int]:
 
 @attrs.define(eq=False)
 class Slider:
-    """Renews what was read."""
+    """Renews the sliding TTLs of records that were read."""
 
     turn: Turn
     cluster: ClusterView
@@ -76,10 +69,10 @@ class Slider:
     reader: Reader
     writer: Writer
     _under_way: dict[bytes, float] = attrs.field(factory=dict)
-    """Until when each key is left alone, earliest first."""
+    """When each key may be renewed again, earliest first."""
 
     def flush(self) -> None:
-        """Look at what this turn has read."""
+        """Start the renewals for this turn's reads."""
         records, self.turn.sliding = self.turn.sliding, {}
         self._forget_old()
         self._renew(records.items())
@@ -103,7 +96,7 @@ class Slider:
             else:
                 stored = packed.merge(held, packed.strip_local(touched))
             if stored is None or stored[1:] != touched[1:]:
-                return  # who missed what came since would show the old value again once that has ended
+                return  # a replica that missed the newer version would keep the old one alive
             self.local.put(route, partition, key, stored)
         except DynacacheError:
             return
@@ -131,7 +124,7 @@ class Slider:
                 continue
 
     def _later_end(self, key: bytes, record: bytes) -> int:
-        """Return the expiry that a read gives to a record now; 0 if it leaves it as it is."""
+        """Return a record's renewed expiry time, or 0 if no renewal is due."""
         ttl_ms, expire_ms = life_of(record)
         if not expire_ms or expire_ms <= self.turn.now_ms:
             return 0

@@ -1,22 +1,11 @@
-"""Touch digests: owners tell each other what they read, so that nobody evicts as cold what another serves.
+"""Owners share samples of their reads, so that none of them evicts a key that is hot on another.
 
-What: the store remembers some of the reads: each that may be what saves an entry from eviction (``news`` in
-``storage.eviction.policy``), and one in eight of the others, by chance. From time to time a node takes these and sends
-each co-owner of their partitions the key hashes that concern it: for each group of keys with a policy of its own
-(``storage.eviction.groups``) its prefix and the hashes. Who gets one counts a use for each.
+The store samples one read in eight, plus every read that may save an entry from eviction. The node periodically
+sends each co-owner the key hashes, grouped by eviction policy, and the receiver counts a use for each. A digest
+changes no record and is neither answered nor passed on.
 
-Invariants: a newcomer's first use is told in an eighth of the time after which it would be evicted, but for the bounds
-``LEAST_INTERVAL_S`` and ``INTERVAL_S``. No tick looks at more than ``DIGEST_LIMIT_COUNT`` reads, so no digest has more
-hashes; the rest waits for the next ticks. The store keeps a bounded number of reads, the latest. A digest changes no
-record, is never answered, is not sent while nothing was read, and is not passed on: a use that another told of is no
-read here. What a replica has evicted by then stays evicted.
-
-Why the pace of evictions: a newcomer has a tenth of the cache to prove itself. With digests every ten seconds all
-replicas but the one that was read had evicted it by then, wherever that tenth was written anew sooner. Why not every
-read: one would cost a tenth more. By chance alone, of what is read a few times in its first second, a third was not
-told in time; and what is read all the time is not news, yet others may evict faster. Why hashes: a use is noted in a
-cell that is found by the hash alone. Why in slices: all that a busy node has read in ten seconds took ten milliseconds
-in one turn, there and at each co-owner.
+The interval follows the eviction rate: a new entry's first use is reported within an eighth of the time that it
+would survive unused. Digests are sent in slices to keep turns short.
 """
 
 import struct
@@ -45,16 +34,16 @@ __all__ = [
 ]
 
 INTERVAL_S = 10.0
-"""Seconds from one digest to the next while little is evicted."""
+"""The longest interval between digests."""
 
 LEAST_INTERVAL_S = 0.1
-"""Seconds from one to the next however much is evicted."""
+"""The shortest interval between digests."""
 
 DIGESTS_A_TURNOVER = 8
-"""How many there are, between these bounds, from the arrival of a newcomer that nobody uses to its eviction."""
+"""Digests sent in the time that a new, unused entry stays in the cache."""
 
 _PACE_S = 2.0
-"""Seconds over which the pace of evictions is averaged, as writes come in bursts."""
+"""The window over which the eviction rate is averaged."""
 
 DIGEST_LIMIT_COUNT = 2_048
 """Hashes in one message, of all groups together."""
@@ -67,12 +56,11 @@ class TouchStore(Protocol):
     """What the digests need of the storage engine."""
 
     def take_touched(self) -> "list[tuple[bytes, deque[int]]]":
-        """Return by prefix ``partition << 32 | hash`` of the keys read since the last call, the caller's to empty."""
+        """Return and reset the sampled reads, as ``partition << 32 | hash`` by group prefix."""
         ...
 
     def take_turnovers(self) -> float:
-        """Return how often, since the last call, newcomers that nobody uses would have been evicted; a part of once
-        counts."""
+        """Return how often the space for new entries has turned over since the last call."""
         ...
 
     def touch(self, prefix: bytes, hashes: Iterable[int]) -> None:
@@ -93,16 +81,16 @@ class TouchDigests:
     received: int = attrs.field(init=False, default=0)
     received_keys: int = attrs.field(init=False, default=0)
     _taken_s: float = attrs.field(init=False)
-    """When reads were taken from the store."""
+    """When reads were last taken from the store."""
 
     _looked_s: float = attrs.field(init=False)
-    """When turnovers were."""
+    """When turnovers were last taken."""
 
     _pace: float = attrs.field(init=False, default=0.0)
     """Turnovers a second."""
 
     _waiting: "deque[tuple[bytes, deque[int]]]" = attrs.field(init=False, factory=deque)
-    """What was taken from the store and not told yet, by the prefix of its group."""
+    """Samples that have not been sent yet, by group prefix."""
 
     def __attrs_post_init__(self) -> None:
         self.handlers = {TOUCHED: self._touched}
@@ -120,14 +108,14 @@ class TouchDigests:
                 self.sent_keys += _count_of(fields)
 
     def next_due_s(self) -> float:
-        """At once for the rest of what was taken. Else while newcomers have little time; otherwise it may be late."""
+        """Return when the next digest is due. At the longest interval, any later tick will do."""
         if self._waiting:
             return self.turn.now_s
         interval_s = self._interval_s()
         return self._taken_s + interval_s if interval_s < INTERVAL_S else inf
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Nothing is kept about owners."""
+        """Do nothing: digests keep no state about owners."""
 
     def statistics(self) -> dict[str, object]:
         """Return counters."""
@@ -139,7 +127,6 @@ class TouchDigests:
         }
 
     def _take_if_due(self) -> None:
-        """Take what was read from the store, if its time has come."""
         now_s = self.turn.now_s
         self._pace = self._pace * exp((self._looked_s - now_s) / _PACE_S) + self.engine.take_turnovers() / _PACE_S
         self._looked_s = now_s
@@ -148,7 +135,6 @@ class TouchDigests:
             self._waiting.extend(self.engine.take_touched())
 
     def _interval_s(self) -> float:
-        """Return how long a digest may wait for the next one."""
         return max(LEAST_INTERVAL_S, 1 / max(DIGESTS_A_TURNOVER * self._pace, 1 / INTERVAL_S))
 
     def _take_slice(self) -> list[tuple[bytes, list[int]]]:
@@ -165,7 +151,7 @@ class TouchDigests:
         return taken
 
     def _by_owner(self, taken: list[tuple[bytes, list[int]]]) -> dict[NodeId, list[bytes]]:
-        """Return what each co-owner is told: prefixes of groups, each with the hashes of its keys behind it."""
+        """Return each co-owner's digest: group prefixes, each followed by its packed hashes."""
         write_owners = self.cluster.routes.placement.write_owners
         told: defaultdict[NodeId, list[bytes]] = defaultdict(list)
         for prefix, places in taken:
@@ -182,10 +168,10 @@ class TouchDigests:
         """Count a use for every hash of a digest. Raises ValueError for a malformed one."""
         fields = message[4]
         if type(fields) is not list or len(fields) % 2 or not all(type(field) is bytes for field in fields):
-            raise ValueError("a touch digest of something else than prefixes and hashes")
+            raise ValueError("a touch digest must be a list of prefixes and hashes")
         count = _count_of(fields)
         if count > DIGEST_LIMIT_COUNT or any(len(packed) % HASH_BYTES for packed in fields[1::2]):
-            raise ValueError(f"a touch digest of {count} hashes, expected {DIGEST_LIMIT_COUNT} at most, and whole ones")
+            raise ValueError(f"touch digest: got {count} hashes, expected at most {DIGEST_LIMIT_COUNT} whole ones")
         for prefix, packed in zip(fields[::2], fields[1::2], strict=True):
             self.engine.touch(prefix, struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
         self.received += 1

@@ -31,7 +31,7 @@ _TIMEOUT_MS = 1_000
 
 @attrs.define(eq=False)
 class ClockPruner:
-    """Prunes the keys in ``Shared.long_clocks``."""
+    """Prunes the keys in ``LocalStore.long_clocks``."""
 
     turn: Turn
     cluster: ClusterView

@@ -49,8 +49,7 @@ def may_fill(
     record: bytes | None,
     evicted: int,
 ) -> bool:
-    """Decide on what is known: ``record`` is what is held anywhere that answered, ``evicted`` the hybrid time of the
-    newest version that some replica has evicted, 0 for none."""
+    """Return whether to write a fill, given the quorum's ``record`` and newest ``evicted`` timestamp (or 0)."""
     turn, miss_ms = local.turn, fill.time >> 16
     if miss_ms < limits.founded_ms or turn.now_ms - miss_ms > limits.lifetime_ms:
         return False

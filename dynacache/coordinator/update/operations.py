@@ -135,7 +135,7 @@ class Operations:
         update.record = record = self._current(update)
         update.view = view = None if record is None else read(record, self.turn.now_ms)
         if request.flags & (FLAG_PREVIOUS | FLAG_APPEND) and view is not None and view.collection:
-            raise WrongType("the previous value is a collection; read and change it by its own operations")
+            raise WrongType("the previous value is a collection; use that type's operations")
         if update.fill is not None:
             return may_fill(
                 self.local,

@@ -1,15 +1,8 @@
-"""Operations on collections that would keep this node for too long: carried out in parts, one a turn.
+"""Runs a large collection operation in slices, so that other requests are served in between.
 
-What: an operation that has more to do than a turn allows returns what is left of it (``Outcome.rest``). ``InParts``
-replicates what has been done as a write of its own, under ``ITSELF`` for a client, and goes on with the rest when that
-write has been acknowledged. The client is answered after the last part, with the sum of what all have returned.
-
-Invariant: the client is answered once. After the first part nothing is refused as if nothing had been changed: what
-ends such an operation early is uncertain. A client that no longer waits does not end it; each part has the time that
-the client gave.
-
-Why parts are writes: each means the same whatever comes between two of them, so nothing has to be kept, locked or
-undone; other requests are served in between, here and at the replicas.
+Each slice is a write of its own, acknowledged on the connection ``ITSELF``, and has the client's full timeout. The
+next slice starts after that acknowledgement. The client gets one reply with the sum of all results. An error after
+the first slice is never definite, because part of the operation has been applied.
 """
 
 from collections.abc import Callable
@@ -34,7 +27,7 @@ ITSELF: Final = -(1 << 62)
 
 @attrs.define(eq=False)
 class _Begun:
-    """One operation that is not done yet."""
+    """An operation with slices left."""
 
     number: int
     connection: ConnectionId
@@ -45,8 +38,7 @@ class _Begun:
 
 @attrs.define(eq=False)
 class InParts:
-    """The operations of one node that are carried out in parts. ``resume`` carries out the next part: (connection,
-    request, the rest of the operation); it may raise errors of the tree."""
+    """The sliced operations of one node. ``resume`` runs the next slice."""
 
     turn: Turn
     in_flight: InFlight
@@ -57,8 +49,7 @@ class InParts:
     def answer(
         self, connection: ConnectionId, request: Request, reply: Message, rest: Operate | None
     ) -> tuple[ConnectionId, Message]:
-        """Return to whom the answer of a write goes, and the answer: to this node itself, if it is one part of several.
-        ``rest`` is what is left to do."""
+        """Return the connection and message that acknowledge a write: ``ITSELF`` if it is one slice of several."""
         if connection == ITSELF:
             self._begun[request.rid].rest = rest
         elif rest is not None:
@@ -68,7 +59,7 @@ class InParts:
         return connection, reply
 
     def end_turn(self) -> None:
-        """Take what this node has answered itself."""
+        """Handle the acknowledgements of slices."""
         for message in self.turn.effects.sends.pop(ITSELF, ()):
             begun = self._begun[message[1]]
             if message[0] == ERROR:
@@ -81,7 +72,6 @@ class InParts:
                 self.in_flight.defer(ITSELF, begun.number, partial(self._go_on, begun))
 
     def _go_on(self, begun: _Begun) -> None:
-        """Carry out the next part."""
         assert begun.rest is not None, "there is something left to do"
         self.resume(ITSELF, attrs.evolve(begun.request, rid=begun.number), begun.rest)
 
@@ -91,8 +81,8 @@ class InParts:
 
 
 def _uncertain(refusal: Message, done: int) -> Message:
-    """Return an error that does not say that nothing was changed."""
+    """Turn a definite error into an uncertain one."""
     kind, number, code, text = refusal
     if not error_from_code(code, text).definite:
         return refusal
-    return kind, number, UncertainError.code, f"{done} are done, the rest was refused: {text}"
+    return kind, number, UncertainError.code, f"{done} members were processed, the rest was refused: {text}"

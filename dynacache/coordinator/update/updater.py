@@ -82,7 +82,7 @@ class Updater:
         update.rest = rest
         route = self.cluster.routes.route(update.partition)
         if not (route.coordinates and self.turn.clock_safe):
-            raise NotReady("this node serves the key no more")
+            raise NotReady("this node no longer serves the key")
         self.writer.check(route, request.level)
         if request.operation_id is None or not self._repeat(connection, update, route):
             self.run(Job(connection, request.rid, [update]), route)
@@ -156,7 +156,7 @@ class Updater:
         first, local = job.updates[0], self.local
         partition, route = first.partition, self.cluster.routes.route(first.partition)
         if not route.coordinates:
-            raise NotReady("an owner of this key is back; this node no longer stands in for it")
+            raise NotReady("this node is no longer an owner or a fallback node for the key")
         self.writer.check(route, first.request.level)
         for update in job.updates:
             key, record = update.request.key, job.reads[update][1].record if update in job.reads else None
@@ -193,7 +193,7 @@ class Updater:
             if update.request.operation == CALL and not update.is_read and is_emptied(change.stored):
                 unsure.append(update)
         if job.is_batch and any(change.rest is not None for change in changes):
-            raise InvalidRequest("batch: an operation would change too many members to be done at once; call it alone")
+            raise InvalidRequest("batch: an operation would change too many members at once; send it outside the batch")
         if unsure and not route.is_alone:
             for update in unsure:
                 update.confirms = True

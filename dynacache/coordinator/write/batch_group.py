@@ -1,13 +1,7 @@
-"""The writes of one batch on their way: one message to each replica, which takes all of them or none.
+"""Replicates an atomic batch in one message, which each replica applies entirely or not at all.
 
-What: a ``BatchGroup`` is a group of writes of one partition with one answer for all. Its ``WRITE`` says that they
-belong together.
-
-Invariant: the client is answered once, when the level is reached for every record; no record goes on alone. If the
-owners change under it, the whole batch starts again.
-
-Why a replica that has no room for one record refuses the others too: its readers would see a part of the batch for as
-long as that lasts. A hint, or repair, brings it to such a replica later, record by record.
+A replica without room for one record refuses them all, so that its readers never see part of a batch. It receives
+the records later from hints or repair.
 """
 
 import attrs
@@ -24,7 +18,7 @@ __all__ = ["BatchGroup"]
 
 @attrs.define(eq=False)
 class BatchGroup(WriteGroup):
-    """Writes that are one. ``replies`` has one entry."""
+    """A write group with a single entry in ``replies``, whose keys never continue alone."""
 
     def _send(
         self, connections: tuple[ConnectionId, ...], hint_for: NodeId | None, payload: list[bytes] | None = None
@@ -34,7 +28,7 @@ class BatchGroup(WriteGroup):
         self.turn.effects.shared.append((connections, (WRITE, *fields)))
 
     def _except(self, target: Target, exceptions: list[list[int]]) -> None:
-        """Take an exception to one record for one to all, unless whole collections in place of changes help."""
+        """Treat an exception for one record as one for all, unless sending whole collections helps."""
         lacking = [place for place, code in exceptions if code == NeedsWhole.code]
         if lacking and self._send_whole(target, lacking):
             return

@@ -1,18 +1,11 @@
-"""A turn's writes that go to the same machines at the same level: replicated, acknowledged and timed as one.
+"""A turn's writes with the same route and consistency level, replicated in one ``WRITE`` message.
 
-What: one ``WRITE`` message carries every key of the group, one acknowledgement answers for all of them, one tally
-counts. A replica that refuses single keys names their positions; each of those goes on with a tally of its own.
+One acknowledgement and one tally cover the whole group. A key that a replica refuses continues with its own tally.
+Clients are answered once: when every owner set has a quorum, when all replicas have answered, or at the deadline. If
+the owners change, the unanswered writes restart, so a quorum is always counted under one member table.
 
-Invariant: clients are answered once, when every owner set has its acknowledgements or the deadline passes. All
-acknowledgements that are counted were given under one member table: when the owners have changed, whatever is not
-answered yet starts again as a new group. What a stale copy takes does not count above level one. If all have answered
-and too few took the write, its client is told so, and why; it stands here at least, so that this is no "failed".
-An owner that has not acknowledged when the group ends (or whose link is lost) has a hint, at a fallback that
-acknowledged for it or here; if neither has room the partition is marked dirty. A fallback stands in for one owner,
-never beside it.
-
-Why groups: the work per key shrinks to building its record; everything that counts is done once a batch. Sloppy quorums
-and hinted handoff: Dynamo section 4.6.
+An owner that has not acknowledged gets a hint, on a fallback node or here. If there is no room for the hint,
+anti-entropy visits the partition first. See Dynamo, section 4.6, for sloppy quorums and hinted handoff.
 """
 
 from collections.abc import Callable
@@ -47,7 +40,7 @@ BULK_BYTES = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
 
 _RESEND_LIMIT = 3
-_UNCOUNTED = {TAKEN_UNCOUNTED: "its copy is stale", BELOW_WATERMARK: "it may have evicted a newer version"}
+_UNCOUNTED = {TAKEN_UNCOUNTED: "its replica is stale", BELOW_WATERMARK: "it may have evicted a newer version"}
 
 
 @attrs.define(eq=False)
@@ -74,7 +67,7 @@ class WriteGroup(Pending):
     request_id: int = 0
     restarts: int = 0
     again: Callable[["WriteGroup"], None] | None = None
-    """Starts what is not answered yet once more, under the present owners."""
+    """Restarts the unanswered writes under the current owners."""
     rewrite: Callable[["WriteGroup", int, bytes], bool] | None = None
     """Writes the key at a position again above a rival, and takes its reply over; False if that is needless."""
     tally: Tally = attrs.field(init=False)
@@ -86,10 +79,10 @@ class WriteGroup(Pending):
     _is_over: bool = False
     _solos: dict[int, "WriteGroup"] = attrs.field(factory=dict)
     _refusals: dict[NodeId, int] = attrs.field(factory=dict)
-    """Who answered without counting, and the code that says why."""
+    """The code of each replica whose answer did not count."""
 
     def start(self) -> None:
-        """Send the group to every reachable owner, and to a fallback for each that is away."""
+        """Send the group to every reachable owner, and to a fallback node for each other one."""
         route = self.route
         self.tally = Tally.at_level(self.level, route.owner_sets)
         self._sent_at_s = self.turn.now_s
@@ -111,7 +104,7 @@ class WriteGroup(Pending):
             del self.in_flight.pending[self.request_id]
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Count an acknowledgement; positions it excepts go on alone."""
+        """Count an acknowledgement. Keys that it excepts continue alone."""
         target = self.waiting.pop(connection, None)
         if target is None:
             return not self.waiting
@@ -128,7 +121,7 @@ class WriteGroup(Pending):
         return self._finished()
 
     def lost(self, connection: ConnectionId) -> bool:
-        """A link ended: let a fallback stand in, or keep the hint here."""
+        """Ask a fallback node instead, or keep a hint here."""
         if self._is_over:
             return True
         target = self.waiting.pop(connection, None)
@@ -139,7 +132,7 @@ class WriteGroup(Pending):
         return self._finished()
 
     def slow(self) -> None:
-        """A replica is silent: hold it against the link and, if the level still needs it, ask a fallback as well."""
+        """Count a timeout against the slow replicas, and ask fallback nodes if the level is not reached yet."""
         for connection, target in list(self.waiting.items()):
             link = self.cluster.links.by_connection.get(connection)
             if link is not None and link.connection == connection:
@@ -148,7 +141,7 @@ class WriteGroup(Pending):
                 self._stand_in(target)
 
     def overdue(self) -> None:
-        """End of the group: hint whoever is missing, and tell the clients if the level was not reached."""
+        """Keep hints for the owners that did not acknowledge, and fail the writes that are still unanswered."""
         if not self._is_over:
             self._end(all_answered=not self.waiting)
 
@@ -180,12 +173,11 @@ class WriteGroup(Pending):
                     self.turn.fail(connection, message[1], error)
 
     def left_ms(self) -> int:
-        """Return what is left of the time the client gave, at least 1."""
+        """Return the remaining timeout, at least 1."""
         return max(1, self.timeout_ms - int((self.turn.now_s - self._sent_at_s) * 1000))
 
     def unanswered(self) -> list[tuple[int, bytes, bytes, tuple[ConnectionId, Message]]]:
-        """Return (partition, key, record, reply) of the writes whose clients wait, and leave their answers to whoever
-        asked; what was answered gets hints for the owners still awaited."""
+        """Hand over the unanswered writes as (partition, key, record, reply), and keep hints for the others."""
         found = []
         for position, partition in enumerate(self.partitions):
             group = self._solos.get(position, self)
@@ -201,8 +193,7 @@ class WriteGroup(Pending):
         return found
 
     def refused(self, connection: ConnectionId) -> bool:
-        """Send once more to a node whose table was newer or older than ours; if ours has changed by that, begin again
-        with the present owners."""
+        """Resend after the member tables were merged. If this node's table changed, restart under the new owners."""
         if self._digest != self.cluster.digest and not self.answered:
             if self.again is None or self.restarts >= _RESEND_LIMIT:
                 return False
@@ -297,7 +288,7 @@ class WriteGroup(Pending):
                 self._solos[position] = solo
 
     def _except(self, target: Target, exceptions: list[list[int]]) -> None:
-        """Take an acknowledgement that leaves some keys out, or took them without its counting."""
+        """Handle an acknowledgement with keys that were refused or do not count."""
         codes = {each[0]: each[1] for each in exceptions}
         if WHOLE_GROUP in codes:
             for group in (self, *self._solos.values()):
@@ -328,8 +319,7 @@ class WriteGroup(Pending):
             self._answer()
 
     def _send_whole(self, target: Target, positions: list[int]) -> bool:
-        """Send the group again with whole collections in place of changes that a replica has nothing to apply to; False
-        if that does not help either, or this node does not hold them any more."""
+        """Resend the group with whole collections in place of deltas that a replica cannot apply, if possible."""
         if self._resends >= _RESEND_LIMIT:
             return False
         payload = list(self.payload)
@@ -349,7 +339,7 @@ class WriteGroup(Pending):
         return True
 
     def _split(self, position: int) -> "WriteGroup":
-        """Let one key go on alone, with the acknowledgements it has; its place in the group answers nobody."""
+        """Return a group for one key, with the acknowledgements so far."""
         solo = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, self.route, self.level, self.timeout_ms)
         solo.answered = self.answered
         solo.payload = self.payload[2 * position : 2 * position + 2]
@@ -377,9 +367,9 @@ class WriteGroup(Pending):
         link.missed_ms = self.turn.now_ms
 
     def _keep(self, position: int, owner: NodeId) -> None:
-        """Keep one record for an owner; where there is no room for it, repair visits the partition first.
+        """Keep a hint for one record, or mark the partition for anti-entropy if there is no room.
 
-        It is as old as the write: after a standstill what has deleted or invalidated it may be forgotten by now.
+        The hint is as old as the write: after a long pause, a tombstone that supersedes it may have been reaped.
         """
         turn = self.turn
         age_ms = int((turn.now_s - self._sent_at_s) * 1000)
@@ -399,12 +389,14 @@ class WriteGroup(Pending):
 
 
 def _unconfirmed(refusals: dict[NodeId, int], counted: int, needed: int) -> UncertainError:
-    """Return what a client is told when all have answered and too few took its write."""
+    """Return the error for a write that all replicas answered and too few accepted."""
     reasons = [
         f"{node}: {_UNCOUNTED.get(code) or type(error_from_code(code, '')).__name__}"
         for node, code in sorted(refusals.items())
     ]
-    text = f"{counted} of {needed} replicas took the write, and keep it; not counted: {', '.join(reasons)}"
+    text = (
+        f"{counted} of {needed} replicas stored the write, which is not rolled back; not counted: {', '.join(reasons)}"
+    )
     return ReplicasFull(f"out of memory: {text}") if OutOfMemory.code in refusals.values() else Unconfirmed(text)
 
 

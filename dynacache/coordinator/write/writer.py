@@ -1,13 +1,8 @@
-"""Writes at the coordinator: mint a version, store it, replicate it in the turn's groups.
+"""Replicates new versions, and serves the plain set.
 
-What: ``Writer`` mints each new version from what this node holds (the store for an owner, the hint store for a
-fallback), keeps it, and adds it to the group of its route and level; ``flush`` starts the turn's groups.
-
-Invariant: a version is minted only after it is certain that enough machines can be reached and that it fits the memory,
-so an ``UnavailableError`` always means that nothing was changed. A node mints only for partitions it holds.
-
-Why mint first, then send: the coordinator's own copy is one of the W, and a record that is already stored cannot be
-minted twice.
+A write is stored on the coordinator first, which counts as one acknowledgement. It then joins the turn's group for
+its route and consistency level, and ``flush`` sends the groups. A version is created only when enough replicas are
+reachable and there is room for it, so an ``UnavailableError`` always means that nothing was changed.
 """
 
 import attrs
@@ -39,7 +34,7 @@ _GROUP_LIMIT_BYTES = 4 * 1024 * 1024
 
 @attrs.define(eq=False)
 class Writer:
-    """Mints versions and replicates them."""
+    """Collects this turn's writes into groups."""
 
     turn: Turn
     cluster: ClusterView
@@ -63,7 +58,7 @@ class Writer:
         ttl_ms: int,
         operation_id: bytes | None,
     ) -> None:
-        """Set unconditionally: supersede whatever this coordinator holds. Raises ``UnavailableError``."""
+        """Overwrite the local record without reading a quorum. Raises ``UnavailableError``."""
         turn, local, in_flight = self.turn, self.local, self.in_flight
         if route.write_needed[level] < 0 or len(in_flight.pending) >= in_flight.settings.pending_limit:
             self.check(route, level)
@@ -111,7 +106,7 @@ class Writer:
         return True
 
     def again(self, group: WriteGroup) -> None:
-        """Start the unanswered writes of a group once more, because the owners have changed under it."""
+        """Restart the unanswered writes of a group, because its owners have changed."""
         left_ms = group.left_ms()
         for partition, key, record, reply in group.unanswered():
             route = self.cluster.routes.route(partition)
@@ -156,7 +151,7 @@ class Writer:
         must_win: bool = False,
         restarts: int = 0,
     ) -> None:
-        """Add a record to the turn's group of its route and level; ``reply`` leaves when the level is reached.
+        """Add a record to this turn's group; ``reply`` is sent when the level is reached.
 
         ``must_win``: at ``quorum``, replicas report versions that would beat it (``rivals``).
         """
@@ -209,9 +204,10 @@ class Writer:
         self.replicate_batch(self.cluster.routes.route(partition), partition, group.payload, *fields)
 
     def give_up(self) -> None:
-        """End every write under way, its fate unknown, and forget which operations were done: what this node has minted
-        lately is about to be removed. What this turn has gathered is among them, so that none of it leaves later, when
-        the clock has been set back and others would take it."""
+        """Fail every pending write as uncertain and forget the operation ids, before versions with a wrong clock go.
+
+        This includes the current turn's writes, which peers would accept once the clock has been set back.
+        """
         self.flush()
         pending = self.in_flight.pending
         for request_id, request in list(pending.items()):

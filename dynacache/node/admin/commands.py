@@ -1,17 +1,10 @@
-"""What an operator orders a node to do: join, leave, drain, remove a dead member, repair, hold transfers to a rate,
-set up namespaces.
+"""Serves ``COMMAND``: join, leave, drain, remove, repair, the transfer rate limit and namespace settings.
 
-What: ``Commands.run`` serves the ``COMMAND`` message. Each order is one row of a table: a method, and the
-arguments that it takes with their types. The answer is a map that tells what has begun; how it goes on is asked for by
-reports (``change``, ``repair``, ``handoff``).
+To add a command, write a method and list it with its argument types in ``Commands.__attrs_post_init__``.
 
-Invariant: an order is checked as a whole before anything is done, and carried out at once or refused with a sentence;
-what takes time goes on by itself. A change of the catalogue is answered when it has reached its level. The same order
-twice is as good as once, so clients may repeat it. An order that names another node than this one is refused with that
-node's address: orders are not passed on.
-
-Who may command: whoever has proven the cluster secret in the hello, like any client today; roles come later. Each
-order is noted in the log, with its arguments (none of them is a key or a value).
+Commands are idempotent, logged with their arguments, and open to any client that knows the cluster secret. One that
+takes time returns at once, and reports show its progress. A namespace change is answered when it reaches its
+consistency level. A command for another node is refused with that node's address.
 """
 
 from collections.abc import Callable, Mapping
@@ -44,12 +37,12 @@ _PARTITIONS_LIMIT = 65_536
 _NODE = {"node": str}
 _SHOWN_CHARACTERS = 80
 _UNHEARD_S = 30.0
-"""A member that was never heard of is removed no earlier than this after its silence was noticed."""
+"""How long a member that this node has never heard from must be down before it can be removed."""
 
 
 @attrs.frozen
 class _Command:
-    """One row of the table: what carries it out, the arguments that it must have, and those that it may have."""
+    """A command's method, and the types of its required and optional arguments."""
 
     run: Callable[..., dict[str, Any] | Later]
     required: Mapping[str, type]
@@ -58,7 +51,7 @@ class _Command:
 
 @attrs.define(eq=False)
 class Commands:
-    """The orders that one node takes."""
+    """The admin commands of one node."""
 
     turn: Turn
     node_id: NodeId
@@ -75,7 +68,6 @@ class Commands:
     _commands: Mapping[str, _Command] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Build the table."""
         self._commands = {
             "drain": _Command(self._drain, _NODE, {"undo": bool}),
             "handoff_limit": _Command(self._handoff_limit, {"bytes_per_s": int}),
@@ -90,7 +82,7 @@ class Commands:
         }
 
     def run(self, connection: ConnectionId, message: Message) -> None:
-        """Carry one order out and answer it. Raises an error of the tree, with nothing changed."""
+        """Run a command and answer it. Raises ``DynacacheError`` with nothing changed."""
         name = message[2] if len(message) > 2 else None
         arguments = message[3] if len(message) > 3 and message[3] is not None else {}
         command = self._commands.get(name) if isinstance(name, str) else None
@@ -98,7 +90,7 @@ class Commands:
             raise InvalidRequest(f"command: got {_shown(name)}, expected one of {', '.join(self._commands)}")
         _check(f"{name}", arguments, command)
         if self.closing.is_ending:
-            raise NotReady("this node is stopping; it takes no commands any more")
+            raise NotReady("this node is stopping; it no longer accepts commands")
         result = command.run(**arguments)
         if isinstance(result, Later):
             self._later(connection, message[1], result)
@@ -156,19 +148,19 @@ class Commands:
 
     def _handoff_limit(self, bytes_per_s: int) -> dict[str, Any]:
         if bytes_per_s <= 0:
-            raise InvalidRequest(f"handoff_limit: got {bytes_per_s}, expected a number of bytes a second above 0")
+            raise InvalidRequest(f"handoff_limit: got {bytes_per_s}, expected a positive number of bytes per second")
         self.transfer.set_limit(bytes_per_s)
         return self.reports.handoff()
 
     def _require_heard_of(self, node: NodeId) -> None:
-        """A node that was started a moment ago holds everybody dead that it has not heard of yet."""
+        """A node that has just started considers every member dead until it hears from it."""
         known = node in self.members.table.entries
         unheard = node != self.node_id and self.members.swim.member(node) is None
         if known and unheard and self.ring.removals.down_for_s(node) < _UNHEARD_S:
-            raise NotReady(f"remove: {self.node_id} has not heard of {node} yet; ask another member, or wait")
+            raise NotReady(f"remove: {self.node_id} has not heard from {node} yet; ask another member, or wait")
 
     def _require_own(self, command: str, node: NodeId) -> None:
-        """Refuse an order for another node, and say where it belongs."""
+        """Refuse a command for another node, giving that node's address."""
         if node == self.node_id:
             return
         entries = self.members.table.entries
@@ -176,8 +168,8 @@ class Commands:
             raise InvalidRequest(f"{command}: got node {_shown(node)}, expected one of {', '.join(entries)}")
         entry = entries[node]
         raise InvalidRequest(
-            f"{command}: this is {self.node_id}; the command for {node}"
-            f" belongs to {format_address(entry.host, entry.port)}"
+            f"{command}: this is {self.node_id}; send the command for {node}"
+            f" to {format_address(entry.host, entry.port)}"
         )
 
 

@@ -1,13 +1,7 @@
-"""What one node knows of one key: the data of ``dynacache explain``.
+"""What one node knows about one key, for ``dynacache explain``.
 
-What: ``explain`` gathers this node's copy (its clock, versions, expiry, what is remembered when there is none), the
-state of its partition here, the hints held for other owners, when the partition last agreed with another owner, and the
-last read through this node that found nothing.
-
-Invariant: looking changes nothing: no use is marked, nothing expires by it. Everything is a plain value that msgpack
-can carry: times in milliseconds since 1970 (0 for never or unknown), actors as text, payloads only by their length.
-
-Why on each node and not gathered here: a node answers for itself; who asks joins the answers, and sees who is silent.
+That is its record or why there is none, the state of its partition, hints for it, and its last miss. Times are Unix
+milliseconds, 0 if unknown. Values appear only as their length.
 """
 
 from typing import Any
@@ -48,7 +42,7 @@ class Explainer:
     watch: ClockWatch
 
     def explain(self, key: bytes) -> dict[str, Any]:
-        """Return what a node knows of a key."""
+        """Return what this node knows about a key."""
         placement = self.members.placement
         partition = partition_of_key(key, self.cluster.partition_shift)
         readers = placement.owners(partition)
@@ -79,7 +73,7 @@ class Explainer:
         }
 
     def _describe(self, record: bytes) -> dict[str, Any]:
-        """Return a record in words: what a reader sees of it, its clock, and each version that lives."""
+        """Return a record's visible state, vector clock and versions."""
         now_ms = self.turn.now_ms
         running = {process_of(entry.generation): entry.generation for entry in self.members.table.entries.values()}
         state, view = decode(record), read(record, now_ms)

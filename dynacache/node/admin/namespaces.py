@@ -1,12 +1,7 @@
-"""What an operator orders and asks about namespaces: settings set and dropped, what each holds.
+"""Changes, applies and reports namespace settings.
 
-What: ``NamespaceAdmin`` makes entries of the catalogue of orders, applies changed settings to the store and the
-clients' topology, and reports every namespace that this node knows of, with settings or with entries.
-
-Invariant: an order is answered when the catalogue's change has reached the level asked for, and refused with nothing
-changed otherwise. The report is bounded by the store's census and the limit of settings.
-
-Why any node: the catalogue is everywhere, so a change needs no node in particular.
+Settings live in the replicated catalogue, so any node can change them. Every node applies them to its store and
+passes them on to its clients.
 """
 
 from collections.abc import Callable
@@ -38,7 +33,7 @@ _RETIRE_INTERVAL_S = 10.0
 
 @attrs.frozen
 class Later:
-    """An order whose answer waits for the catalogue: the entries, the level, and what to answer then."""
+    """Catalogue entries to replicate at a consistency level, and the answer to send afterwards."""
 
     entries: tuple[Entry, ...]
     level: int
@@ -49,7 +44,7 @@ class Later:
 
 @attrs.define(eq=False)
 class NamespaceAdmin:
-    """The namespaces of one node, for its operator."""
+    """The namespace commands and reports of one node."""
 
     turn: Turn
     cluster: ClusterView
@@ -80,25 +75,24 @@ class NamespaceAdmin:
                 raise InvalidRequest(f"option: got {option!r:.80}, expected its name")
         entry = self.namespaces.change(name, options, version, self.turn.timestamp())
         if self._require_room(NamespaceSettings.from_value(entry[2]).replication_factor, name):
-            write_level = Level.ALL  # until each node knows it, entries are written to two places
+            write_level = Level.ALL  # a node that does not know it yet writes to other partitions
         return Later((entry,), write_level, lambda: self.one(name))
 
     def _require_room(self, factor: int, name: str) -> bool:
-        """Tell whether a namespace gets a replication factor of its own now. Raises ``InvalidRequest`` or
-        ``Overloaded`` where the cluster can have no further one."""
+        """Return whether a namespace is getting its own replication factor. Raises if the cluster cannot have it."""
         table = self.members.table
         if factor in (0, table.replication_factor) or self.namespaces.named(name).replication_factor:
             return False
         factors = [each for each, _ in table.factors]
         if table.partition_count > FACTORS_PARTITION_LIMIT:
             raise InvalidRequest(
-                f"replication_factor: got {factor}, expected 0: a cluster of {table.partition_count} partitions has its"
-                f" own alone; others need {FACTORS_PARTITION_LIMIT} partitions at most"
+                f"replication_factor: got {factor}, expected 0: the cluster has {table.partition_count} partitions, and"
+                f" per-namespace replication factors need at most {FACTORS_PARTITION_LIMIT}"
             )
         if factor not in factors and len(factors) >= FACTORS_LIMIT:
             raise Overloaded(
                 f"replication_factor: got {factor}, expected {table.replication_factor} or one of"
-                f" {', '.join(map(str, factors))}: a cluster has at most {FACTORS_LIMIT} beside its own"
+                f" {', '.join(map(str, factors))}: a cluster has at most {FACTORS_LIMIT} additional factors"
             )
         return True
 
@@ -109,7 +103,7 @@ class NamespaceAdmin:
         return Later((entry,), write_level, lambda: self.one(name), flushed=name.encode())
 
     def tick(self) -> None:
-        """Forget what was dropped so long ago that nobody can bring older settings any more."""
+        """Forget namespaces that were dropped so long ago that no node can bring back their settings."""
         if self.turn.now_s < self._next_retire_s:
             return
         self._next_retire_s = self.turn.now_s + _RETIRE_INTERVAL_S
@@ -177,8 +171,7 @@ class NamespaceAdmin:
             self.members.topology_changed = True
 
     def _group(self) -> None:
-        """Tell the store which namespaces have a policy or a share of their own. The default namespace's policy is that
-        of everybody who has none."""
+        """Pass the namespaces with their own eviction policy or memory share to the store."""
         by_name = self.namespaces.by_name
         factor_of = self.namespaces.factor
         default = by_name.get(DEFAULT)

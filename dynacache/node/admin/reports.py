@@ -1,10 +1,7 @@
-"""What a node tells its operator: the cluster, itself, a key, hints, changes, transfers, repair, counters.
+"""Serves ``REPORT``: read-only descriptions of the node and its view of the cluster.
 
-What: ``Reports.answer`` serves the ``REPORT`` message; each topic is one method that returns a plain map.
-
-Invariant: a report changes nothing and costs no more than the cluster has members (or the store has partitions).
-
-Why over the client protocol: the command line and the demo need no second port and no second way to prove a secret.
+To add a report, write a method that returns a plain map and list it in ``Reports.answer``. Its cost must not grow
+with the number of entries.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -41,7 +38,7 @@ __all__ = ["Reports"]
 
 @attrs.define(eq=False)
 class Reports:
-    """Answers operators' questions about one node."""
+    """The reports of one node."""
 
     turn: Turn
     cluster: ClusterView
@@ -61,7 +58,7 @@ class Reports:
     sources: Sequence[Callable[[], Mapping[str, object]]]
     """The ``statistics`` methods of the other parts."""
     loop_figures: Callable[[], Mapping[str, float]] = dict
-    """What went over the node's connections, and its pauses; whoever holds the sockets sets it."""
+    """Statistics of the event loop and its connections, set by the server."""
 
     def answer(self, connection: ConnectionId, message: Message) -> None:
         """Send the report a message asks for, or an error naming the topics there are."""
@@ -137,12 +134,11 @@ class Reports:
         return {"partition": partition, "owners": list(owners), "fallbacks": list(preference[len(owners) :])}
 
     def explain(self, key: bytes) -> dict[str, Any]:
-        """Return what this node knows of a key: its copy, hints, repair, the last miss."""
+        """Return what this node knows about a key."""
         return self.explainer.explain(self._placed(key))
 
     def _placed(self, key: bytes) -> bytes:
-        """Return a client's key as nodes know it. Raises ``InvalidRequest`` for one that no client makes, ``NotReady``
-        where there are no partitions for it."""
+        """Return a client's key with its replication factor. Raises ``InvalidRequest`` or ``NotReady``."""
         split(key)
         placed = self.members.namespaces.placed(key)
         if not self.members.placement.has(partition_of_key(placed, self.cluster.partition_shift)):
@@ -150,7 +146,7 @@ class Reports:
         return placed
 
     def hints(self) -> dict[str, Any]:
-        """Return the hints that wait for each owner that is away, and how many have ended, by reason."""
+        """Return the hints for each target, and how many have been removed for each reason."""
         counters = self.turn.counters
         ended = {
             reason: getattr(counters, f"hints_{reason}")
@@ -159,15 +155,13 @@ class Reports:
         return {"targets": self.replay.listing(), "bytes": self.replay.hints.total_bytes, "ended": ended}
 
     def ready(self) -> dict[str, Any]:
-        """Return whether this node serves, how many of its partitions are still incomplete, and why it does not serve
-        (nil when it does)."""
+        """Return whether this node serves clients, why not, and how many of its partitions are warming."""
         warming = len(self.engine.warming & self.members.placement.owned_by(self.cluster.node_id))
         reason = self._why_closed()
         return {"ready": reason is None, "warming_partitions": warming, "reason": reason}
 
     def node_itself(self) -> dict[str, Any]:
-        """Return this node's own state, which no other node can tell: what is incomplete, its clock, what it holds,
-        what its own change waits for, whether it is drained."""
+        """Return the state that only this node knows: its partitions, clock, memory, drain and ring change."""
         owned = self.members.placement.owned_by(self.cluster.node_id)
         figures = self.engine.statistics()
         return {
@@ -190,7 +184,7 @@ class Reports:
         }
 
     def change(self) -> dict[str, Any]:
-        """Return what this node's own change of place, and the removals it knows of, have come to."""
+        """Return the progress of this node's join or leave, and of the removals it knows of."""
         departing = len(self.exchange.departing)
         return {
             "node": self.cluster.node_id,
@@ -200,15 +194,15 @@ class Reports:
         }
 
     def repair(self) -> dict[str, Any]:
-        """Return how repair stands toward each other owner."""
+        """Return the state of anti-entropy with each peer."""
         return {"node": self.cluster.node_id, **self.exchange.progress()}
 
     def handoff(self) -> dict[str, Any]:
-        """Return how far the filling of this node has come, and what it gives to others."""
+        """Return the progress of incoming and outgoing state transfers."""
         return {"node": self.cluster.node_id, **self.transfer.progress()}
 
     def table(self) -> dict[str, Any]:
-        """Return the member table in its wire form: who asks can derive owners and plans from it without this node."""
+        """Return the member table in its wire form."""
         return {"node": self.cluster.node_id, "table": self.members.table.to_wire()}
 
     def statistics(self) -> dict[str, Any]:

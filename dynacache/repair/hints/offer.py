@@ -1,13 +1,7 @@
-"""Hints offered to all present owners of their key, because their target is gone for good or their time runs out.
+"""Sends hints to all current owners of their keys, when the original target cannot take them.
 
-What: an ``Offer`` sends the records of hints that go to the same owners in one message each, merges them into this
-node's own copy if it is an owner, and tells for every hint whether a write quorum of every owner set holds it, or
-whether it changes a collection that no owner has any more.
-
-Invariant: every hint is told about exactly once. Only what an owner has taken without exception counts, and only one
-machine for one owner; what a stale copy took does not.
-
-Why apart from ``hint_replay``: that decides when and what becomes of a hint, this one asks and counts.
+``replay`` decides when to offer a hint and what becomes of it. An ``Offer`` reports once per hint whether a write
+quorum of every owner set holds it. Only owners whose replicas are not stale count.
 """
 
 from typing import Protocol
@@ -43,10 +37,10 @@ class OfferedHint:
 
 
 class Offered(Protocol):
-    """Whoever decides what becomes of a hint that was offered."""
+    """Receives the result of an offer."""
 
     def offered(self, hint: OfferedHint, reached: bool, baseless: bool) -> None:
-        """Take note whether enough owners hold the record now, and whether all of them lack what it changes."""
+        """Take note whether a quorum holds the record, and whether it is a delta that no owner can apply."""
         ...
 
 
@@ -63,9 +57,9 @@ class Offer(Pending):
     asker: Offered
     _waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
     _taken: list[tuple[Target, set[int]]] = attrs.field(factory=list)
-    """Who has acknowledged, and the positions that it left out."""
+    """The owners that have acknowledged, each with the positions that it refused."""
     _lacking: dict[int, set[NodeId]] = attrs.field(factory=dict)
-    """By position, the owners who hold nothing that the change of a collection applies to."""
+    """By position, the owners that lack the collection for a delta."""
 
     def start(self) -> None:
         """Send the records."""
@@ -86,7 +80,7 @@ class Offer(Pending):
             self.overdue()
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Note what one owner has taken."""
+        """Record an owner's acknowledgement."""
         target = self._waiting.pop(connection, None)
         if target is not None:
             exceptions = (message[3] or ()) if len(message) > 3 else ()
@@ -98,12 +92,12 @@ class Offer(Pending):
         return self._finished()
 
     def lost(self, connection: ConnectionId) -> bool:
-        """A link ended."""
+        """Stop waiting for an owner."""
         self._waiting.pop(connection, None)
         return self._finished()
 
     def overdue(self) -> None:
-        """No more answers will come: tell what was reached."""
+        """Report the result of every hint."""
         self._waiting.clear()
         hints, self.hints = self.hints, []
         owners = {owner for each in self.route.owner_sets for owner in each}
@@ -118,7 +112,7 @@ class Offer(Pending):
             self.asker.offered(each, tally.won(), position in self._lacking and settled >= owners)
 
     def _take_own(self) -> None:
-        """Merge the records into this node's own copy; one that has no room for them is left to repair."""
+        """Merge the records into the local replica. Those without room are left to anti-entropy."""
         left_out: set[int] = set() if self.route.counts_self else {WHOLE_GROUP}
         for position, each in enumerate(self.hints):
             if self.local.store.doubts(each.hint.partition, each.key, each.record):

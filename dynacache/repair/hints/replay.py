@@ -1,19 +1,13 @@
-"""Hinted handoff: bring hints to their owners when they are back, and to all owners before they end.
+"""Hinted handoff: delivers hints to their owners when those are reachable again.
 
-What: ``HintReplay.tick`` sends each reachable target one batch at a time, no faster than its rate; an acknowledged hint
-is removed if it is still the record that was sent. A hint whose target owns its key no longer (the member table has
-changed), which is in the last quarter of its life, or which changes a collection that its target does not have, is
-offered to all present owners, again and again until a write quorum of every owner set holds it. ``hand_over`` does both
-at once when the node stops.
+Each target gets one batch at a time, after a settling pause and at a limited rate, so that replay does not overload
+a recovering node. A hint is offered to all owners instead (``offer``) if its target no longer owns the key, if it is
+a delta that the target cannot apply, or in the last quarter of its lifetime. It is never sent after its lifetime,
+because a tombstone that supersedes it may have been reaped.
 
-Invariant: a hint ends once, counted by its reason: ``delivered`` to its target, ``offered`` to enough owners,
-``superseded`` by what this node knows of the key, ``expired`` (its value has, or it was one more copy of what enough
-owners took), or ``lost``: it stood for an acknowledgement, and its time ended before enough owners held it, or no owner
-has the collection any more that it changes. A loss is noted, never silent, and its partition is visited first by
-repair. Nothing leaves for anyone after its lifetime: a tombstone that supersedes it may have been reaped by then.
-
-Why slowly and after a pause: a storm of hints knocks a recovering node over again, and a flapping one would receive
-the same hints many times.
+Every hint is removed once and counted as ``delivered``, ``offered``, ``superseded``, ``expired`` or ``lost``. A lost
+hint counted toward a write quorum and never reached enough owners. It is logged, and anti-entropy visits its
+partition first.
 """
 
 from collections import deque
@@ -46,12 +40,11 @@ _OFFERS_PER_TICK = 200
 _CHECKS_PER_TICK = 2_000
 _TICK_S = 0.1
 _OFFERED_SHARE = 0.25
-"""The last part of its life in which a hint is offered to all owners."""
+"""The final share of its lifetime in which a hint is offered to all owners."""
 _SETTLINGS_BEFORE_OFFER = 2
-"""So many times ``settle_s`` after its target lacked what it changes, a hint is offered to all owners: whoever has a
-hint with the whole collection has delivered it by then."""
+"""Multiples of ``settle_s`` before a refused delta is offered. By then a hint with the whole collection has arrived."""
 _OFFERS_PER_LIFE = 10
-"""Times an offer that falls short is repeated in that part, at most."""
+"""How often a failed offer is repeated in that share."""
 
 
 @attrs.define(eq=False)
@@ -64,25 +57,21 @@ class _Delivery(Pending):
     hints: list[tuple[bytes, bytes]]
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
-        """Remove what was taken."""
         exceptions = message[3] if len(message) > 3 else None
         refused = {each[0]: each[1] for each in exceptions if each[1] not in _FINAL} if exceptions else {}
         self.replay.delivered(self, refused)
         return True
 
     def lost(self, connection: ConnectionId) -> bool:
-        """The link ended; the hints stay."""
         if connection != self.connection:
             return False
         self.replay.ended(self)
         return True
 
     def overdue(self) -> None:
-        """No acknowledgement in time; the hints stay."""
         self.replay.ended(self)
 
     def refused(self, connection: ConnectionId) -> bool:
-        """The tables differ; the next tick tries again."""
         self.replay.ended(self)
         return False
 
@@ -101,9 +90,9 @@ class HintReplay:
     _busy: dict[NodeId, _Delivery] = attrs.field(factory=dict)
     _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
     _to_check: list[tuple[NodeId, list[bytes]]] = attrs.field(factory=list)
-    """Hints, newest first, to be looked at because the owners have changed."""
+    """Hints to check after a change of owners, newest first."""
     _queue: deque[tuple[float, NodeId, bytes]] = attrs.field(factory=deque)
-    """Hints to be offered, each with the monotonic second from which it may be."""
+    """Hints to offer, each with the earliest time to do so."""
     _offers: int = 0
     _is_stopping: bool = False
     _check_again_s: float = float("inf")
@@ -127,8 +116,7 @@ class HintReplay:
         self._offer_due()
 
     def table_changed(self) -> None:
-        """Look at every hint once more: owners have changed. And again when every write that began before has ended: it
-        may leave a hint for one who was an owner then."""
+        """Check every hint against the new owners, now and again once all earlier writes have finished."""
         self._check_all()
         self._check_again_s = self.turn.now_s + self.in_flight.settings.longest_timeout_ms / 1000
 
@@ -136,13 +124,12 @@ class HintReplay:
         self._to_check = [(target, self.hints.keys(target)[::-1]) for target in self.hints.targets()]
 
     def hand_over(self) -> bool:
-        """Stopping: deliver without pause and offer the rest once; True when nothing is left to do."""
+        """Like ``offer_all``, for a node that is stopping: a hint whose offer fails is dropped."""
         self._is_stopping = True
         return self.offer_all()
 
     def offer_all(self) -> bool:
-        """Drained: deliver without pause, and offer to all owners what waits for those that are away; it stays until
-        enough of them hold it. True when nothing is left to do."""
+        """Deliver without pause, and offer the hints for unreachable targets. Return True when no hints are left."""
         for target in self.hints.targets():
             if self.cluster.links.usable(target):
                 self._deliver(target)
@@ -153,7 +140,7 @@ class HintReplay:
         return not self._busy and not self._offers and not self.hints.targets()
 
     def give_up(self) -> None:
-        """The time to stop has come: what was not handed over ends with this process, counted and told."""
+        """Count and log the hints that are lost because the process exits."""
         left = [
             hint.counted for target in self.hints.targets() for _, hint in self.hints.batch(target, 1 << 30, 1 << 62)
         ]
@@ -162,8 +149,7 @@ class HintReplay:
             self.turn.note("hints.left", "warning", hints=len(left), counted=sum(left))
 
     def listing(self) -> list[dict[str, Any]]:
-        """Return the hints of each target: count, bytes, age of the oldest (ms), and in how many seconds replay goes
-        on (None while the target is away)."""
+        """Return each target's hint count, bytes, oldest age and seconds until replay (None if unreachable)."""
         now_s = self.turn.now_s
         return [
             {
@@ -176,11 +162,7 @@ class HintReplay:
         ]
 
     def delivered(self, delivery: _Delivery, refused: Mapping[int, int]) -> None:
-        """Remove acknowledged hints and keep to the rate. ``refused`` has error codes by position.
-
-        Where the target lacks the collection that a hint changes, repair may bring it, or another's hint; if no owner
-        has it by then, nobody ever will.
-        """
+        """Remove the acknowledged hints and pause for the rate limit. ``refused`` has error codes by position."""
         size_bytes = 0
         for position, (key, record) in enumerate(delivery.hints):
             size_bytes += len(record)
@@ -200,8 +182,7 @@ class HintReplay:
         self._busy.pop(delivery.target, None)
 
     def offered(self, hint: OfferedHint, reached: bool, baseless: bool) -> None:
-        """End a hint that enough owners hold, or that changes what none of them has; offer it again later, or end it as
-        its time is over."""
+        """Remove a hint that a quorum holds or that no owner can apply. Otherwise offer it again later."""
         self._offers -= 1
         current = self.hints.get(hint.target, hint.key)
         if current is not hint.hint:
@@ -240,7 +221,7 @@ class HintReplay:
         self.turn.effects.send(connection, message)
 
     def _is_wanted(self, target: NodeId, key: bytes, hint: Hint) -> bool:
-        """Tell whether a hint is to be sent to its target; otherwise it ends here, or is offered to all owners."""
+        """Return whether to send a hint to its target. If not, remove it or offer it to all owners."""
         if self.turn.now_ms >= hint.stored_ms + self.settings.lifetime_ms:
             self._end_unheld(target, key, hint)
         elif target not in self.cluster.routes.placement.write_owners(hint.partition):
@@ -250,7 +231,7 @@ class HintReplay:
         return False
 
     def _is_spent(self, target: NodeId, key: bytes, hint: Hint, route: Route) -> bool:
-        """End a hint that nobody needs any more: it has expired, was invalidated, or is superseded here."""
+        """Remove a hint whose value is expired, invalidated or superseded, and return whether it was."""
         if not self.hints.revalidate(target, key) or packed.clean(hint.record, self.turn.now_ms) is None:
             self.turn.counters.hints_expired += 1
         elif route.complete and self.local.not_superseded(hint.partition, key, hint.record) is None:
@@ -261,7 +242,7 @@ class HintReplay:
         return True
 
     def _end_unheld(self, target: NodeId, key: bytes, hint: Hint) -> None:
-        """End a hint whose time is over, and which too few owners are known to hold."""
+        """Remove a hint that too few owners are known to hold."""
         self.hints.remove(target, key)
         if self.cluster.routes.route(hint.partition).is_owner:
             self.local.store.dirty.add(hint.partition)
@@ -272,8 +253,9 @@ class HintReplay:
             self.turn.counters.hints_expired += 1
 
     def _check(self) -> None:
-        """After a change of owners: queue hints whose target owns their key no longer, and take those of keys that
-        this node owns by now."""
+        """After a change of owners, offer the hints of former owners and merge those of keys that this node now
+        owns.
+        """
         left = _CHECKS_PER_TICK
         while self._to_check and left:
             target, keys = self._to_check[-1]
@@ -297,7 +279,7 @@ class HintReplay:
                 self.local.store.dirty.add(hint.partition)
 
     def _enqueue(self, target: NodeId, key: bytes, hint: Hint, pause_s: float = 0.0) -> None:
-        """Have a hint offered to all owners."""
+        """Queue a hint to be offered to all owners."""
         if not hint.queued:
             hint.queued = True
             self._queue.append((self.turn.now_s + pause_s, target, key))

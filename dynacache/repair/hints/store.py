@@ -1,15 +1,10 @@
-"""Hints: records kept for owners that are away.
+"""Stores hints: records kept for unreachable owners (Dynamo, section 4.6).
 
-What: target -> key -> hint, coalesced by merging, bounded in bytes and count per target and in bytes per node.
+There is one hint per target and key, and later records are merged into it. Size is limited per target and per node.
+A hint that does not fit is refused, never accepted and dropped. Reads find hints, but anti-entropy and eviction do
+not.
 
-Invariant: a hint is kept or refused, never taken and dropped. Whoever removes a hint says why (``coordination.
-hint_replay``); a counted one (it stood for an acknowledgement) goes only once enough owners hold its record, or as a
-loss. Accounting equals a recount at all times. At most one hint of a key says that this process may go on minting under
-its own base: the one that was minted last. What has expired or was invalidated is merged as what it leaves, as in a
-store.
-
-Why a store of its own: a fallback does not own the partition, so a hinted record must not be found by repair, count
-for placement or be evicted; it is still found by reads while it exists (Dynamo section 4.6).
+Only the most recently written hint of a key keeps the flag that lets this process reuse its actor.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -28,10 +23,10 @@ from dynacache.versioning.layout import decode
 __all__ = ["HINT_OVERHEAD_BYTES", "SCAN_LIMIT", "Hint", "HintStore"]
 
 HINT_OVERHEAD_BYTES = 200
-"""What a hint costs beyond its key and record: its own object, the dictionary entry, two byte-string headers."""
+"""The memory of a hint without its key and record."""
 
 SCAN_LIMIT = 2_000
-"""Hints of one target that one look for ending ones visits."""
+"""Hints per target that one call of ``ending`` examines."""
 
 
 @attrs.define(eq=False)
@@ -52,7 +47,7 @@ class HintStore:
 
     settings: HintConfig
     uninvalidated: Callable[[bytes, bytes], bytes | None] = lambda _, record: record
-    """Returns what invalidations leave of a key's record, None for nothing."""
+    """Returns a record without its invalidated versions, or None."""
     _by_target: dict[NodeId, dict[bytes, Hint]] = attrs.field(factory=dict)
     _bytes_by_target: dict[NodeId, int] = attrs.field(factory=dict)
     total_bytes: int = 0
@@ -68,10 +63,9 @@ class HintStore:
         counted: bool,
         age_ms: int = 0,
     ) -> bool:
-        """Keep a record for ``target``, merged with what is there; False when the budget refuses it.
+        """Merge a record, ``age_ms`` old, into the hint for ``target``. Return False if there is no room.
 
-        A new hint's life began ``age_ms`` ago.
-        A record that was minted here was made of all that ``find`` returned, so it takes the place of what is there.
+        A record created here already includes what ``find`` returned, so it replaces the hint.
         """
         minted = bool(record[0] & packed.OWN_BASE)
         hints = self._by_target.setdefault(target, {})
@@ -95,9 +89,9 @@ class HintStore:
         return True
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:
-        """Tell whether ``add`` will take all of some records, each of another key, in this order.
+        """Return whether ``add`` will accept all these records, which have distinct keys, in this order.
 
-        Their sum alone does not tell: a record that grows has to fit before a later one that shrinks makes room.
+        Their total size is not enough: a hint that grows must fit before a later one shrinks.
         """
         hints = self._by_target.get(target, {})
         fresh = sum(key not in hints for key, _ in records)
@@ -115,16 +109,13 @@ class HintStore:
         return True
 
     def refresh(self, key: bytes, record: bytes, now_ms: int, held: bytes | None = None) -> None:
-        """Bring the hints of a key up to what this node has learned of it, as far as the budget allows.
+        """Merge a newer record into the existing hints for its key, as far as there is room.
 
-        Otherwise a hint could outlive what superseded it: once the successor is evicted everywhere, replaying the hint
-        would bring the overwritten value back.
+        Otherwise replay could resurrect an overwritten value once its successor has been evicted everywhere.
 
-        A delta whose clock covers more than it lists was made for the copy that this node holds (``sketches.gain``).
-        In a hint, which lacks the rest, that clock would say that the rest was removed.
-
-        What is ``held`` here since, of a collection, tells whether the record came too late: a hint that has nothing of
-        what superseded it would take it for one of today, and live as long as that was to live (seed 3550).
+        Two records are skipped. One is a delta made for the local replica (``sketches.gain``): its clock would tell the
+        hint that the members it omits were removed. The other is a late write that ``held``, the local collection,
+        supersedes: the hint would adopt its TTL.
         """
         if packed.is_partial(record) and record[3]:
             return
@@ -142,7 +133,7 @@ class HintStore:
                 self._account(target, grown)
 
     def find(self, key: bytes, now_ms: int) -> bytes | None:
-        """Return all that is held of ``key``, for whichever absent owners, as one record; None when nothing is."""
+        """Return the merge of all hints for a key, or None."""
         found: bytes | None = None
         for hints in self._by_target.values():
             hint = hints.get(key)
@@ -176,7 +167,7 @@ class HintStore:
         return True
 
     def remove(self, target: NodeId, key: bytes) -> None:
-        """Remove a hint; removing what is not there changes nothing."""
+        """Remove a hint if it exists."""
         hints = self._by_target.get(target, {})
         hint = hints.pop(key, None)
         if hint is None:
@@ -187,8 +178,7 @@ class HintStore:
             del self._bytes_by_target[target]
 
     def ending(self, now_ms: int, before_end_ms: int, count: int) -> list[tuple[NodeId, bytes, Hint]]:
-        """Return up to ``count`` hints, oldest of each target first, that have at most ``before_end_ms`` left to live
-        and are not queued. Looks at no more than ``SCAN_LIMIT`` of each target."""
+        """Return up to ``count`` unqueued hints with at most ``before_end_ms`` of their lifetime left, oldest first."""
         found: list[tuple[NodeId, bytes, Hint]] = []
         newest_ms = now_ms + before_end_ms - self.settings.lifetime_ms
         for target, hints in self._by_target.items():
@@ -210,9 +200,11 @@ class HintStore:
         return [(target, hints[key]) for target, hints in self._by_target.items() if key in hints]
 
     def left(self, key: bytes, record: bytes, now_ms: int) -> bytes | None:
-        """Return what is left of a record, None for nothing. The writes of a collection, and the cells of a counter,
-        live as long as the last of them: merged as it was, one that is over would live on with the next that has begun.
-        So would all that ended after one that was to live for ever and has been invalidated."""
+        """Return a record without its invalidated versions, or None.
+
+        A collection or counter also loses its expired ones: it lives as long as its newest write, so a merge would
+        revive them.
+        """
         valid = self.uninvalidated(key, record)
         return valid if valid is None or record[1] != packed.MANY else packed.clean(valid, now_ms)
 
@@ -262,7 +254,7 @@ class HintStore:
         return sum(len(key) + len(hint.record) + HINT_OVERHEAD_BYTES for _, key, hint in self.items())
 
     def _disown(self, key: bytes, minted_for: NodeId) -> None:
-        """Let no other hint of the key go on under our base: its clock ends before what was just minted."""
+        """Stop the key's other hints from reusing this process's actor: their clocks lack the newest version."""
         for target, hints in self._by_target.items():
             hint = hints.get(key)
             if hint is not None and target != minted_for:
@@ -280,7 +272,7 @@ class HintStore:
         self.total_bytes += grown
 
     def _joined(self, known: Hint | None, key: bytes, record: bytes, now_ms: int) -> tuple[bytes, int]:
-        """Return what a hint holds with a record added, and by how many bytes that is more. Raises ``Overloaded``."""
+        """Return a hint's record after merging, and by how many bytes it grows. Raises ``Overloaded``."""
         if known is None:
             return record, len(key) + len(record) + HINT_OVERHEAD_BYTES
         merged = record if record[0] & packed.OWN_BASE else self._merge(key, known.record, record, now_ms)
@@ -294,7 +286,7 @@ class HintStore:
 
 
 def _would_bring_back(hinted: bytes, record: bytes, held: bytes) -> bool:
-    """Return whether a record, all of which is superseded in what is held, has a version that a hint has never seen."""
+    """Return whether a record that ``held`` supersedes has a version that the hint has not seen."""
     versions = decode(record).dots.keys()
     if not versions.isdisjoint(decode(held).dots):
         return False

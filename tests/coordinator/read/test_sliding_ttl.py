@@ -114,7 +114,7 @@ def test_asking_for_a_sliding_life_without_a_time_to_live_is_refused(ttl_ms: int
     cluster = FakeCluster(3)
     reply = cluster.ask("n1", [SET, KEY, PAYLOAD_RAW | PAYLOAD_SLIDING, b"v", Level.ALL, 0, ttl_ms, 0, condition])
     assert reply[0] == ERROR
-    assert "sliding: got no time to live" in str(reply)
+    assert "sliding value needs a TTL" in str(reply)
     assert cluster.holders(KEY) == []
 
 

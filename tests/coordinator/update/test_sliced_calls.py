@@ -133,6 +133,6 @@ def test_a_batch_refuses_what_cannot_be_done_at_once() -> None:
     cluster = filled()
     reply = cluster.ask("n1", [BATCH, [REMOVAL[:4]]], 0.5)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
-    assert "call it alone" in reply[3]
+    assert "outside the batch" in reply[3]
     assert call(cluster, "n1", "sorted_set.size") == COUNT
     assert cluster.ask("n1", [BATCH, [[*REMOVAL[:3], [0, 100]]]], 0.5)[3] == [[RESULT, 100]]

@@ -119,7 +119,8 @@ def test_full_replicas_are_no_timeout_and_what_was_kept_is_not_called_failed(cou
     for reply in replies:
         assert reply[2] == ReplicasFull.code
         assert reply[3] == (
-            "out of memory: 1 of 2 replicas took the write, and keep it; not counted: n2: OutOfMemory, n3: OutOfMemory"
+            "out of memory: 1 of 2 replicas stored the write, which is not rolled back;"
+            " not counted: n2: OutOfMemory, n3: OutOfMemory"
         )
     assert ReplicasFull.definite is False
     assert cluster.holders(b"key 0") == ["n1"]
@@ -198,7 +199,7 @@ def test_what_a_stale_copy_takes_does_not_count_and_is_not_hinted() -> None:
     cluster.nodes["n2"].engine.stale.update(range(1024))
     reply = cluster.ask("n1", _set(b"key", b"later", timeout_ms=200), 0.3)
     assert (reply[0], reply[2]) == (ERROR, Unconfirmed.code)
-    assert reply[3].endswith("not counted: n2: its copy is stale, n3: its copy is stale")
+    assert reply[3].endswith("not counted: n2: its replica is stale, n3: its replica is stale")
     assert cluster.nodes["n1"].hints.counts() == {}
     assert cluster.ask("n1", _set(b"key", b"one", Level.ONE))[0] == DONE
 

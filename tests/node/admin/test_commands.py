@@ -32,15 +32,15 @@ def place(cluster: FakeCluster, name: str, by: str) -> str:
         ([COMMAND, "join", {"node": 7}], "node: got 7, expected str"),
         ([COMMAND, "join", {"node": "n1", "now": True}], "got the argument 'now', expected node"),
         ([COMMAND, "join", {"node": "n9"}], "got node 'n9', expected one of n1, n2, n3"),
-        ([COMMAND, "join", {"node": "n2"}], "this is n1; the command for n2 belongs to n2:1"),
-        ([COMMAND, "leave", {"node": "n3"}], "belongs to n3:1"),
-        ([COMMAND, "drain", {"node": "n3"}], "belongs to n3:1"),
+        ([COMMAND, "join", {"node": "n2"}], "this is n1; send the command for n2 to n2:1"),
+        ([COMMAND, "leave", {"node": "n3"}], "for n3 to n3:1"),
+        ([COMMAND, "drain", {"node": "n3"}], "for n3 to n3:1"),
         ([COMMAND, "drain", {"node": "n1", "undo": 1}], "undo: got 1, expected bool"),
         ([COMMAND, "remove", {"node": "n9"}], "expected one of n1, n2, n3"),
         ([COMMAND, "remove", {"node": "n2"}], "only a dead or stopped member can be removed"),
         ([COMMAND, "repair", {"partitions": [1024]}], "got 1024, expected 0 to 1023"),
         ([COMMAND, "repair", {"partitions": ["a"]}], "got 'a', expected 0 to 1023"),
-        ([COMMAND, "handoff_limit", {"bytes_per_s": 0}], "got 0, expected a number of bytes a second above 0"),
+        ([COMMAND, "handoff_limit", {"bytes_per_s": 0}], "got 0, expected a positive number of bytes per second"),
     ],
 )
 def test_what_cannot_be_done_is_told_and_changes_nothing(message: list[Any], said: str) -> None:
@@ -80,7 +80,7 @@ def test_a_member_that_was_not_heard_of_yet_is_not_removed() -> None:
     cluster = FakeCluster(3)
     reply = order(cluster, "n1", "remove", node="n3")
     assert (reply[0], reply[2]) == (ERROR, NotReady.code)
-    assert "n1 has not heard of n3 yet" in reply[3]
+    assert "n1 has not heard from n3 yet" in reply[3]
     cluster.run(3.0)
     assert "n3 is alive" in order(cluster, "n1", "remove", node="n3")[3]
 
