@@ -40,7 +40,6 @@ from dynacache.coordinator.read.scan import Scanner
 from dynacache.coordinator.read.sliding_ttl import Slider
 from dynacache.coordinator.read.touch_digests import TouchDigests
 from dynacache.coordinator.replica import Replica
-from dynacache.coordinator.shared import Shared
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.update.clock_pruner import ClockPruner
 from dynacache.coordinator.update.fills import FillLimits
@@ -128,7 +127,6 @@ class Node:
     ) -> None:
         settings = config.coordination
         self.config, self.node_id, self.random = config, node_id, random
-        self.shared = Shared(self)
         self.turn = turn = Turn(HybridClock(settings.max_clock_skew_ms), now.monotonic_s, now.wall_ms, now.wall_ms)
         turn.clock.tick(now.wall_ms)
         self.counters = turn.counters

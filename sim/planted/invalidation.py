@@ -67,8 +67,8 @@ def _soon_over(original: Callable[..., bool]) -> Callable[..., bool]:
 
 
 def _now(original: Callable[..., Any]) -> Callable[..., Any]:
-    def parse(shared: Any, key: bytes, token: bytes) -> Any:
-        return attrs.evolve(parse_fill(shared, key, token), time=shared.clock.last)
+    def parse(turn: Any, key: bytes, token: bytes) -> Any:
+        return attrs.evolve(parse_fill(turn, key, token), time=turn.clock.last)
 
     return parse
 

@@ -97,7 +97,7 @@ def test_a_cut_off_side_keeps_its_value_until_the_two_meet() -> None:
     for name, node in cluster.nodes.items():
         assert not found(cluster, name, b"k")
         assert found(cluster, name, b"other")
-        assert set(node.shared.catalogue.entries) == {epoch_name(TAG, b"", tag) for tag in (b"t", b"u")}
+        assert set(node.catalogue.entries) == {epoch_name(TAG, b"", tag) for tag in (b"t", b"u")}
     assert cluster.holders(b"k") == []
 
 
@@ -148,7 +148,7 @@ def test_a_restarted_node_learns_epochs_and_is_not_filled_with_what_has_ended() 
     cluster.restart("n3")
     cluster.run(60.0)
     assert cluster.nodes["n3"].engine.statistics().entries == 20
-    assert cluster.nodes["n3"].shared.catalogue.digest == cluster.nodes["n1"].shared.catalogue.digest
+    assert cluster.nodes["n3"].catalogue.digest == cluster.nodes["n1"].catalogue.digest
 
 
 def test_repair_is_silent_again_after_the_sweep() -> None:
@@ -184,14 +184,14 @@ def test_nodes_that_know_different_epochs_do_not_play_ping_pong() -> None:
         put(cluster, "n1", b"k%d" % number, b"t")
     cluster.run(30.0)
     node = cluster.nodes["n1"]
-    node.engine.epochs.raise_to(TAG, b"", b"t", node.shared.clock.last)
+    node.engine.epochs.raise_to(TAG, b"", b"t", node.turn.clock.last)
     node.engine.epochs_risen()
     before = sum(int(str(each.exchange.statistics()["records_sent"])) for each in cluster.nodes.values())
     cluster.run(120.0)
     after = sum(int(str(each.exchange.statistics()["records_sent"])) for each in cluster.nodes.values())
     assert node.engine.statistics().entries == 0
     assert after - before <= 30 * 2 * 13, "at most once an exchange and peer, never back and forth"
-    cluster.nodes["n2"].shared.catalogue.merge(epoch_name(TAG, b"", b"t"), node.shared.clock.last, b"")
+    cluster.nodes["n2"].catalogue.merge(epoch_name(TAG, b"", b"t"), node.turn.clock.last, b"")
     cluster.run(60.0)
     last = sum(int(str(each.exchange.statistics()["records_sent"])) for each in cluster.nodes.values())
     cluster.run(60.0)
@@ -270,7 +270,7 @@ def test_a_flush_takes_the_place_of_what_it_includes() -> None:
         assert invalidate(cluster, "n1", kind, argument)[:1] == [DONE]
     cluster.run(5.0)
     for node in cluster.nodes.values():
-        assert list(node.shared.catalogue.entries) == [epoch_name(FLUSH, b"")]
+        assert list(node.catalogue.entries) == [epoch_name(FLUSH, b"")]
         assert node.engine.epochs.count == 1
 
 
@@ -304,7 +304,7 @@ def test_bad_requests_get_a_clear_error_and_change_nothing(fields: list[Any]) ->
     reply = cluster.ask("n1", [INVALIDATE, *fields])
     assert reply[2] == InvalidRequest.code
     assert "got" in reply[3]
-    assert not cluster.nodes["n1"].shared.catalogue.entries
+    assert not cluster.nodes["n1"].catalogue.entries
 
 
 @pytest.mark.parametrize("tags", ["text", [b""], [1], [b"%d" % number for number in range(65)]])

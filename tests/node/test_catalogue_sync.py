@@ -38,15 +38,15 @@ def change(
     heard: list[DynacacheError | None] = []
     node = cluster.nodes[name]
     cluster._turn(name, [], [])
-    stamp = node.shared.clock.tick(node.shared.wall_ms)
+    stamp = node.turn.clock.tick(node.turn.wall_ms)
     node.catalogue_sync.change([(entry, stamp, value)], level, 1_000, heard.append)
-    cluster.perform(name, node.shared.effects)
+    cluster.perform(name, node.turn.effects)
     cluster.run(wait_s)
     return heard
 
 
 def maps(cluster: FakeCluster) -> list[dict[bytes, tuple[int, bytes]]]:
-    return [node.shared.catalogue.entries for node in cluster.nodes.values()]
+    return [node.catalogue.entries for node in cluster.nodes.values()]
 
 
 def is_everywhere(cluster: FakeCluster, entry: bytes) -> bool:
@@ -82,7 +82,7 @@ def test_who_was_cut_off_has_it_when_the_link_is_back() -> None:
     cluster.cut_link("n2", "n3")
     change(cluster, "n1", b"Na", wait_s=5.0)
     change(cluster, "n3", b"Nb", wait_s=5.0)
-    assert b"Na" not in cluster.nodes["n3"].shared.catalogue.entries
+    assert b"Na" not in cluster.nodes["n3"].catalogue.entries
     cluster.heal()
     cluster.run(0.2)
     assert is_everywhere(cluster, b"Na")
@@ -120,7 +120,7 @@ def test_pages_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster.seen.clear()
     cluster.restart("n3")
     cluster.run(2.0)
-    assert len(cluster.nodes["n3"].shared.catalogue.entries) == 30
+    assert len(cluster.nodes["n3"].catalogue.entries) == 30
     pages = [content for _, _, _, content in cluster.seen if content[0] == CATALOGUE_PAGE and content[7]]
     assert len(pages) >= 8
     assert max(len(content[7]) for content in pages) <= 3 * 5
@@ -155,7 +155,7 @@ def test_maps_converge_whatever_is_cut_killed_and_changed(seed: int) -> None:
     change(cluster, "n1", b"Nlast")
     cluster.run(13.0)
     assert is_everywhere(cluster, b"Nlast")
-    assert len({node.shared.catalogue.digest for node in cluster.nodes.values()}) == 1
+    assert len({node.catalogue.digest for node in cluster.nodes.values()}) == 1
 
 
 def test_levels() -> None:
@@ -195,25 +195,25 @@ def test_what_cannot_be_changed_changes_nothing() -> None:
     ):
         with pytest.raises(error):
             node.catalogue_sync.change(entries, level, 1_000, lambda error: None)
-    node.shared.clock_safe = False
+    node.turn.clock_safe = False
     with pytest.raises(ClockUnsafe):
         node.catalogue_sync.change([(b"N", 1, b"")], Level.ONE, 1_000, lambda error: None)
-    assert node.shared.catalogue.entries == {}
+    assert node.catalogue.entries == {}
 
 
 def test_a_change_from_a_wrong_future_is_not_taken() -> None:
     cluster = cluster_of(3)
     node = cluster.nodes["n1"]
-    ahead = node.shared.clock.last + (3_600_000 << 16)
+    ahead = node.turn.clock.last + (3_600_000 << 16)
     cluster._turn("n1", [], [])
     node.catalogue_sync.change([(b"Nfuture", ahead, b"")], Level.ONE, 1_000, lambda error: None)
-    cluster.perform("n1", node.shared.effects)
+    cluster.perform("n1", node.turn.effects)
     cluster.run(10.0)
     others = [cluster.nodes[name] for name in ("n2", "n3")]
-    assert all(b"Nfuture" not in each.shared.catalogue.entries for each in others)
+    assert all(b"Nfuture" not in each.catalogue.entries for each in others)
     assert all(each.catalogue_sync.refused > 0 for each in others)
-    node.catalogue_sync.forget_after(node.shared.clock.last + (2_000 << 16))
-    assert b"Nfuture" not in node.shared.catalogue.entries
+    node.catalogue_sync.forget_after(node.turn.clock.last + (2_000 << 16))
+    assert b"Nfuture" not in node.catalogue.entries
     change(cluster, "n2", b"Nsound", wait_s=10.0)
     assert is_everywhere(cluster, b"Nsound")
 
@@ -221,7 +221,7 @@ def test_a_change_from_a_wrong_future_is_not_taken() -> None:
 def test_what_one_node_has_lost_comes_back_though_no_number_is_missing() -> None:
     cluster = cluster_of(2)
     change(cluster, "n1", b"Na", wait_s=7.0)
-    cluster.nodes["n2"].shared.catalogue.drop(b"Na")
+    cluster.nodes["n2"].catalogue.drop(b"Na")
     cluster.run(40.0)
     assert is_everywhere(cluster, b"Na")
 
@@ -255,7 +255,7 @@ def quorum_read_over_a_lost_push(level: int) -> tuple[FakeCluster, int]:
     cluster.cut_link("n1", "n3")
     cluster.run(0.1)
     n2 = cluster.nodes["n2"]
-    n2.shared.catalogue.merge(b"Et\x00a", n2.shared.clock.last, b"")
+    n2.catalogue.merge(b"Et\x00a", n2.turn.clock.last, b"")
     cluster.seen.clear()
     rid = cluster.next_rid
     cluster.next_rid += 1
@@ -269,8 +269,8 @@ def test_a_quorum_read_waits_for_what_the_peer_knew() -> None:
         if rid in cluster.replies:
             break
         cluster.run(0.001)
-    assert b"Et\x00a" in cluster.nodes["n1"].shared.catalogue.entries
-    assert cluster.nodes["n1"].shared.counters.reads_held == 1
+    assert b"Et\x00a" in cluster.nodes["n1"].catalogue.entries
+    assert cluster.nodes["n1"].turn.counters.reads_held == 1
     assert [reply[0] for reply in cluster.replies[rid]] == [VALUE]
     cluster.run(3.0)
     assert len(cluster.replies[rid]) == 1
@@ -281,10 +281,10 @@ def test_a_version_that_came_while_a_read_was_held_is_not_taken_for_the_one_aske
     older, partition = cluster.record("n2", b"k"), cluster.partition(b"k")
     assert older is not None
     n1 = cluster.nodes["n1"]
-    newer, _ = write(older, n1.shared.issuer, n1.shared.clock.last + 1, 0, 1, b"newer", n1.shared.now_ms)
+    newer, _ = write(older, n1.local.issuer, n1.turn.clock.last + 1, 0, 1, b"newer", n1.turn.now_ms)
     n1.engine.put(partition, b"k", newer)  # as from a coordinator whose write reached n1 alone
     cluster.run(1.0)
-    assert n1.shared.counters.reads_held == 1
+    assert n1.turn.counters.reads_held == 1
     assert cluster.replies[rid][0][3] == b"newer"
     assert cluster.record("n2", b"k") == strip_local(newer), "what a quorum read returns a quorum holds"
 
@@ -301,10 +301,10 @@ def test_a_held_read_asks_another_when_the_peer_cannot_tell(monkeypatch: pytest.
     answer = CatalogueSync._answer
     mute = {cluster.nodes[name].catalogue_sync for name in ("n2",)}
     monkeypatch.setattr(CatalogueSync, "_answer", lambda sync, *rest: None if sync in mute else answer(sync, *rest))
-    cluster.nodes["n2"].shared.catalogue.merge(b"Et\x00a", cluster.nodes["n2"].shared.clock.last, b"")
+    cluster.nodes["n2"].catalogue.merge(b"Et\x00a", cluster.nodes["n2"].turn.clock.last, b"")
     for _ in range(4):  # every other read asks n2 first
         assert cluster.ask("n1", [GET, key, Level.QUORUM, 5_000], 3.0)[0] == VALUE
-    assert cluster.nodes["n1"].shared.counters.reads_held > 0
+    assert cluster.nodes["n1"].turn.counters.reads_held > 0
 
 
 # Ring changes
@@ -337,15 +337,15 @@ def test_a_page_waits_for_what_its_source_knows_of_invalidations() -> None:
             assert len(pages[0]) == 7
             # The peers know more, but the push of it is lost to n3.
             for name in ("n1", "n2"):
-                other = cluster.nodes[name].shared
-                other.catalogue.merge(b"Nlost", other.clock.last, b"")
+                other = cluster.nodes[name]
+                other.catalogue.merge(b"Nlost", other.turn.clock.last, b"")
             asked.append(len(n3.engine.warming))
         if not n3.engine.warming:
             break
     assert asked
     assert asked[0] > 0
     assert not n3.engine.warming
-    assert b"Nlost" in n3.shared.catalogue.entries
+    assert b"Nlost" in n3.catalogue.entries
 
 
 def test_a_page_is_asked_for_again_where_the_catalogue_cannot_be_pulled() -> None:
@@ -362,9 +362,9 @@ def test_a_page_is_asked_for_again_where_the_catalogue_cannot_be_pulled() -> Non
     n1 = cluster.nodes["n1"]
     cluster._turn("n1", [], [])
     n1.repair_port.ask("n2", PULL, (0, [], 1_000), Waiter(), 1_000)
-    rid, request = next(iter(n1.shared.pending.items()))
+    rid, request = next(iter(n1.in_flight.pending.items()))
     assert request.replied(0, [PAGE, rid, 0, [b"", b""], 0, [], 5])
-    del n1.shared.pending[rid]
+    del n1.in_flight.pending[rid]
     assert shared_waits == []
     cluster.cut_link("n1", "n2")
     cluster.run(3.0)
@@ -374,19 +374,19 @@ def test_a_page_is_asked_for_again_where_the_catalogue_cannot_be_pulled() -> Non
 def test_a_full_catalogue_leaves_out_and_counts_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
     monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
-    cluster.nodes["n1"].shared.catalogue.merge(b"Na", 1, b"\x80")
-    cluster.nodes["n1"].shared.catalogue.merge(b"Nb", 1, b"\x80")
-    cluster.nodes["n2"].shared.catalogue.merge(b"Nc", 1, b"\x80")
+    cluster.nodes["n1"].catalogue.merge(b"Na", 1, b"\x80")
+    cluster.nodes["n1"].catalogue.merge(b"Nb", 1, b"\x80")
+    cluster.nodes["n2"].catalogue.merge(b"Nc", 1, b"\x80")
     cluster.run(8.0)
     assert sum(node.catalogue_sync.refused for node in cluster.nodes.values()) > 0
-    assert all(len(node.shared.catalogue.entries) == 2 for node in cluster.nodes.values())
+    assert all(len(node.catalogue.entries) == 2 for node in cluster.nodes.values())
     assert all(node.counters.malformed_messages == 0 for node in cluster.nodes.values())
 
 
 def test_who_has_no_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
     for name in (b"Na", b"Nb"):
-        cluster.nodes["n2"].shared.catalogue.merge(name, 1, b"\x80")
+        cluster.nodes["n2"].catalogue.merge(name, 1, b"\x80")
     monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
     (error,) = change(cluster, "n1", b"Nc", level=Level.ALL, wait_s=2.0)
     assert isinstance(error, TimedOut)
@@ -394,7 +394,7 @@ def test_who_has_no_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyP
 
 def test_it_is_known_until_when_all_was_heard_of_a_peer() -> None:
     cluster = cluster_of(2)
-    sync, now_ms = cluster.nodes["n1"].catalogue_sync, cluster.nodes["n1"].shared.now_ms
+    sync, now_ms = cluster.nodes["n1"].catalogue_sync, cluster.nodes["n1"].turn.now_ms
     assert not sync.has_heard("n2", now_ms + 1)
     cluster.run(5.0)
     assert sync.has_heard("n2", now_ms + 1)

@@ -22,8 +22,8 @@ def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
     cluster.run(40.0)
     for node in cluster.nodes.values():
         assert not node.engine.epochs
-        assert not node.shared.catalogue.entries
-        assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"t"), 1 << 16, b""), "too old to be taken again"
+        assert not node.catalogue.entries
+        assert not node.catalogue.merge(epoch_name(TAG, b"", b"t"), 1 << 16, b""), "too old to be taken again"
 
 
 @pytest.mark.parametrize("state", ["stale", "warming"])
@@ -35,16 +35,16 @@ def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> No
     node = cluster.nodes["n1"]
     node.epochs.retention_ms = 60_000
     getattr(node.engine, state).add(3)
-    node.shared.now_ms += 90_000
+    node.turn.now_ms += 90_000
     node.epochs.tick()
     assert node.engine.epochs
-    assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"u"), node.shared.now_ms - 70_000 << 16, b"")
+    assert node.catalogue.merge(epoch_name(TAG, b"", b"u"), node.turn.now_ms - 70_000 << 16, b"")
     while not node.engine.is_swept:
-        node.engine.collect(node.shared.now_ms)
+        node.engine.collect(node.turn.now_ms)
     getattr(node.engine, state).clear()
     node.epochs.tick()
     assert not node.engine.epochs
-    assert not node.shared.catalogue.merge(epoch_name(TAG, b"", b"v"), node.shared.now_ms - 70_000 << 16, b"")
+    assert not node.catalogue.merge(epoch_name(TAG, b"", b"v"), node.turn.now_ms - 70_000 << 16, b"")
 
 
 def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> None:
@@ -58,7 +58,7 @@ def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> No
     cluster.run(1.0)
     assert node.engine.is_swept, "so the next sweep is some seconds off"
     node.engine.stale.add(3)
-    assert node.shared.catalogue.merge(epoch_name(TAG, b"", b"t"), node.shared.now_ms - 80_000 << 16, b"")
+    assert node.catalogue.merge(epoch_name(TAG, b"", b"t"), node.turn.now_ms - 80_000 << 16, b"")
     node.engine.stale.clear()
     cluster.run(1.0)
     assert node.engine.epochs.tags(b"").keys() == {b"t", b"u"}
@@ -77,5 +77,5 @@ def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:
     cluster.run(20.0)
     sweeps = node.engine.invalidation.sweeps
     cluster.run(35.0)
-    assert [name for name, _ in node.shared.catalogue.entries.items()] == [epoch_name(TAG, b"", b"u")]
+    assert [name for name, _ in node.catalogue.entries.items()] == [epoch_name(TAG, b"", b"u")]
     assert node.engine.invalidation.sweeps == sweeps

@@ -227,7 +227,7 @@ def test_a_factor_needs_every_member() -> None:
     cluster.run(1.0)
     reply = set_factor(cluster, "n1", ONE, 1)
     assert reply[0] == ERROR
-    assert "it spreads on" in reply[3]
+    assert "it continues to spread" in reply[3]
     cluster.restart("n3")
     cluster.run(2.0)
     assert cluster.nodes["n3"].namespaces.factor(ONE) == 1

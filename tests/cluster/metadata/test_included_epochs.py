@@ -39,30 +39,30 @@ def test_flushes_that_come_faster_than_they_are_worked_off_name_nothing_twice() 
 
 def test_a_flush_over_many_tags_drops_some_in_each_turn_and_all_nodes_agree_in_the_end() -> None:
     cluster = FakeCluster(3)
-    now = cluster.nodes["n1"].shared.now_ms
+    now = cluster.nodes["n1"].turn.now_ms
     for node in cluster.nodes.values():
         for number in range(3 * DROPPED_COUNT):
-            node.shared.catalogue.merge(epoch_name(TAG, b"", b"t%d" % number), now << 16, b"")
+            node.catalogue.merge(epoch_name(TAG, b"", b"t%d" % number), now << 16, b"")
     cluster.run(1.0)
     for node in cluster.nodes.values():
-        node.shared.catalogue.merge(epoch_name(FLUSH, b""), now + 1 << 16, b"")
+        node.catalogue.merge(epoch_name(FLUSH, b""), now + 1 << 16, b"")
         assert node.engine.epochs.tag_count == 2 * DROPPED_COUNT, "the rest waits"
     assert invalidate(cluster, "n2", TAG, b"t1")
     cluster.run(2.0)
     for node in cluster.nodes.values():
         assert not node.epochs.is_busy
         assert node.engine.epochs.tags(b"").keys() == {b"t1"}
-        assert node.shared.catalogue.digest == cluster.nodes["n1"].shared.catalogue.digest
+        assert node.catalogue.digest == cluster.nodes["n1"].catalogue.digest
 
 
 def forgetting() -> FakeCluster:
     """One node, just after a flush over many tags and as many patterns as it takes."""
     cluster = FakeCluster(1, copies=1)
-    shared = cluster.nodes["n1"].shared
-    for kind, count in ((TAG, 20 * DROPPED_COUNT), (PATTERN, shared.settings.pattern_epochs_limit)):
+    node = cluster.nodes["n1"]
+    for kind, count in ((TAG, 20 * DROPPED_COUNT), (PATTERN, node.config.coordination.pattern_epochs_limit)):
         for number in range(count):
-            shared.catalogue.merge(epoch_name(kind, b"", b"*%d" % number), shared.now_ms - 2 << 16, b"")
-    shared.catalogue.merge(epoch_name(FLUSH, b""), shared.now_ms - 1 << 16, b"")
+            node.catalogue.merge(epoch_name(kind, b"", b"*%d" % number), node.turn.now_ms - 2 << 16, b"")
+    node.catalogue.merge(epoch_name(FLUSH, b""), node.turn.now_ms - 1 << 16, b"")
     return cluster
 
 

@@ -68,7 +68,7 @@ def test_a_fill_does_not_hide_what_was_written_evicted_and_forgotten_meanwhile()
 
 def test_a_fill_that_was_begun_in_a_cluster_before_this_one_is_refused() -> None:
     cluster = FakeCluster(1)
-    founded = cluster.nodes["n1"].shared.founded_ms << 16
+    founded = cluster.nodes["n1"].fill_limits.founded_ms << 16
     before, since = (make_fill_token(None, fingerprint(b"k"), time) for time in (founded - 1, founded))
     assert fill(cluster, "n1", b"k", before)[2] is False
     assert fill(cluster, "n1", b"k", since)[2] is True

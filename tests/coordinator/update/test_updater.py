@@ -9,6 +9,7 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidContext, NotEnoughReplicas, NotReady, WrongType
 from dynacache.types import Level, MissReason, WriteCondition
 from dynacache.wire.messages import (
+    BATCH,
     CALL,
     DELETE,
     DONE,
@@ -355,3 +356,16 @@ def test_a_value_that_a_quorum_had_evicted_before_it_was_set_again_does_not_surv
     assert [cluster.ask(name, [GET, b"key", level])[0] for name in cluster.nodes] == [MISS] * 3
     assert cluster.ask("n2", [SET, b"key", RAW, b"newest", level])[0] == DONE
     assert [cluster.ask(name, [GET, b"key", level])[3] for name in cluster.nodes] == [b"newest"] * 3
+
+
+@pytest.mark.parametrize(
+    "message",
+    [[INCREMENT, b"key", 1], [DELETE, b"key"], [BATCH, [[INCREMENT, b"key", 1]]]],
+    ids=["increment", "delete", "batch"],
+)
+def test_an_update_counts_as_one_use_of_its_key(message: list[object]) -> None:
+    cluster = FakeCluster(1, copies=1)
+    cluster.ask("n1", [INCREMENT, b"key", 1])
+    before = cluster.nodes["n1"].statistics()["storage_hits"]
+    assert cluster.ask("n1", list(message))[0] != ERROR
+    assert cluster.nodes["n1"].statistics()["storage_hits"] == before + 1
