@@ -13,6 +13,7 @@ other never applied. An entry dated so far ahead that its author's clock must be
 """
 
 from collections.abc import Callable, Collection, Sequence
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -173,22 +174,21 @@ class CatalogueSync:
         held: Sequence[Entry],
         timeout_ms: int,
     ) -> None:
-        payload = [field for entry in held for field in entry]
-        numbers = (self.log.incarnation, before, self.catalogue.sequence)
-
-        def send(connections: tuple[ConnectionId, ...]) -> None:
-            self.pushes += 1
-            message = (CATALOGUE, change.request_id, self.turn.clock.last, *numbers, payload, self.cluster.digest)
-            self.turn.effects.shared.append((connections, message))
-
-        change.send = send
         change.holders.add(self.cluster.node_id)
         if peers and (change.level != Level.ONE or change.awaited):
             change.waiting.update({connection: node_id for node_id, connection in peers})
             change.request_id = self.in_flight.add(change, timeout_ms, _PATIENCE_MS if change.awaited else None)
+        fields = (self.log.incarnation, before, self.catalogue.sequence, [field for entry in held for field in entry])
+        # This must not refer to the change: the server rarely collects reference cycles.
+        change.send = partial(self._send_push, change.request_id, fields)
         if peers:
-            send(tuple(connection for _, connection in peers))
+            change.send(tuple(connection for _, connection in peers))
         change.step()
+
+    def _send_push(self, request_id: int, fields: tuple[object, ...], connections: tuple[ConnectionId, ...]) -> None:
+        self.pushes += 1
+        message = (CATALOGUE, request_id, self.turn.clock.last, *fields, self.cluster.digest)
+        self.turn.effects.shared.append((connections, message))
 
     # Messages from peers
 

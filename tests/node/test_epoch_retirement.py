@@ -1,5 +1,7 @@
 """Beyond their limits epochs are retired: unrelated values stay, and invalidated ones never return."""
 
+import gc
+
 import pytest
 
 from dynacache.config import Config, CoordinationConfig
@@ -266,3 +268,15 @@ def test_invalidations_are_paced_while_epochs_wait_to_be_retired() -> None:
     accepted = sum(reply[0] == DONE for reply in replies)
     assert accepted == pytest.approx(PACED_PER_S * 0.2, rel=0.02)
     assert {reply[2] for reply in replies[accepted:]} == {Overloaded.code}
+
+
+def test_invalidations_leave_no_reference_cycles() -> None:
+    """The server rarely runs a full collection, so cycles would pile up."""
+    cluster = small()
+    gc.collect()
+    gc.disable()
+    try:
+        overflow(cluster, "n1", "tag", b"gone")
+        assert gc.collect() < 4 * LIMIT
+    finally:
+        gc.enable()
