@@ -144,6 +144,7 @@ class Invalidation:
         suspects = [(key, record) for key, record in entries.items() if self.is_suspect(key, record)]
         for key, record in suspects:
             self._evict(shard, key, record)
+        self._absence.unconfirmed_evicted += len(suspects)
         return len(entries) + _EVICTION_COST * len(suspects)
 
     def _evict(self, shard: int, key: bytes, record: bytes) -> None:

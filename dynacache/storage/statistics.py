@@ -53,4 +53,4 @@ class StorageStatistics:
     """Tombstones discarded because they exceeded their share of memory."""
 
     unconfirmed_evicted: int
-    """Values evicted because other replicas may have forgotten a newer version."""
+    """Values evicted because other replicas may have forgotten a newer version or an invalidation."""
