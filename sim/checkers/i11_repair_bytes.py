@@ -76,8 +76,7 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     allowed = (BYTES_A_DIFFERENCE + value_bytes) * traffic.differences
     exchanges = traffic.exchanges + len(evidence.snapshots)  # each node may have had one under way when it began
     allowed += (BYTES_AT_REST if traffic.phase == "rest" else BYTES_AN_EXCHANGE) * exchanges
-    has_missed = any(event == "invalidations.missed" for _, _, event, _ in evidence.notes)  # such a node evicts
-    if traffic.phase != "rest" or has_missed or any(snapshot.evicted for snapshot in evidence.snapshots.values()):
+    if traffic.phase != "rest" or any(snapshot.evicted for snapshot in evidence.snapshots.values()):
         allowed += FIXED_BYTES  # what was evicted differs until it is settled, and is looked at until then
     allowed += _sent_whole_bytes(evidence, traffic, value_bytes) + _brought_bytes(evidence, traffic)
     allowed += BYTES_A_STALE_PARTITION * sum(about["partitions"] for _, about in _caught_up(evidence, traffic))
