@@ -217,7 +217,7 @@ def test_a_factor_is_chosen_once() -> None:
         assert set_factor(cluster, "n1", f"name{number}", factor)[0] == REPORTED
     reply = set_factor(cluster, "n1", "more", 6)
     assert reply[0] == ERROR
-    assert "at most 4 beside its own" in reply[3]
+    assert "at most 4 additional factors" in reply[3]
     assert set_factor(cluster, "n1", "again", 5)[0] == REPORTED
 
 
@@ -227,7 +227,7 @@ def test_a_factor_needs_every_member() -> None:
     cluster.run(1.0)
     reply = set_factor(cluster, "n1", ONE, 1)
     assert reply[0] == ERROR
-    assert "it spreads on" in reply[3]
+    assert "it continues to spread" in reply[3]
     cluster.restart("n3")
     cluster.run(2.0)
     assert cluster.nodes["n3"].namespaces.factor(ONE) == 1
