@@ -59,3 +59,11 @@ def prometheus_paths(missing) -> dict[str, str]:
     """The executables ``prometheus`` and ``promtool``, by name."""
     reason = "Prometheus is not installed (Debian: apt-get install prometheus)"
     return {name: shutil.which(name) or missing("prometheus", reason) for name in ("prometheus", "promtool")}
+
+
+@pytest.fixture(scope="session")
+def chromium_paths(missing) -> tuple[str, str]:
+    """The browser that shows the dashboard, and its WebDriver."""
+    browser, driver = shutil.which("chromium"), shutil.which("chromedriver")
+    reason = "Chromium is not installed (Debian: apt-get install chromium chromium-driver)"
+    return (browser, driver) if browser and driver else missing("chromium", reason)

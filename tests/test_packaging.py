@@ -61,6 +61,11 @@ def test_the_wheel_carries_the_whole_simulator(installed: Path) -> None:
     assert carried.read_bytes() == (ROOT / "sim/__init__.py").read_bytes()
 
 
+def test_the_wheel_carries_the_dashboard(installed: Path) -> None:
+    static = "dynacache/gateway/http/dashboard/static"
+    assert sorted(os.listdir(installed / static)) == sorted(os.listdir(ROOT / static))
+
+
 def test_the_wheel_runs_a_seed_from_another_folder(installed: Path, tmp_path: Path) -> None:
     # The tests' own interpreter may know the checkout; what it finds first must be the wheel.
     where = ran_elsewhere(installed, tmp_path, "-c", "import dynacache.simulator as s; print(s.__file__)")

@@ -4,6 +4,7 @@ from typing import Final
 
 from dynacache.gateway.http import health, monitoring, openapi
 from dynacache.gateway.http.api import collections, keys
+from dynacache.gateway.http.dashboard import explain, page
 
 __all__ = ["ENDPOINTS"]
 
@@ -12,5 +13,7 @@ ENDPOINTS: Final = [
     *collections.ENDPOINTS,
     *health.ENDPOINTS,
     *monitoring.ENDPOINTS,
+    *page.ENDPOINTS,
+    *explain.ENDPOINTS,
 ]
 ENDPOINTS.append(openapi.describing(ENDPOINTS))

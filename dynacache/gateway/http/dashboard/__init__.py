@@ -1,0 +1,1 @@
+"""The web dashboard: its files in `static/`, and the route that explains a key."""

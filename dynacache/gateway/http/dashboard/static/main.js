@@ -1,0 +1,89 @@
+// Polls the node while the page is visible, and shows the cluster, an outage or the request for the secret.
+
+import { healthOf, showAlerts } from "./alerts.js";
+import { ApiError, forgetSecret, get, setSecret } from "./api.js";
+import { badge, byId, html, render } from "./dom.js";
+import { clock, sentence } from "./format.js";
+import { showHotKeys } from "./hot.js";
+import { showNodes } from "./nodes.js";
+import { drawTrends, showTotals } from "./trends.js";
+
+const INTERVAL_MS = 1000;
+const THEME = "dynacache.theme";
+
+const [board, outage, signIn, secret, theme] = ["board", "outage", "sign-in", "secret", "theme"].map(byId);
+let timer;
+let isPolling = false;
+let updated = null;
+
+function showHealth({ tone, label }) {
+  render(byId("health"), badge(tone, label));
+  document.title = tone === "good" ? "dynacache" : `${label} · dynacache`;
+}
+
+function showCluster(snapshot) {
+  updated = Date.now();
+  outage.hidden = true;
+  board.hidden = false;
+  board.classList.remove("stale");
+  render(byId("identity"),
+    `Cluster ${snapshot.cluster.id.slice(0, 8)} · seen from `, html("bdi", {}, snapshot.node),
+    ` · ${clock(updated)}`);
+  showHealth(healthOf(snapshot));
+  showAlerts(snapshot);
+  showTotals(snapshot.totals);
+  showNodes(snapshot);
+  showHotKeys(snapshot.hot_keys);
+}
+
+function showOutage(error) {
+  outage.hidden = false;
+  board.classList.add("stale");
+  showHealth({ tone: "critical", label: error.status ? "Unavailable" : "Disconnected" });
+  render(outage,
+    html("strong", {}, error.status ? `No data from ${location.host}` : `Cannot reach ${location.host}`),
+    html("span", {}, error.status ? `${sentence(error.message)}.` : "Other nodes may still be running.", " Retrying."),
+    updated && html("small", {}, `showing data from ${clock(updated)}`));
+}
+
+function askForSecret() {
+  outage.hidden = board.hidden = true;
+  signIn.hidden = false;
+  showHealth({ tone: "info", label: "Locked" });
+  render(byId("sign-in-error"), forgetSecret() && "The node did not accept the secret.");
+  secret.focus();
+}
+
+async function poll() {
+  clearTimeout(timer);
+  if (isPolling || document.hidden || !signIn.hidden) return;
+  isPolling = true;
+  try {
+    showCluster(await get("cluster"));
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+    if (error.status === 401) askForSecret();
+    else showOutage(error);
+  } finally {
+    isPolling = false;
+    timer = setTimeout(poll, INTERVAL_MS);
+  }
+  drawTrends();
+}
+
+signIn.addEventListener("submit", (event) => {
+  event.preventDefault();
+  setSecret(secret.value.trim());
+  signIn.reset();
+  signIn.hidden = true;
+  poll();
+});
+
+document.documentElement.dataset.theme = theme.value = localStorage.getItem(THEME) ?? "auto";
+theme.addEventListener("change", () => {
+  document.documentElement.dataset.theme = theme.value;
+  localStorage.setItem(THEME, theme.value);
+});
+
+document.addEventListener("visibilitychange", poll);
+poll();

@@ -1,0 +1,134 @@
+"""The dashboard in headless Chromium, against real nodes."""
+
+import time
+from collections.abc import Iterator
+
+import pytest
+from selenium.webdriver import Keys
+
+from dynacache import Client
+from tests.gateway.browser import Browser, chromium
+from tests.gateway.web import Web
+from tests.processes.nodes import HOST, founding, free_ports, until
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.xdist_group("dashboard")]
+
+MARKUP = '<img src=x onerror="document.title=1"><b>&amp;</b>'
+
+
+@pytest.fixture(scope="module")
+def browser(chromium_paths) -> Iterator[Browser]:
+    with chromium(*chromium_paths) as started:
+        yield started
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Browser]:
+    """A blank tab. No test may cause a script error or a breach of the content security policy."""
+    browser.driver.get("about:blank")
+    browser.resize(1400, 1100)
+    browser.console()
+    browser.requests()
+    yield browser
+    browser.driver.get("about:blank")
+    assert [line for line in browser.console() if line["source"] != "network"] == []
+
+
+def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, nodes):
+    ports = free_ports(3)
+    first, second, third = nodes.found(ports, "--http-port", "0")
+    web, name = Web.of(first), third.report()["node"]
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page.wait_for("#health", "Healthy")
+
+    third.kill()
+    page.wait_for("#members tr", name, "Down")
+    page.wait_for("#alerts .critical", "NodeDown", name)
+    page.wait_for("#ring", "2/3")
+    page["#key"].send_keys("user:7", Keys.ENTER)
+    page.wait_for("#lookup-result tr", name, "dead, not contacted")
+
+    nodes.agree([first, second, nodes.start(third.port, *founding(ports, third.port))])
+    page.wait_for("#members tr", name, "Up")
+    page.wait_for("#alerts", "No active alerts")
+    page.wait_for("#health", "Healthy")
+    assert page.console() == []
+    requests = page.requests()
+    assert f"{web.url}/api/v1/cluster" in requests
+    assert [url for url in requests if not url.startswith(f"{web.url}/")] == []
+
+
+@pytest.mark.parametrize(
+    ("key", "shown"), [(MARKUP, MARKUP), (b"a/\xff\n \\x41&+%", r"a/\xff\x0a \x5cx41&+%")], ids=["markup", "binary"]
+)
+def test_a_hot_key_and_its_value_are_shown_as_text(page, nodes, key, shown):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    with Client(f"{HOST}:{node.port}") as client:
+        cache = client.namespace("shop")
+        cache.set(key, [MARKUP, 2**63 - 1])
+        page.driver.get(Web.of(node).url)
+        until(lambda: [cache.get(key) for _ in range(100)] and page.texts("#hot-keys code"), 60, "the key is hot")
+    assert page.texts("#hot-keys code") == [f"shop{shown}"]
+    page["#hot-keys button"].send_keys(Keys.ENTER)
+    page.wait_for("#lookup-result .verdict", "stored, and identical")
+    assert page.texts("#lookup-result h3 code") == [shown]
+    page["#read"].click()
+    page.wait_for("#lookup-result pre", MARKUP.replace('"', '\\"'), str(2**63 - 1))
+    page.wait_for("#hit-ratio .headline", "100%")
+    assert page.driver.execute_script("return document.querySelector('main img')") is None
+    assert page.console() == []
+
+    page.resize(360, 800)
+    overflow = "const root = document.documentElement; return root.scrollWidth - root.clientWidth"
+    assert page.driver.execute_script(overflow) == 0
+
+
+def test_the_lookup_reports_misses_and_bad_input(page, web):
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page["body"].send_keys("/")
+    page.driver.switch_to.active_element.send_keys("dashboard:absent")
+    page["#read"].click()
+    page.wait_for("#lookup-result .verdict", "No value: never")
+    page["#namespace"].send_keys("<i>", Keys.ENTER)
+    page.wait_for("#lookup-result .critical", "<i>")
+
+
+def test_it_asks_for_the_secret_and_outlasts_a_restart_of_its_node(page, nodes, tmp_path):
+    secret = "a long sécret with ✓ in it"
+    (tmp_path / "secret").write_text(secret, encoding="utf-8")
+    port, http_port = free_ports(2)
+    options = ("--http-port", str(http_port), "--secret-file", str(tmp_path / "secret"))
+    node = nodes.start(port, *options)
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#sign-in", "needs a secret")
+    assert page.texts("#board, #sign-in-error") == []
+    page["#secret"].send_keys("wrong", Keys.ENTER)
+    page.wait_for("#sign-in-error", "did not accept")
+    page["#secret"].send_keys(secret, Keys.ENTER)
+    page.wait_for("#ring", "1/1")
+    page.driver.refresh()
+    page.wait_for("#ring", "1/1")
+
+    node.kill()
+    page.wait_for("#outage", f"Cannot reach {HOST}:{http_port}")
+    page.wait_for("#health", "Disconnected")
+    nodes.start(port, *options)
+    page.wait_for("#health", "Healthy")
+    assert page.texts("#outage") == []
+    assert [url for url in page.requests() if "cret" in url] == []
+
+
+def test_a_hidden_tab_does_not_poll(page, web):
+    page.driver.get(web.url)
+    page.wait_for("#ring", "3/3")
+    page.driver.minimize_window()
+    until(lambda: page.driver.execute_script("return document.hidden"), 60, "the tab is hidden")
+    page.driver.execute_script(
+        "const send = fetch; window.sent = 0; window.fetch = (...all) => (window.sent++, send(...all))"
+    )
+    time.sleep(3)  # three polling intervals
+    assert page.driver.execute_script("return sent") == 0
+    page.driver.maximize_window()
+    until(lambda: page.driver.execute_script("return sent") >= 2, 60, "polling resumes")
