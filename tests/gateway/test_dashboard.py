@@ -63,7 +63,7 @@ def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, node
     ("key", "shown"), [(MARKUP, MARKUP), (b"a/\xff\n \\x41&+%", r"a/\xff\x0a \x5cx41&+%")], ids=["markup", "binary"]
 )
 def test_a_hot_key_and_its_value_are_shown_as_text(page, nodes, key, shown):
-    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--name", "<u>n1", "--zone", "<u>a")
     with Client(f"{HOST}:{node.port}") as client:
         cache = client.namespace("shop")
         cache.set(key, [MARKUP, 2**63 - 1])
@@ -75,13 +75,30 @@ def test_a_hot_key_and_its_value_are_shown_as_text(page, nodes, key, shown):
     assert page.texts("#lookup-result h3 code") == [shown]
     page["#read"].click()
     page.wait_for("#lookup-result pre", MARKUP.replace('"', '\\"'), str(2**63 - 1))
-    page.wait_for("#hit-ratio .headline", "100%")
-    assert page.driver.execute_script("return document.querySelector('main img')") is None
+    page.wait_for("#members th", "<u>n1", "<u>a")
+    assert page.driver.execute_script("return document.querySelector('main img, u')") is None
     assert page.console() == []
 
     page.resize(360, 800)
     overflow = "const root = document.documentElement; return root.scrollWidth - root.clientWidth"
     assert page.driver.execute_script(overflow) == 0
+
+
+def test_charts_follow_the_load_and_keep_earlier_values(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0")
+    web = Web.of(node)
+    page.driver.get(web.url)
+    page.wait_for("#hit-ratio .idle", "No reads")
+    web("POST", "/api/v1/cache", {"key": "k", "value": 1})
+
+    def hits_are_shown() -> bool:
+        web("GET", "/api/v1/cache/k")
+        return page.texts("#hit-ratio .legend b") == ["100%"]
+
+    until(hits_are_shown, 60, "the chart shows the hits")
+    assert all(page.texts(f"#{card} .line") for card in ("throughput", "latency", "hit-ratio", "memory", "repair"))
+    page["#hit-ratio .plot"].send_keys(Keys.HOME)
+    assert page.texts("#hit-ratio .legend b") == ["–"]
 
 
 def test_the_lookup_reports_misses_and_bad_input(page, web):
@@ -99,7 +116,7 @@ def test_it_asks_for_the_secret_and_outlasts_a_restart_of_its_node(page, nodes, 
     secret = "a long sécret with ✓ in it"
     (tmp_path / "secret").write_text(secret, encoding="utf-8")
     port, http_port = free_ports(2)
-    options = ("--http-port", str(http_port), "--secret-file", str(tmp_path / "secret"))
+    options = ("--founders", "1", "--http-port", str(http_port), "--secret-file", str(tmp_path / "secret"))
     node = nodes.start(port, *options)
     page.driver.get(Web.of(node).url)
     page.wait_for("#sign-in", "needs a secret")
