@@ -101,6 +101,14 @@ def test_charts_follow_the_load_and_keep_earlier_values(page, nodes):
     assert page.texts("#hit-ratio .legend b") == ["–"]
 
 
+def test_a_node_without_metrics_is_up_and_has_no_figures(page, nodes):
+    (node,) = nodes.found(free_ports(1), "--http-port", "0", "--set", "observability.metrics=false")
+    page.driver.get(Web.of(node).url)
+    page.wait_for("#alerts", "Metrics are off on 1 node")
+    assert page.texts("#members .badge") == ["Up"]
+    assert set(page.texts(".headline b")) == {"–"}
+
+
 def test_the_lookup_reports_misses_and_bad_input(page, web):
     page.driver.get(web.url)
     page.wait_for("#ring", "3/3")

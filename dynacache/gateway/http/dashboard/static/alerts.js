@@ -2,7 +2,7 @@
 
 import { byId, html, render } from "./dom.js";
 import { duration, plural } from "./format.js";
-import { stateOf } from "./nodes.js";
+import { hasMetricsOff, stateOf } from "./nodes.js";
 
 export function healthOf({ alerts, members }) {
   const tones = [...alerts.map((alert) => alert.severity), ...members.map((member) => stateOf(member).tone)];
@@ -11,7 +11,7 @@ export function healthOf({ alerts, members }) {
   return { tone, label: alerts.length ? plural(alerts.length, "alert") : "Degraded" };
 }
 
-export function showAlerts({ alerts, timestamp }) {
+export function showAlerts({ alerts, members, timestamp }) {
   const notices = alerts.map((alert) => {
     const age = duration((Date.parse(timestamp) - Date.parse(alert.since)) / 1000);
     return html("p", { class: `notice ${alert.severity}` },
@@ -19,5 +19,11 @@ export function showAlerts({ alerts, timestamp }) {
       html("bdi", {}, alert.summary),
       html("small", {}, `${alert.severity} · `, html("bdi", {}, alert.node), ` · for ${age}`));
   });
+  const unmeasured = members.filter(hasMetricsOff).length;
+  if (unmeasured) {
+    notices.push(html("p", { class: "notice info" },
+      html("strong", {}, `Metrics are off on ${plural(unmeasured, "node")}`),
+      html("span", {}, "Totals and alerts leave out nodes that have observability.metrics = false.")));
+  }
   render(byId("alerts"), notices.length ? notices : html("p", { class: "notice good" }, "No active alerts"));
 }

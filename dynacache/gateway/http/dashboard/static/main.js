@@ -9,6 +9,7 @@ import { showNodes } from "./nodes.js";
 import { drawTrends, showTotals } from "./trends.js";
 
 const INTERVAL_MS = 1000;
+const NO_TOTALS = { latency_ms: {} };
 const THEME = "dynacache.theme";
 
 const [board, outage, signIn, secret, theme] = ["board", "outage", "sign-in", "secret", "theme"].map(byId);
@@ -31,7 +32,7 @@ function showCluster(snapshot) {
     ` · ${clock(updated)}`);
   showHealth(healthOf(snapshot));
   showAlerts(snapshot);
-  showTotals(snapshot.totals);
+  showTotals(snapshot.members.some((member) => member.metrics) ? snapshot.totals : NO_TOTALS);
   showNodes(snapshot);
   showHotKeys(snapshot.hot_keys);
 }

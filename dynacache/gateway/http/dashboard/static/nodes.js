@@ -6,7 +6,9 @@ import { MISSING, bytes, count, duration, milliseconds, percent, plural, rate, s
 const COLORS = 6;
 const COLUMNS = ["Node", "State", "Share", "Requests/s", "p99", "Hit ratio", "Memory", "Uptime"];
 
-const isUp = (member) => member.metrics !== null;
+export const hasMetricsOff = (member) => Boolean(member.error?.includes("observability.metrics"));
+
+const isUp = (member) => member.metrics !== null || hasMetricsOff(member);
 const colorOf = (member, index) => (isUp(member) ? `color-${index % COLORS}` : `absent ${stateOf(member).tone}`);
 
 /** A member's liveness, ring membership and readiness in one word. */
@@ -17,7 +19,8 @@ export function stateOf(member) {
   if (!isUp(member)) return { tone: "warning", label: "No answer" };
   if (member.place !== "normal") return { tone: "info", label: sentence(member.place) };
   if (member.warming_partitions) return { tone: "info", label: "Warming" };
-  return member.ready ? { tone: "good", label: "Up" } : { tone: "warning", label: "Not ready" };
+  if (member.metrics && !member.ready) return { tone: "warning", label: "Not ready" };
+  return { tone: "good", label: "Up" };
 }
 
 function ring(members) {
