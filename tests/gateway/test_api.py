@@ -69,7 +69,7 @@ def test_set_get_and_delete_at_strong(web, cluster, key, prefix) -> None:
     "value",
     [
         *(None, True, 0, -0.0, 1.0, 0.1, 1e308, 2**64 - 1, 2**64, -(10**40), "", "é\0😀", "\ud800"),
-        *([], {}, {"$bytes": "AA=="}, {"a": [1, None, {"b": 10**30}]}, nested(64)),
+        *([], {}, {"$bytes": "AA=="}, {"a": [1, None, {"b": 10**30}]}, nested(64), '[",\\' * 100_000),
     ],
     ids=lambda value: ascii(value)[:20],
 )
@@ -276,7 +276,9 @@ def test_a_missing_element_differs_from_null(web, cache, key) -> None:
         ("", b'{"key": "bad", "value": 1e999}', "64-bit float"),
         ("", b'{"key": "bad", "value": %b}' % (b"9" * 5000), "digits"),
         ("", {"key": "bad", "value": nested(65)}, "nested at most 64"),
-        ("", b"[" * 100_000, "nested at most 64"),
+        ("", b"[" * 50_000, "nested at most 64"),
+        ("", {"key": "bad", "value": [0] * 100_000}, "JSON elements"),
+        ("/invalidate", {"keys": ["bad"], "tags": ["t"], "level": "strong"}, "only keys"),
         ("", {"key": "bad", "value": 1, "ttl": 0}, "ttl: got 0"),
         ("", {"key": "bad", "value": 1, "ttl": "soon"}, "such as 250ms"),
         ("", {"key": "bad", "value": 1, "tll": 1}, "did you mean ttl?"),

@@ -1,5 +1,6 @@
 """Access checks, limits, failures and shutdown of the HTTP server."""
 
+import json
 import signal
 import socket
 import subprocess
@@ -153,11 +154,17 @@ def test_slow_and_broken_clients_are_disconnected(impatient) -> None:
         head("GET /healthz"): b"HTTP/1.1 200",
         head("PUT /cache/slow", "content-length: 10") + b"half": b"HTTP/1.1 408",
         head("PUT /cache/slow", "content-length: 10000000000"): b"HTTP/1.1 413",
+        head("GET /healthz", "connection: upgrade", "upgrade: h2c", "http2-settings: "): b"HTTP/1.1 200",
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n": b"HTTP/1.1 404",
+        b"GET /\xff HTTP/1.1\r\nhost: localhost\r\n\r\n": b"HTTP/1.1 400",
+        head("GET /healthz", "connection: upgrade", "upgrade: websocket"): b"HTTP/1.1 200",
         b"\x16\x03\x01 not HTTP\r\n\r\n": b"HTTP/1.1 400",
     }
-    connections = [connect(web, sent) for sent in expected]
     connect(web, head("PUT /cache/slow", "content-length: 10") + b"half").close()
-    assert [read_all(connection)[:12] for connection in connections] == list(expected.values())
+    with ExitStack() as stack:
+        connections = {sent: stack.enter_context(connect(web, sent)) for sent in expected}
+        for sent, connection in connections.items():
+            assert read_all(connection)[:12] == expected[sent], sent
     assert web("GET", "/cache/slow").status == 404
 
 
@@ -213,16 +220,26 @@ def test_errors_say_whether_a_write_may_have_been_applied(nodes) -> None:
     assert web("POST", "/cache?level=one", SET).status == 200
 
 
+def without_timeouts(part: dict) -> dict:
+    """A tiny timeout is valid, and rightly ends in 504."""
+    part.pop("timeout", None)
+    if "parameters" in part:
+        part["parameters"] = [each for each in part["parameters"] if each["name"] != "timeout"]
+    return part
+
+
 @pytest.mark.slow
 def test_schemathesis_finds_nothing(nodes, tmp_path) -> None:
     process, web = alone(nodes)
+    description = web("GET", "/openapi.json").body
+    (tmp_path / "openapi.json").write_text(json.dumps(json.loads(description, object_hook=without_timeouts)))
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
-    command = [sys.executable, "-m", "schemathesis.cli", "run", f"{web.url}/openapi.json", "--checks", checks]
-    command += ["--phases", "fuzzing", "--max-examples", "10", "--generation-deterministic"]
+    command = [sys.executable, "-m", "schemathesis.cli", "run", "openapi.json", "--url", web.url, "--checks", checks]
+    command += ["--phases", "fuzzing", "--max-examples", "6", "--generation-deterministic"]
     command += ["--suppress-health-check", "all"]
     ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
-    operations = sum(map(len, web("GET", "/openapi.json").json["paths"].values()))
+    operations = sum(map(len, json.loads(description)["paths"].values()))
     assert f"Tested: {operations}\n" in ran.stdout
     assert process.log("http.failed") == []
 

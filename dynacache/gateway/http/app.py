@@ -50,9 +50,6 @@ class App:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        if scope["type"] != "http":
-            await send({"type": "websocket.close"})
-            return
         # Decoding would lose the bytes of a key that is not UTF-8.
         scope["path"] = scope["raw_path"].decode("latin-1")
         request = BoundedRequest(scope, receive, self._buffers)

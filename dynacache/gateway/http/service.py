@@ -10,6 +10,7 @@ import traceback
 from typing import Any, Final, cast
 
 import attrs
+import h11
 import trio
 from hypercorn.app_wrappers import ASGIWrapper
 from hypercorn.config import Config as HypercornConfig
@@ -42,7 +43,6 @@ def _hypercorn_config(settings: HttpConfig) -> HypercornConfig:
     config.keep_alive_timeout = settings.client_timeout_s
     config.keep_alive_max_requests = sys.maxsize
     config.h11_max_incomplete_size = HEADERS_LIMIT_BYTES
-    config.h2_max_concurrent_streams = 1
     # A full queue deadlocks a connection whose body was refused. The application always reads or closes at once.
     config.max_app_queue_size = sys.maxsize
     return config
@@ -110,7 +110,7 @@ class HttpService:
         try:
             with trio.CancelScope() as scope:
                 watched = cast(Any, _Stream(stream, self.gateway, scope))
-                await TCPServer(self._app, self._config, self._context, ConnectionState({}), watched).run()
+                await _Http1Server(self._app, self._config, self._context, ConnectionState({}), watched).run()
         except* Exception:
             self.gateway.server.log.write(Note("http.failed", {"traceback": traceback.format_exc()}, "error"))
         finally:
@@ -126,6 +126,27 @@ class HttpService:
             await stream.send_eof()
             async for _ in stream:  # closing on unread data would reset the connection
                 pass
+
+
+class _Http1Server(TCPServer):
+    """Ignores upgrades to HTTP/2 and WebSocket, which would escape the limits. Hypercorn has no option for that."""
+
+    async def _read_data(self) -> None:
+        protocol = cast(Any, self.protocol.protocol)
+        create_stream = protocol._create_stream
+
+        async def keep_protocol(_: h11.Request) -> None:
+            pass
+
+        async def create_http_stream(request: h11.Request) -> None:
+            headers = [header for header in request.headers if header[0] != b"upgrade"]
+            if len(headers) < len(request.headers):
+                method, target, version = request.method, request.target, request.http_version
+                request = h11.Request(method=method, target=target, http_version=version, headers=headers)
+            await create_stream(request)
+
+        protocol._check_protocol, protocol._create_stream = keep_protocol, create_http_stream
+        await super()._read_data()
 
 
 @attrs.define(eq=False)

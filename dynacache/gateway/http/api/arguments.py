@@ -150,9 +150,19 @@ def map_of(item: Field) -> Field:
     return Field({"type": "object", "additionalProperties": item.schema}, parse, True)
 
 
-_BYTES: Final = {"type": "object", "required": ["$bytes"], "properties": {"$bytes": {"type": "string"}}}
+_BASE64: Final = {
+    "type": "string",
+    "minLength": 4,
+    "pattern": "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?$",
+}
+_BYTES: Final = {
+    "type": "object",
+    "required": ["$bytes"],
+    "properties": {"$bytes": _BASE64},
+    "additionalProperties": False,
+}
 _TEXT: Final = {"anyOf": [{"type": "string", "minLength": 1}, _BYTES]}
-_DURATION: Final = {"type": ["number", "string"], "exclusiveMinimum": 0, "pattern": "^[0-9]+(ms|s|m|h|d|w)?$"}
+_DURATION: Final = {"type": ["number", "string"], "exclusiveMinimum": 0, "pattern": "^[1-9][0-9]*(ms|s|m|h|d|w)?$"}
 _LEVELS: Final = ["eventual", *(level.name.lower() for level in Level)]
 
 KEY: Final = Field({**_TEXT, "description": "1 to 1,024 bytes."}, _text)
@@ -160,13 +170,19 @@ KEYS: Final = list_of(KEY, KEYS_LIMIT)
 TAGS: Final = list_of(Field(_TEXT, lambda given, name: tag_bytes(_text(given, name))), TAGS_LIMIT)
 PATTERN: Final = Field({**_TEXT, "description": "A glob."}, lambda given, name: pattern_bytes(_text(given, name)))
 VALUE: Final = Field({"description": "Any JSON value."}, lambda given, _: given, True)
-MEMBER: Final = Field({"description": "A string, a number, null or an array of these."}, _member, True)
+MEMBER: Final = Field({"type": ["string", "number", "null", "array"]}, _member, True)
 TTL: Final = Field(
-    {**_DURATION, "pattern": f"{_DURATION['pattern']}|^never$", "description": "Seconds, a duration, or never."}, _ttl
+    {
+        **_DURATION,
+        "pattern": f"{_DURATION['pattern']}|^never$",
+        "maximum": 2**30,
+        "description": "Seconds, a duration, or never.",
+    },
+    _ttl,
 )
 BOOLEAN: Final = Field({"type": "boolean"}, lambda given, name: parse_bool(given, name, InvalidRequest))
 INTEGER: Final = Field({"type": "integer", "format": "int64"}, _integer)
-NUMBER: Final = Field({"type": "number"}, _number, True)
+NUMBER: Final = Field({"type": "number", "format": "double"}, _number, True)
 ENCODING: Final = Field({"enum": [EXTENDED], "description": "Values contain tags such as $bytes."}, _encoding)
 COMMON: Final = {
     "namespace": Field(

@@ -10,9 +10,10 @@ from starlette.responses import Response
 
 from dynacache.client.calls import Call
 from dynacache.client.many import raise_failed
+from dynacache.client.options import level_of
 from dynacache.client.results import Fetched, read_expiry
 from dynacache.entropy import wall_ms_now
-from dynacache.errors import ConditionFailed, DynacacheError, InvalidContext, InvalidRequest
+from dynacache.errors import ConditionFailed, DynacacheError, InvalidContext, InvalidRequest, LevelNotAvailable
 from dynacache.gateway.http.api.arguments import BOOLEAN, ENCODING, INTEGER, KEY, KEYS, PATTERN, TAGS, TTL, VALUE
 from dynacache.gateway.http.api.conditions import etag, is_modified, write_condition
 from dynacache.gateway.http.api.operations import (
@@ -26,7 +27,7 @@ from dynacache.gateway.http.api.operations import (
 from dynacache.gateway.http.api.values import key_to_json, parse_json, to_json
 from dynacache.gateway.http.endpoints import Endpoint, json_response
 from dynacache.gateway.http.problems import Problem, problem_of
-from dynacache.types import MissReason
+from dynacache.types import Level, MissReason
 
 __all__ = ["BATCH_LIMIT_BYTES", "ENDPOINTS"]
 
@@ -150,6 +151,8 @@ async def _invalidate(call: Invocation) -> Response:
     if not call.arguments:
         raise InvalidRequest("expected at least one of keys, tags and pattern")
     requests, given = call.cache.requests, call.arguments
+    if given.keys() != {"keys"} and level_of(call.options["level"]) == Level.STRONG:
+        raise LevelNotAvailable("level strong can invalidate only keys; use strict_quorum for tags and patterns")
     writes: list[Call[Any]] = [requests.delete(key, **call.options) for key in given.get("keys", ())]
     writes += [requests.invalidate_tag(tag, **call.options) for tag in given.get("tags", ())]
     if "pattern" in given:

@@ -8,6 +8,7 @@ then says so beside the value, so plain JSON is never reinterpreted.
 import base64
 import json
 import math
+import re
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -23,11 +24,24 @@ from dynacache.client.values import DEPTH_LIMIT, checked_size, decode_value, enc
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
-__all__ = ["CODEC", "EXTENDED", "from_extended", "hashable", "key_to_json", "parse_json", "shown", "to_json"]
+__all__ = [
+    "CODEC",
+    "ELEMENTS_LIMIT",
+    "EXTENDED",
+    "from_extended",
+    "hashable",
+    "key_to_json",
+    "parse_json",
+    "shown",
+    "to_json",
+]
 
+ELEMENTS_LIMIT: Final = 100_000
+"""Array items and object members in one body. Each costs the event loop far more time and memory than its text."""
 EXTENDED: Final = "extended"
 _PLAIN: Final = frozenset({str, int, bool, type(None)})
 _CONTAINERS: Final = frozenset({list, dict})
+_STRING: Final = re.compile(rb'"(?:[^"\\]++|\\.)*+"?')
 _MICROSECOND: Final = timedelta(microseconds=1)
 _SCALARS: Final[dict[str, tuple[type, Callable[[Any], str], Callable[[str], Any]]]] = {
     "$bytes": (bytes, lambda value: base64.b64encode(value).decode(), lambda text: base64.b64decode(text, None, True)),
@@ -92,6 +106,8 @@ def shown(value: object) -> str:
 
 def parse_json(body: bytes, envelope_depth: int = 0) -> Any:
     """Parse a request body. Raises InvalidRequest."""
+    if _elements(body) > ELEMENTS_LIMIT and _elements(_STRING.sub(b"", body)) > ELEMENTS_LIMIT:
+        raise InvalidRequest(f"the body has more than {ELEMENTS_LIMIT} JSON elements; store it as bytes with PUT")
     too_deep = InvalidRequest(f"a value can be nested at most {DEPTH_LIMIT} deep")
     try:
         document = json.loads(body, parse_constant=_refuse_constant, parse_float=_finite)
@@ -114,6 +130,10 @@ def parse_json(body: bytes, envelope_depth: int = 0) -> Any:
             for inner in (outer.values() if type(outer) is dict else outer)
         ]
     raise too_deep
+
+
+def _elements(text: bytes) -> int:
+    return sum(map(text.count, b",[{"))
 
 
 def _refuse_constant(text: str) -> NoReturn:
