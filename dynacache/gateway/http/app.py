@@ -28,13 +28,14 @@ _HEADERS: Final = {
 """Sent unless the handler sets its own."""
 
 
-def _routes() -> list[tuple[Route, Endpoint]]:
-    """Fixed paths come before those with parameters, and `/cache` is short for `/api/v1/cache`."""
-    return [
-        (Route(path, endpoint.handler, methods=[endpoint.method]), endpoint)
-        for endpoint in sorted(ENDPOINTS, key=lambda endpoint: "{" in endpoint.path)
-        for path in dict.fromkeys((endpoint.path, endpoint.path.replace("/api/v1/cache", "/cache")))
-    ]
+def _routes() -> dict[str, list[tuple[Route, Endpoint]]]:
+    """Index the routes by path, those with parameters under "". `/cache` is short for `/api/v1/cache`."""
+    routes: dict[str, list[tuple[Route, Endpoint]]] = {}
+    for endpoint in ENDPOINTS:
+        for path in dict.fromkeys((endpoint.path, endpoint.path.replace("/api/v1/cache", "/cache"))):
+            route = Route(path, endpoint.handler, methods=[endpoint.method])
+            routes.setdefault("" if "{" in path else path, []).append((route, endpoint))
+    return routes
 
 
 @attrs.define(eq=False)
@@ -42,7 +43,7 @@ class App:
     """Serves `ENDPOINTS` for one node."""
 
     gateway: Gateway
-    _routes: list[tuple[Route, Endpoint]] = attrs.field(factory=_routes, init=False)
+    _routes: dict[str, list[tuple[Route, Endpoint]]] = attrs.field(factory=_routes, init=False)
     _buffers: Buffers = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -92,7 +93,7 @@ class App:
 
     def _route(self, scope: Scope) -> Endpoint:
         allowed: set[str] = set()
-        for route, endpoint in self._routes:
+        for route, endpoint in (*self._routes.get(scope["path"], ()), *self._routes[""]):
             match, found = route.matches(scope)
             if match is Match.FULL:
                 scope["path_params"] = found["path_params"]
