@@ -93,7 +93,7 @@ class App:
 
     def _route(self, scope: Scope) -> Endpoint:
         allowed: set[str] = set()
-        for route, endpoint in (*self._routes.get(scope["path"], ()), *self._routes[""]):
+        for route, endpoint in self._routes.get(scope["path"], []) + self._routes[""]:
             match, found = route.matches(scope)
             if match is Match.FULL:
                 scope["path_params"] = found["path_params"]
