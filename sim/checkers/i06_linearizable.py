@@ -13,6 +13,7 @@ an order without them is an order; only if there is none are all of them admitte
 """
 
 import enum
+from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
@@ -131,12 +132,35 @@ def _uncovered(
 def search(steps: Sequence[Step], initial: Any = None, limit: int | None = None) -> Verdict:
     """Look for an order of the steps that explains every answer, in at most ``limit`` states (STATE_LIMIT if None)."""
     limit = STATE_LIMIT if limit is None else limit
+    if all(step.kind != "compare" for step in steps):
+        return _search(_bounded(steps), initial, limit)
     observed = {step.answer for step in steps if step.known and step.kind == "get"}
     observed |= {step.demanded for step in steps if step.known and step.kind == "compare" and step.answer is True}
     likely = [step for step in steps if step.known or (step.kind != "get" and step.value in observed)]
     if _search(likely, initial, limit) is Verdict.HELD:
         return Verdict.HELD
     return _search([step for step in steps if step.known or step.kind != "get"], initial, limit)
+
+
+def _bounded(steps: Sequence[Step]) -> list[Step]:
+    """Simplify a history of gets, sets and deletes, without changing whether it has an order.
+
+    A set of unknown outcome that nobody read can be left out. One that was read took effect before that read returned,
+    if no other set has its value.
+    """
+    first_read: dict[Any, float] = {}
+    for step in steps:
+        if step.known and step.kind == "get":
+            first_read[step.answer] = min(step.returned, first_read.get(step.answer, _NEVER))
+    writers = Counter(step.value for step in steps if step.kind == "set")
+    kept = []
+    for step in steps:
+        if step.known or step.kind == "delete":
+            kept.append(step)
+        elif step.kind == "set" and step.value in first_read:
+            is_certain = writers[step.value] == 1 and step.call <= first_read[step.value]
+            kept.append(attrs.evolve(step, returned=first_read[step.value], known=True) if is_certain else step)
+    return kept
 
 
 def steps_of(operations: Sequence[OperationRecord]) -> list[Step]:
@@ -183,6 +207,11 @@ def _step(operation: OperationRecord, values: dict[Any, Any]) -> Step:
 def _search(steps: Sequence[Step], initial: Any, limit: int) -> Verdict:
     ordered = sorted(steps, key=lambda step: step.call)
     needed = sum(1 << index for index, step in enumerate(ordered) if step.known)
+    writers = Counter([initial, None, *(step.value for step in ordered if step.kind != "get")])
+    readers: dict[Any, int] = {}
+    for index, step in enumerate(ordered):
+        if step.kind == "get" and step.known and writers[step.answer] == 1:
+            readers[step.answer] = readers.get(step.answer, 0) | 1 << index
     seen: set[tuple[int, Any]] = set()
     left: list[tuple[int, Any]] = [(0, initial)]
     while left:
@@ -195,18 +224,22 @@ def _search(steps: Sequence[Step], initial: Any, limit: int) -> Verdict:
             return Verdict.INCONCLUSIVE
         seen.add((done, value))
         first_return = min(step.returned for index, step in enumerate(ordered) if not done >> index & 1)
-        # Deletes of unknown outcome are interchangeable, and useless where there is no value.
-        may_delete = value is not None
-        for index, step in enumerate(ordered):
-            if step.call > first_return:
-                break
-            if not done >> index & 1:
-                if step.kind == "delete" and not step.known:
-                    if not may_delete:
-                        continue
-                    may_delete = False
-                left.extend((done | 1 << index, after) for after in _outcomes(step, value))
+        ready = [index for index, step in enumerate(ordered) if step.call <= first_return and not done >> index & 1]
+        for index in _worth_trying(ordered, ready, value, readers.get(value, 0) & ~done):
+            left.extend((done | 1 << index, after) for after in _outcomes(ordered[index], value))
     return Verdict.VIOLATED
+
+
+def _worth_trying(steps: Sequence[Step], ready: list[int], value: Any, awaited: int) -> list[int]:
+    """Choose among the steps that may come next. ``awaited``: a later get returns this value, which cannot recur."""
+    for index in ready:
+        if steps[index].kind == "get" and steps[index].answer == value:
+            return [index]  # it changes nothing, so no order is lost by taking it first
+    if awaited:
+        return [index for index in ready if steps[index].kind == "compare"]
+    # Deletes of unknown outcome are interchangeable, and useless where there is no value.
+    unsure = [index for index in ready if steps[index].kind == "delete" and not steps[index].known]
+    return unsure[: value is not None] + [index for index in reversed(ready) if index not in unsure]
 
 
 def _outcomes(step: Step, value: Any) -> list[Any]:

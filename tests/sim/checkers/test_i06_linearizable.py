@@ -1,3 +1,4 @@
+from random import Random
 from typing import Any
 
 from dynacache.types import Level
@@ -104,3 +105,28 @@ def test_keys_are_judged_apart_and_weaker_levels_not_at_all() -> None:
         operation(4, OperationKind.GET, b"1"),
     )
     assert [violation.key for violation in check(Evidence(Options(), history))] == [b"k1"]
+
+
+def test_the_shortcuts_of_the_search_agree_with_trying_every_order() -> None:
+    def has_order(steps, value=None):
+        if not any(step.known for step in steps):
+            return True
+        first_return = min(step.returned for step in steps)
+        return any(
+            has_order([other for other in steps if other is not step], value if step.kind == "get" else step.value)
+            for step in steps
+            if step.call <= first_return and (step.kind != "get" or step.answer == value)
+        )
+
+    random, verdicts = Random(1), set()
+    for _ in range(1500):
+        steps = []
+        for number in range(6):
+            call, kind = random.randrange(12), random.choice(["get", "get", "set", "set", "delete"])
+            known = kind == "get" or random.random() < 0.6
+            returned = call + random.randrange(6) if known else float("inf")
+            answer = random.choice([None, *(step.value for step in steps)])
+            steps.append(Step(call, returned, kind, number % 4 if kind == "set" else None, None, answer, known))
+        verdicts.add(verdict := search(steps))
+        assert verdict is (Verdict.HELD if has_order(steps) else Verdict.VIOLATED), steps
+    assert len(verdicts) == 2
