@@ -20,7 +20,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry, check_entry
-from dynacache.cluster.metadata.epoch_log import EpochLog, Report, parse_report, parse_watermarks
+from dynacache.cluster.metadata.epoch_log import EpochLog, Report, parse_watermarks
 from dynacache.cluster.metadata.namespaces import Namespaces, namespace_concerned
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight
@@ -363,7 +363,7 @@ class CatalogueSync:
         """Record the progress that a peer reports in an optional field, and return it."""
         if peer.incarnation and peer.report is not None and self.log.is_missed_by(peer.report):
             peer.behind_s = self.turn.now_s
-        peer.report = parse_report(field[0]) if field else None
+        peer.report = self.log.parse_report(field[0]) if field else None
         return peer.report or {}
 
     def _heard_all(self, peer: _Peer, *, knows: bool) -> None:

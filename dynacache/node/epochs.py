@@ -71,12 +71,11 @@ class EpochKeeper:
         """Drop a slice of the epochs that are no longer needed."""
         if self._included:
             self._drop_included()
-        if not self._may_receive_old_records():
-            if self.turn.now_ms >= self._next_expiry_ms:
-                self._expire()
-            if self.turn.now_ms >= self._next_log_expiry_ms:
-                self._next_log_expiry_ms = self.turn.now_ms + _EXPIRY_INTERVAL_MS
-                self.retirement.expire(self.retention_ms)
+        if self.turn.now_ms >= self._next_expiry_ms and not self._may_receive_old_records():
+            self._expire()
+        if self.turn.now_ms >= self._next_log_expiry_ms:
+            self._next_log_expiry_ms = self.turn.now_ms + _EXPIRY_INTERVAL_MS
+            self.retirement.expire(self.retention_ms)
         self.retirement.tick(self._drop, self._measure)
 
     def _accepts(self, name: bytes, stamp: int, value: bytes) -> bool:

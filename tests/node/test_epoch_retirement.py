@@ -260,6 +260,22 @@ def test_watermarks_and_authors_expire() -> None:
     assert not any(node.statistics()["epochs_missed"] for node in cluster.nodes.values())
 
 
+def test_a_node_that_returns_with_expired_watermarks_makes_nobody_evict() -> None:
+    cluster = small()
+    for node in cluster.nodes.values():
+        node.epochs.retention_ms = 30_000
+    kept = store(cluster, "n1", b"kept")
+    overflow(cluster, "n1", "tag", b"gone")
+    isolate(cluster, "n3")
+    cluster.paused.add("n3")
+    cluster.run(80.0)
+    cluster.heal()
+    cluster.paused.clear()
+    cluster.run(5.0)
+    assert cluster.holders(kept) == ["n1", "n2", "n3"]
+    assert not any(node.statistics()["epochs_missed"] for node in cluster.nodes.values())
+
+
 def test_invalidations_are_paced_while_epochs_wait_to_be_retired() -> None:
     cluster = small(1, 1)
     cluster.ask_many("n1", [[INVALIDATE, TAG, b"", b"first%d" % number] for number in range(2 * LIMIT)], 0.1)

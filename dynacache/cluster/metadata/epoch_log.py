@@ -19,7 +19,7 @@ import attrs
 
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, parse_epoch_name
 
-__all__ = ["EpochLog", "Progress", "Report", "parse_report", "parse_watermarks"]
+__all__ = ["EpochLog", "Progress", "Report", "parse_watermarks"]
 
 _NUMBER = struct.Struct(">QQ")
 """The author's incarnation and the epoch's number."""
@@ -43,13 +43,6 @@ Report = Mapping[int, Progress]
 _UNKNOWN = Progress()
 
 
-def parse_report(rows: object) -> Report:
-    """Parse a peer's ``EpochLog.rows``. Raises ``TypeError`` or ``ValueError`` if they are malformed."""
-    if type(rows) is not list or not all(type(number) is int for row in rows for number in row):
-        raise TypeError("the progress of invalidations is a list of lists of numbers")
-    return {author: Progress(applied, retired, stamp) for author, applied, retired, stamp in rows}
-
-
 def parse_watermarks(pairs: list[tuple[bytes, int]]) -> dict[bytes, int]:
     """Parse a peer's watermarks. Raises ``TypeError`` or ``ValueError`` if they are malformed."""
     for name, stamp in pairs:
@@ -66,6 +59,8 @@ class EpochLog:
     authors: dict[int, Progress] = attrs.field(factory=dict)
     watermarks: dict[bytes, int] = attrs.field(factory=dict)
     _issued: int = 0
+    _horizon: int = 0
+    """Retired epochs older than this have expired."""
 
     def issue(self, stamp: int) -> bytes:
         """Return the catalogue value for a new epoch of this node."""
@@ -111,6 +106,15 @@ class EpochLog:
         """Return this node's report in its wire form."""
         return [[author, each.applied, each.retired, each.stamp] for author, each in self.authors.items()]
 
+    def parse_report(self, rows: object) -> Report:
+        """Parse a peer's ``rows`` without its expired epochs. Raises ``TypeError`` or ``ValueError``."""
+        if type(rows) is not list or not all(type(number) is int for row in rows for number in row):
+            raise TypeError("the progress of invalidations is a list of lists of numbers")
+        return {
+            author: Progress(applied, retired if stamp >= self._horizon else 0, stamp)
+            for author, applied, retired, stamp in rows
+        }
+
     def has_missed(self, peer: Report) -> bool:
         """Return whether a peer has retired epochs that this node has not applied."""
         return _lacks(self.authors, peer)
@@ -138,10 +142,11 @@ class EpochLog:
 
         An author's applied number is kept twice as long, so that no peer still holds a retired number against it.
         """
-        self.watermarks = {name: stamp for name, stamp in self.watermarks.items() if stamp >= now - retention}
+        self._horizon = now - retention
+        self.watermarks = {name: stamp for name, stamp in self.watermarks.items() if stamp >= self._horizon}
         self.authors = {author: each for author, each in self.authors.items() if each.stamp >= now - 2 * retention}
         for progress in self.authors.values():
-            if progress.stamp < now - retention:
+            if progress.stamp < self._horizon:
                 progress.retired = 0
 
     def _progress(self, author: int) -> Progress:
