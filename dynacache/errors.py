@@ -190,8 +190,13 @@ class JustInvalidated(UnavailableError):
 
 
 class UncertainError(DynacacheError):
-    """The outcome is unknown: a write may or may not have been applied."""
+    """The outcome is unknown: a write may or may not have been applied.
 
+    If ``payload`` is set, the write was applied, but the value that it returned cannot be decoded. ``payload`` holds
+    that value's stored bytes.
+    """
+
+    payload: bytes | None = None
     code = 50
     fault = "network"
     definite = False
@@ -225,8 +230,9 @@ class ReplicasFull(UncertainError):
 
 
 class ProtocolError(DynacacheError):
-    """The peer violated the wire protocol, or a stored value cannot be decoded."""
+    """The peer violated the wire protocol, or a stored value cannot be decoded. ``payload`` then holds its bytes."""
 
+    payload: bytes | None = None
     code = 70
     fault = "peer"
     exit_code = 6

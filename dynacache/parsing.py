@@ -213,6 +213,8 @@ def parse_size(value: object, option: str, error: _Error = InvalidOption) -> int
     match = re.fullmatch(rf"\+?({_NUMBER})\s*([kmgt]i?|)(?:b|bytes?)?", text)
     if match is None:
         raise _invalid(error, option, value, "bytes or a size such as 512MiB or 2GB")
+    if not match[2] and Fraction(match[1]).denominator != 1:
+        raise _invalid(error, option, value, "whole bytes or a size such as 1.5GiB")
     return int(Fraction(match[1]) * _BYTES[match[2]])
 
 

@@ -12,7 +12,7 @@ from cyclopts import App, CycloptsError, Group
 
 from dynacache.cli.commands import atomic, diagnostics, explain, invalidate, keys, scan, serve
 from dynacache.cli.output import print_error
-from dynacache.cli.usage import check_global_flags, describe_error
+from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
 
 __all__ = ["app", "run"]
@@ -84,6 +84,7 @@ def _build_app() -> App:
         help="A distributed, replicated in-memory cache.\n\nExit codes: 0 success, 1 other failure, 2 invalid usage,"
         " 3 not found or condition not met, 4 unavailable, 5 outcome unknown.",
         suppress_keyboard_interrupt=False,
+        config=check_integers,
     )
     for title, commands in _SECTIONS.items():
         group = Group.create_ordered(title)

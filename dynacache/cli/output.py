@@ -6,6 +6,7 @@ that single key is wrapped in ``{"map": ...}`` so that the two cannot be confuse
 
 import base64
 import json
+import math
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import UTC, date, datetime, time
@@ -66,6 +67,7 @@ def jsonable(value: Any) -> Any:
     """Convert a value to JSON types.
 
     Dates become ISO 8601 strings, sets sorted arrays, and other objects such as Decimal and UUID their strings.
+    JSON has no numbers for "NaN", "Infinity" and "-Infinity", so they become those strings.
     """
     if isinstance(value, bytes):
         try:
@@ -82,6 +84,8 @@ def jsonable(value: Any) -> Any:
             return jsonable(sorted(value))
         except TypeError:
             return sorted(map(jsonable, value), key=json.dumps)
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)
     if isinstance(value, date | time):
         return value.isoformat()
     return value if isinstance(value, str | int | float | None) else str(value)

@@ -6,9 +6,11 @@ argument, are reworded.
 
 import re
 from collections.abc import Sequence
+from typing import get_args
 
 from cyclopts import (
     App,
+    ArgumentCollection,
     CycloptsError,
     MissingArgumentError,
     UnknownCommandError,
@@ -20,7 +22,7 @@ from dynacache.cli.redis_commands import EQUIVALENTS
 from dynacache.errors import InvalidOption
 from dynacache.parsing import redact
 
-__all__ = ["check_global_flags", "describe_error"]
+__all__ = ["check_global_flags", "check_integers", "describe_error"]
 
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
 _GLOBAL_FLAGS = ("--help", "-h", "--version")
@@ -55,6 +57,22 @@ def check_global_flags(app: App, arguments: Sequence[str]) -> None:
         raise InvalidOption(f"the command was not run: {flag} cannot be combined with other arguments.{hint}")
 
 
+def check_integers(_: App, __: Sequence[str], arguments: ArgumentCollection) -> None:
+    """Raise InvalidOption for a fraction given to an integer parameter, which cyclopts would round.
+
+    This runs before conversion. It also drops a trailing ``.0``, so that large integers never pass through a float.
+    """
+    for argument in arguments:
+        if argument.parameter.converter or int not in (argument.hint, *get_args(argument.hint)):
+            continue
+        for position, token in enumerate(argument.tokens):
+            if whole := re.fullmatch(r"([+-]?[0-9_]+)\.0*", token.value):
+                argument.tokens[position] = token.evolve(value=whole[1])
+            elif re.fullmatch(r"\s*[+-]?[\d_]*\.[\d_eE+-]*\s*", token.value):
+                name = token.keyword or argument.name.lstrip("-").upper()
+                raise InvalidOption(f"{name}: got {token.value!r:.80}, expected an integer")
+
+
 def describe_error(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:
     """Describe a usage error. A line with secrets is parsed again with them masked, so no message can quote one."""
     masked = _masked(arguments)
@@ -64,6 +82,8 @@ def describe_error(app: App, error: CycloptsError, arguments: Sequence[str]) -> 
         app.parse_args(masked, exit_on_error=False, print_error=False)
     except CycloptsError as masked_error:
         return _reworded(masked_error, masked)
+    except InvalidOption as masked_error:
+        return str(masked_error)
     return "--secret needs a value; write one that begins with - as --secret=VALUE"
 
 
@@ -87,6 +107,8 @@ def _masked(arguments: Sequence[str]) -> list[str]:
 def _reworded(error: CycloptsError, arguments: Sequence[str]) -> str:
     message = " ".join(str(error).split())
     if isinstance(error, UnknownCommandError):
+        if arguments[0] == "status":
+            return 'Unknown command "status". Did you mean `dynacache cluster status`?'
         meant = EQUIVALENTS.get(arguments[0].lower())
         return f"{arguments[0]} is a Redis command; use `dynacache {meant}`" if meant else message
     if isinstance(error, UnusedCliTokensError):

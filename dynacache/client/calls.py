@@ -13,7 +13,7 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.results import Decoder, Reply
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 from dynacache.parsing import Address
-from dynacache.wire.messages import CALL, DELETE, ERROR, INVALIDATE, SET
+from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, INVALIDATE, SET
 
 __all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "OPERATION_ID_AT", "Call", "chunks"]
 
@@ -84,14 +84,18 @@ class Call(Generic[ResultT]):
         assert self.reply is not None
         try:
             result: ResultT = self.decode(self.reply, self.default, wall_ms)
-        except (AttributeError, IndexError, ProtocolError, TypeError, ValueError) as error:
+        except ProtocolError as error:
+            if not self.changes:
+                raise
+            refused = self.reply[0] == DONE and error.payload is not None and not self.reply[2]
+            if error.payload is None or refused:
+                raise UncertainError(str(error)) from error
+            applied = UncertainError(f"the operation was applied, but the value it returned is unreadable: {error}")
+            applied.payload = error.payload
+            raise applied from error
+        except (AttributeError, IndexError, TypeError, ValueError) as error:
             kind = UncertainError if self.changes else ProtocolError
-            text = (
-                str(error)
-                if isinstance(error, ProtocolError)
-                else f"malformed reply of kind {self.reply[0]!r}: {error}"
-            )
-            raise kind(text) from error
+            raise kind(f"malformed reply of kind {self.reply[0]!r}: {error}") from error
         return result
 
 

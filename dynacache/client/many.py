@@ -53,11 +53,12 @@ def set_many(
     values: Mapping[Any, Any],
     *,
     ttl: Duration | None = None,
+    tags: Iterable[Key] = (),
     level: LevelName | None = None,
     timeout: Duration | None = None,
 ) -> Bulk[None]:
     """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
-    calls = set_calls(requests, values, ttl, level, timeout)
+    calls = set_calls(requests, values, ttl, level, timeout, tags)
     return calls, lambda _: raise_failed(calls)
 
 
@@ -86,11 +87,13 @@ def set_calls(
     ttl: Duration | None,
     level: LevelName | None,
     timeout: Duration | None,
+    tags: Iterable[Key] = (),
 ) -> list[Call[Any]]:
     """Return one unconditional write for each key."""
     if not hasattr(values, "items"):
         raise InvalidRequest(f"values: got {type(values).__name__}, expected a mapping of keys to values")
-    return [requests.set(key, value, ttl=ttl, level=level, timeout=timeout) for key, value in values.items()]
+    tags = listed("tags", tags)
+    return [requests.set(key, value, ttl=ttl, tags=tags, level=level, timeout=timeout) for key, value in values.items()]
 
 
 def delete_calls(

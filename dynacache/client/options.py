@@ -20,6 +20,7 @@ __all__ = [
     "TIMEOUT_LIMIT_S",
     "Duration",
     "Options",
+    "checked_flag",
     "checked_timeout_s",
     "condition_of",
     "level_of",
@@ -53,6 +54,13 @@ def level_of(level: object) -> int:
     if found is None:
         raise InvalidRequest(f"level: got {level!r}, expected one of {', '.join(_BY_NAME)}")
     return int(found)
+
+
+def checked_flag(name: str, flag: object) -> bool:
+    """Return a flag. Raises InvalidRequest unless it is a bool."""
+    if not isinstance(flag, bool):
+        raise InvalidRequest(f"{name}: got {flag!r:.80}, expected True or False")
+    return flag
 
 
 def checked_timeout_s(timeout: object) -> float:

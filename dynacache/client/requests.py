@@ -12,14 +12,24 @@ writes that return the previous value are never repeated when their outcome is u
 import itertools
 import math
 from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
 from typing import Any, Final
 
 import attrs
+import msgpack
 
 from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.client.compression import compress
-from dynacache.client.options import Duration, Options, condition_of, level_of, optional_timeout_s, ttl_ms_of
+from dynacache.client.options import (
+    Duration,
+    Options,
+    checked_flag,
+    condition_of,
+    level_of,
+    optional_timeout_s,
+    ttl_ms_of,
+)
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
@@ -27,7 +37,7 @@ from dynacache.client.tags import appendix, pattern_bytes, tag_bytes
 from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
-from dynacache.parsing import parse_addresses
+from dynacache.parsing import parse_addresses, parse_duration_ms
 from dynacache.types import Level
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import (
@@ -72,6 +82,17 @@ def _checked_delta(delta: object) -> int:
     if not isinstance(delta, int) or not -DELTA_LIMIT <= delta <= DELTA_LIMIT:
         raise InvalidRequest(f"delta: got {delta!r}, expected an integer within 64 bits")
     return int(delta)
+
+
+def _setting(name: object, value: object) -> object:
+    """Return the wire form of a namespace setting. The node checks its range."""
+    if isinstance(value, timedelta) and str(name).endswith("_ms"):
+        return parse_duration_ms(value, str(name), InvalidRequest)
+    try:
+        msgpack.packb(value)
+    except (OverflowError, TypeError, ValueError) as error:
+        raise InvalidRequest(f"{name}: got {value!r:.80}, expected a string, a 64-bit number or a bool") from error
+    return value
 
 
 def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
@@ -278,7 +299,8 @@ class Requests:
     ) -> Call[bool]:
         """Set the TTL of a key of any type, counted from now; return False if the key does not exist.
 
-        None means the namespace's default TTL, as in `set`. Use `persist` to remove the TTL.
+        None means the namespace's default TTL, as in `set`, and removes the TTL if there is no default. `persist`
+        removes it in either case.
         """
         encoded = self._key(key)
         message = [TOUCH, 0, encoded, ttl_ms_of(ttl), self.options.write(level), 0]
@@ -316,7 +338,7 @@ class Requests:
             0,
             ttl_ms_of(ttl),
         ]
-        if ttl_on_create:
+        if checked_flag("ttl_on_create", ttl_on_create):
             if ttl is None:
                 raise InvalidRequest("ttl_on_create: needs a ttl")
             message += [None, None, True]
@@ -328,11 +350,12 @@ class Requests:
         value: Any,
         *,
         ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
         """Set a key only if it does not exist. The result is true if the value was stored."""
-        return self.set(key, value, ttl=ttl, only_if_absent=True, level=level, timeout=timeout)
+        return self.set(key, value, ttl=ttl, only_if_absent=True, tags=tags, level=level, timeout=timeout)
 
     def replace(
         self,
@@ -340,11 +363,12 @@ class Requests:
         value: Any,
         *,
         ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
         """Set a key only if it exists. The result is true if the value was stored."""
-        return self.set(key, value, ttl=ttl, only_if_present=True, level=level, timeout=timeout)
+        return self.set(key, value, ttl=ttl, only_if_present=True, tags=tags, level=level, timeout=timeout)
 
     def compare_and_set(
         self,
@@ -353,13 +377,14 @@ class Requests:
         value: Any,
         *,
         ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Written]:
         """Set a key only if it still has this ``version``. The result is true if stored, and has the new version."""
         if not isinstance(version, bytes):
             raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
-        return self.set(key, value, ttl=ttl, version=version, level=level, timeout=timeout)
+        return self.set(key, value, ttl=ttl, version=version, tags=tags, level=level, timeout=timeout)
 
     def get_and_set(
         self,
@@ -368,6 +393,7 @@ class Requests:
         default: Any = None,
         *,
         ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
         level: LevelName | None = None,
         timeout: Duration | None = None,
     ) -> Call[Any]:
@@ -376,7 +402,7 @@ class Requests:
         During a node failure or network partition, two callers may get the same previous value. Both new values are
         then kept as siblings.
         """
-        call: Call[Any] = self.set(key, value, ttl=ttl, previous=True, level=level, timeout=timeout)
+        call: Call[Any] = self.set(key, value, ttl=ttl, previous=True, tags=tags, level=level, timeout=timeout)
         call.decode, call.default = self.codec.bind(results.read_previous), default
         return call
 
@@ -578,11 +604,12 @@ class Requests:
 
         With ``version``, the change is refused if the settings have changed since that version. ``level`` is how many
         nodes must have the change before this returns. Raises InvalidRequest for a bad option, and an `UncertainError`
-        if the level was not reached; the change then keeps spreading.
+        if the level was not reached; the change then keeps spreading. An ``_ms`` setting can be a timedelta.
         """
         if not isinstance(options, Mapping):
             raise InvalidRequest(f"options: got {options!r:.80}, expected a mapping of settings to their values")
-        arguments = {"name": self.namespace, "options": dict(options), "write_level": level_of(level)}
+        settings = {name: _setting(name, value) for name, value in options.items()}
+        arguments = {"name": self.namespace, "options": settings, "write_level": level_of(level)}
         if version is not None:
             arguments["version"] = version
         return self.command("namespace_set", arguments, timeout=timeout)

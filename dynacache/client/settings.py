@@ -6,7 +6,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.options import Options
+from dynacache.client.options import Options, checked_flag
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.serializers import Codec, codec_of
 from dynacache.errors import InvalidRequest
@@ -53,16 +53,12 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
         secret=_secret(given["secret"]),
         namespace=check_name(given["namespace"]),
         options=Options(*levels, given.get("timeout", _TIMEOUT_S), given.get("max_staleness")),
-        policy=attrs.evolve(policy, fail_fast=_flag(given, "fail_fast", policy.fail_fast)),
+        policy=attrs.evolve(policy, fail_fast=checked_flag("fail_fast", given.get("fail_fast", policy.fail_fast))),
         connections_per_node=connections,
-        lazy=_flag(given, "lazy", False),
+        lazy=checked_flag("lazy", given.get("lazy", False)),
         cluster_id=_cluster_id(given.get("cluster_id")),
         codec=codec_of(given.get("serializer")),
     )
-
-
-def _flag(given: Mapping[str, Any], name: str, default: bool) -> bool:
-    return parse_bool(given.get(name, default), name, InvalidRequest)
 
 
 def _secret(secret: object) -> str | None:
@@ -78,7 +74,7 @@ def _cluster_id(text: object) -> bytes:
     if text is None:
         return b""
     if not isinstance(text, str) or not re.fullmatch(r"(?:[0-9a-fA-F]{2}){1,32}", text):
-        raise InvalidRequest("cluster_id: expected the hexadecimal id that `dynacache status` shows")
+        raise InvalidRequest("cluster_id: expected the hexadecimal id that `dynacache cluster status` shows")
     return bytes.fromhex(text)
 
 

@@ -123,16 +123,24 @@ def encode_element(value: object) -> bytes:
 def decode_value(
     payload_flags: int, payload: bytes, serializer: tuple[int, Callable[[bytes], Any]] | None = None
 ) -> Any:
-    """Return the value, or raise ProtocolError. ``serializer`` is an extension code with its ``loads``."""
-    if payload_flags & PAYLOAD_COMPRESSED:
-        payload = decompress(payload)
-    if payload_flags & PAYLOAD_RAW:
-        return payload
+    """Return the value, or raise ProtocolError with the payload.
+
+    ``serializer`` is an extension code with its ``loads``.
+    """
     try:
+        if payload_flags & PAYLOAD_COMPRESSED:
+            payload = decompress(payload)
+        if payload_flags & PAYLOAD_RAW:
+            return payload
         hook = _extension if serializer is None else functools.partial(_extension, serializer=serializer)
         return msgpack.unpackb(payload, strict_map_key=False, ext_hook=hook, timestamp=2)
+    except ProtocolError as error:
+        error.payload = payload
+        raise
     except (ValueError, TypeError, ArithmeticError, RecursionError, msgpack.UnpackException) as error:
-        raise ProtocolError(f"cannot decode the stored value: {_shortened(error)}") from error
+        failure = ProtocolError(f"cannot decode the stored value: {_shortened(error)}")
+        failure.payload = payload
+        raise failure from error
 
 
 def _pack(value: object) -> bytes:

@@ -191,3 +191,30 @@ def test_get_prints_python_values(command, fake_client, value, plain):
     fake_client.set("k", value)
     assert command("get", "k").out.strip() == (plain if isinstance(plain, str) else json.dumps(plain))
     assert json.loads(command("get", "k", "--output", "json").out)["value"] == plain
+
+
+@pytest.mark.parametrize(
+    ("line", "name"),
+    [
+        ("increment k 1.5", "DELTA"),
+        ("increment k -.5", "DELTA"),
+        ("increment k 1.5e-1", "DELTA"),
+        ("counter increment k 2.5", "BY"),
+        ("bitmap set k 1.7", "OFFSET"),
+        ("list range k 0 1.5", "STOP"),
+        ("sorted-set range-by-score k 0.5 1.5 --offset 1.5", "--offset"),
+        ("scan --limit=0.4", "--limit"),
+        ("namespaces set n --replication-factor 2.5", "--replication-factor"),
+        ("repair start --partition 1 --partition 2.5", "--partition"),
+        ("handoff limit 1.5", "size"),
+        ("serve --port 7400.5", "--port"),
+        ("demo --nodes 3.5", "--nodes"),
+    ],
+)
+def test_an_integer_parameter_refuses_a_fraction(line, name):
+    with pytest.raises(InvalidOption, match=f"^{name}: got .*, expected (an integer|whole bytes)"):
+        parsed(*line.split())
+
+
+def test_a_whole_number_with_a_decimal_point_is_exact():
+    assert parsed("increment", "k", "9007199254740993.0")["delta"] == 9007199254740993

@@ -127,3 +127,12 @@ def test_spans(milliseconds: int, shown: str):
 def test_instants_are_those_of_the_cluster():
     assert format_timestamp(0) == "-"
     assert format_timestamp(1_700_000_000_123) == "2023-11-14 22:13:20.123"
+
+
+def test_floats_that_json_lacks_become_strings():
+    assert jsonable([float("nan"), {"a": float("inf")}, float("-inf"), 1.5]) == [
+        "NaN",
+        {"a": "Infinity"},
+        "-Infinity",
+        1.5,
+    ]

@@ -13,6 +13,7 @@ import pytest
         ("delete a b c", "unexpected arguments: b c"),
         ("set k -x", "Unknown option: -x. A value that begins with - goes after --"),
         ("set k v --soon", "Unknown option: --soon."),
+        ("status", 'Unknown command "status". Did you mean `dynacache cluster status`?'),
         ("hget k f", "hget is a Redis command; use `dynacache hash get`"),
     ],
 )

@@ -1,7 +1,9 @@
 """A call's end, and how many calls are cut into batches."""
 
+import pickle
 from typing import Any
 
+import msgpack
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -10,6 +12,7 @@ from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, Call, c
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.results import read_pong
+from dynacache.client.serializers import codec_of
 from dynacache.errors import ProtocolError, TimedOut, UncertainError
 from dynacache.wire.messages import CALL, DONE, VALUE
 
@@ -64,3 +67,14 @@ def test_what_is_pushed_to_a_list_counts_in_a_batch() -> None:
 def test_batches_are_bounded_by_count() -> None:
     calls: list[Call[Any]] = [REQUESTS.get("k") for _ in range(BATCH_LIMIT_CALLS + 1)]
     assert [len(batch) for batch in chunks(calls)] == [BATCH_LIMIT_CALLS, 1]
+
+
+@pytest.mark.parametrize("applied", [True, False])
+def test_an_undecodable_previous_value_says_whether_the_write_was_applied(applied: bool) -> None:
+    call = REQUESTS.set("k", 1, only_if_absent=True, previous=True)
+    call.reply = [DONE, 1, applied, {"p": codec_of("pickle").encode([1])}]
+    with pytest.raises(UncertainError) as caught:
+        call.result(0)
+    assert ("was applied" in str(caught.value)) == applied == (caught.value.payload is not None)
+    if applied:
+        assert pickle.loads(msgpack.unpackb(caught.value.payload).data) == [1]

@@ -116,7 +116,7 @@ def set_value(
     raw_file
         Store the bytes of this file instead of VALUE; - for standard input.
     sliding
-        Renew the TTL on every read. Needs --ttl or a default TTL in the namespace.
+        Renew the TTL on a read, once an eighth of it has passed. Needs --ttl or a default TTL in the namespace.
     if_absent
         Store only if the key does not exist.
     if_present

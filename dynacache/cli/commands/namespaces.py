@@ -137,7 +137,7 @@ def configure(
     maximum_ttl
         Maximum TTL; 0 for no limit.
     sliding
-        Renew a value's TTL on every read.
+        Renew a value's TTL on a read, once an eighth of it has passed.
     eviction
         Eviction policy; "" for the node's default.
     memory_share

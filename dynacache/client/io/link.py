@@ -151,6 +151,8 @@ class Link:
             pass
         except OSError as error:
             self._lose(str(error))
+        except ProtocolError as error:
+            self.end(error if str(self.endpoint) in str(error) else type(error)(f"{self.endpoint}: {error}"))
         except DynacacheError as error:
             self.end(error)
 
@@ -171,7 +173,8 @@ class Link:
             return
         for call in expired:
             self.timed_out = True
-            _fail(call, TimedOut(f"timed out waiting for {self.endpoint}"))
+            forwarded = "" if call.key is None else ", or for an owner that it forwarded the request to"
+            _fail(call, TimedOut(f"timed out waiting for {self.endpoint}{forwarded}"))
 
     def end(self, failure: DynacacheError, *, blame: bool = True) -> None:
         """Fail all remaining calls; the owner must still `close` the socket.

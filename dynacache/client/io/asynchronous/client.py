@@ -306,7 +306,8 @@ def connect(
     :param connections_per_node: The most connections to one node. The default is 1, which any number of tasks share.
     :param retries: A `RetryPolicy`.
     :param namespace: The namespace of the client's operations.
-    :param lazy: Connect on first use, so that the application can start while the cache is down.
+    :param lazy: Connect on first use, so that the application can start while the cache is down. A lazy client
+        also opens itself on first use.
     :param fail_fast: Fail a call as soon as every node has refused the connection, without backoff.
     :param cluster_id: Accept only the cluster with this hexadecimal id. Without it, the client follows its addresses
         to a new cluster once no member of the old one can be reached, as after a restart of every node.

@@ -30,13 +30,17 @@ class AsyncSession:
         self.router = Router.from_seeds(settings.addresses, settings.cluster_id)
         self.requests = requests_for(settings, self.router)
         self._pool: AsyncPool | None = None
+        self._opens_on_use = settings.lazy
+        """True for a lazy client until `open` or `aclose` is called."""
 
     @property
     def pool(self) -> AsyncPool:
         """The connections. Raises UnavailableError if the client is not open, InvalidRequest in another event loop."""
         pool = self._pool
         if pool is None or pool.closed:
-            raise UnavailableError("the client is not open: use `async with` or `await client.open()`")
+            if not self._opens_on_use:
+                raise UnavailableError("the client is not open: use `async with` or `await client.open()`")
+            self._pool = pool = AsyncPool(self.config, self.router, self.requests)
         pool.background.check_loop()
         return pool
 
@@ -52,6 +56,9 @@ class AsyncSession:
 
     async def open(self) -> Self:
         """Open the client in the running event loop, as ``async with`` does. Any task may call `aclose` later."""
+        if self._opens_on_use:
+            self._pool, self._opens_on_use = self.pool, False
+            return self
         if self._pool is not None and not self._pool.closed:
             raise InvalidRequest("this client is open already")
         self._pool = pool = AsyncPool(self.config, self.router, self.requests)
@@ -65,7 +72,7 @@ class AsyncSession:
 
     async def aclose(self) -> None:
         """Close all connections. Calls in flight fail at once. The client can be opened again."""
-        pool, self._pool = self._pool, None
+        pool, self._pool, self._opens_on_use = self._pool, None, False
         if pool is not None:
             await pool.close()
 

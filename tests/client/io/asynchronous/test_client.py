@@ -230,7 +230,7 @@ def test_secrets(shell: str) -> None:
     with FakeCluster(1, "right") as cluster:
         run(shell, cluster.addresses, scenario, secret="right")
         for secret in ("wrong", None):
-            with pytest.raises(AuthenticationFailed):
+            with pytest.raises(AuthenticationFailed, match=r"^127\.0\.0\.1:\d+: .*secret"):
                 run(shell, cluster.addresses, scenario, secret=secret)
 
 

@@ -142,10 +142,23 @@ def test_a_connection_that_stays_silent_is_replaced(backend, cluster, monkeypatc
     monkeypatch.setattr(link, "SILENCE_LIMIT_S", 0.01)
 
     async def scenario(client):
-        with pytest.raises(dynacache.TimedOut):
+        with pytest.raises(dynacache.TimedOut, match="or for an owner that it forwarded"):
             await client.increment("silent", timeout=0.1)
         assert await client.increment("n") == 1
         assert cluster.nodes[0].accepted == 2
 
     cluster.behaviour = lambda _, request: SILENCE if request[2] == b"silent" else ANSWER
     run(backend, cluster.addresses, scenario)
+
+
+def test_a_lazy_client_opens_itself_in_each_loop_until_it_is_closed(backend, cluster):
+    async def close():
+        assert await client.ping()
+        async with client:
+            assert await client.get("n") == 2
+        with pytest.raises(dynacache.UnavailableError, match="not open"):
+            await client.get("n")
+
+    client = dynacache.connect(cluster.addresses, lazy=True)
+    assert [anyio.run(client.increment, "n", backend=backend) for _ in range(2)] == [1, 2]
+    anyio.run(close, backend=backend)

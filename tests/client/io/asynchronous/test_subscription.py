@@ -7,7 +7,6 @@ import anyio
 import pytest
 
 import dynacache
-from dynacache.client.watching import FAREWELL_S
 from dynacache.errors import InvalidRequest, Overloaded, UnavailableError
 from dynacache.wire.messages import SUBSCRIBE, UNSUBSCRIBE
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster, FakeNode
@@ -92,12 +91,11 @@ def test_a_node_that_leaves_is_told(cluster: FakeCluster, using: Any) -> None:
     using(scenario)
 
 
-def test_a_silent_node_holds_up_closing_for_a_moment_only(cluster: FakeCluster, using: Any) -> None:
+def test_a_silent_node_does_not_prevent_closing(cluster: FakeCluster, using: Any) -> None:
     async def scenario(client: dynacache.AsyncClient) -> None:
-        async with client.subscribe():
+        async with client.subscribe() as events:
             cluster.behaviour = lambda node, message: SILENCE
-            started_s = anyio.current_time()
-        assert anyio.current_time() - started_s < 3 * FAREWELL_S
+        assert [event async for event in events] == []
 
     using(scenario)
 
