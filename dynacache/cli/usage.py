@@ -63,7 +63,7 @@ def check_integers(_: App, __: Sequence[str], arguments: ArgumentCollection) -> 
     This runs before conversion. It also drops a trailing ``.0``, so that large integers never pass through a float.
     """
     for argument in arguments:
-        if argument.parameter.converter or int not in (argument.hint, *get_args(argument.hint)):
+        if argument.parameter.converter or not _holds_integers(argument.hint):
             continue
         for position, token in enumerate(argument.tokens):
             if whole := re.fullmatch(r"([+-]?[0-9_]+)\.0*", token.value):
@@ -71,6 +71,10 @@ def check_integers(_: App, __: Sequence[str], arguments: ArgumentCollection) -> 
             elif re.fullmatch(r"\s*[+-]?[\d_]*\.[\d_eE+-]*\s*", token.value):
                 name = token.keyword or argument.name.lstrip("-").upper()
                 raise InvalidOption(f"{name}: got {token.value!r:.80}, expected an integer")
+
+
+def _holds_integers(hint: object) -> bool:
+    return hint is int or any(map(_holds_integers, get_args(hint)))
 
 
 def describe_error(app: App, error: CycloptsError, arguments: Sequence[str]) -> str:

@@ -208,6 +208,7 @@ def test_get_prints_python_values(command, fake_client, value, plain):
         ("repair start --partition 1 --partition 2.5", "--partition"),
         ("handoff limit 1.5", "size"),
         ("serve --port 7400.5", "--port"),
+        ("sim membership --nodes 10.5", "--nodes"),
         ("demo --nodes 3.5", "--nodes"),
     ],
 )
