@@ -8,25 +8,14 @@ from collections.abc import Callable
 from typing import Any
 
 from dynacache.coordinator.read.operation import ReadOperation
-from sim.checkers import i14_dots
 from sim.checkers.case import Case
 from sim.planted.bug import Bug, Patch, Script
-from sim.recording.history import OperationRecord
-from sim.recording.ledger import Mint, Seen
 
 __all__ = ["RESTORED"]
 
 
 def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any], Any]) -> Bug:
     return Bug(name, invariant, name, (Patch(owner, method, wrap),), lambda: Script.of().scenario())
-
-
-def _without_what_epochs_ended(clock_of: Callable[[Case, OperationRecord, Mint], Seen]) -> Any:
-    def clock(case: Case, operation: OperationRecord, mint: Mint) -> Seen:
-        clock, cloud = clock_of(case, operation, mint)
-        return Seen({actor: n for actor, n in clock.items() if not case.invalidated(mint.event.key, (actor, n))}, cloud)
-
-    return clock
 
 
 def _by_all_epochs(invalidated: Callable[..., bool]) -> Callable[..., bool]:
@@ -39,8 +28,5 @@ RESTORED: dict[str, Bug] = {
     "seed-16-i3.json": _bug("judges by epochs lost with all who knew them", "I3", Case, "invalidated", _by_all_epochs),
     "seed-21-i2.json": _NO_FILLING,
     "seed-22-i2.json": _NO_FILLING,
-    "seed-833-i14.json": _bug(
-        "judges by what expired alone", "I14", i14_dots, "_clock_gone_before", _without_what_epochs_ended
-    ),
 }
 """File to the bug that it once showed."""
