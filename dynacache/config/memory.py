@@ -9,8 +9,12 @@ from typing import Any
 import attrs
 
 from dynacache.errors import InvalidOption
+from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
 __all__ = ["MemoryConfig"]
+
+_LEAST_VALUE_LIMIT_BYTES = 2 * 1024 * 1024
+"""Enough for a batch of the most deletes with the longest keys."""
 
 
 def _share(_: Any, attribute: "attrs.Attribute[float]", value: float) -> None:
@@ -46,6 +50,17 @@ class MemoryConfig:
 
     interval_s: float = 0.1
     """Interval between measurements of resident memory."""
+
+    value_share: float = attrs.field(default=1 / 32, validator=_share)
+    """Fraction of the limit that one value, collection or request may take, but at least 2 MiB and at most 16 MiB.
+    Larger writes are refused. A node briefly needs about three times a value's size to write or read it.
+    """
+
+    @property
+    def value_limit_bytes(self) -> int:
+        """The size of the largest value or collection that clients may write."""
+        share_bytes = int(self.limit_bytes * self.value_share) if self.limit_bytes else VALUE_LIMIT_BYTES
+        return min(max(share_bytes, _LEAST_VALUE_LIMIT_BYTES), VALUE_LIMIT_BYTES)
 
     @property
     def pressing_bytes(self) -> int:

@@ -8,10 +8,10 @@ import attrs
 
 from dynacache.coordinator.counters import Counters
 from dynacache.coordinator.read.misses import MissMemory
-from dynacache.errors import DynacacheError, UnavailableError
+from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 from dynacache.events import ConnectionId, Effects, Note
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import ERROR
+from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
 __all__ = ["NOBODY", "Turn"]
 
@@ -39,6 +39,8 @@ class Turn:
     sliding: dict[bytes, bytes] = attrs.field(factory=dict)
     """Records with a sliding TTL that were read in this turn, by key."""
     misses: MissMemory = attrs.field(factory=MissMemory)
+    value_limit_bytes: int = VALUE_LIMIT_BYTES
+    """The largest value or collection that clients may write through this node."""
 
     def timestamp(self) -> int:
         """Issue the next hybrid timestamp."""
@@ -50,6 +52,13 @@ class Turn:
         self.counters.errors += 1
         self.counters.unavailable += isinstance(error, UnavailableError)
         self.effects.send(connection, (ERROR, rid, error.code, str(error)))
+
+    def too_large(self, what: str, size_bytes: int) -> InvalidRequest:
+        """Return the error for something above ``value_limit_bytes``."""
+        text = f"{what} would take {size_bytes} bytes, expected at most {self.value_limit_bytes}"
+        if self.value_limit_bytes < VALUE_LIMIT_BYTES:
+            text += "; to allow more, raise the node's --memory or memory.value_share"
+        return InvalidRequest(text)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
         """Emit a log event."""

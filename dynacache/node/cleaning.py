@@ -133,6 +133,7 @@ class Cleaning:
             engine.used_bytes + promised_bytes,
             turn.now_s,
             reserve_bytes=engine.reserve_bytes,
+            buffer_bytes=item.buffer_bytes,
         )
         self._goal_bytes = goal_bytes = verdict.store_limit_bytes
         if goal_bytes >= engine.limit_bytes:

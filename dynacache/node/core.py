@@ -128,6 +128,7 @@ class Node:
         settings = config.coordination
         self.config, self.node_id, self.random = config, node_id, random
         self.turn = turn = Turn(HybridClock(settings.max_clock_skew_ms), now.monotonic_s, now.wall_ms, now.wall_ms)
+        turn.value_limit_bytes = config.memory.value_limit_bytes
         turn.clock.tick(now.wall_ms)
         self.counters = turn.counters
         self.engine = _engine(config, table, random)

@@ -108,6 +108,13 @@ class Connection:
             self.reader.element_limit_count = ELEMENT_LIMIT_COUNT
         self.high_water_bytes = network.client_high_water_bytes if is_client else network.peer_high_water_bytes
 
+    def held_bytes(self) -> int:
+        """Return the memory of incomplete input and unsent output. A piece is freed only when all of it has left."""
+        held_bytes = self.output_bytes + self.reader.pending_bytes
+        if self.output and isinstance(first := self.output[0], memoryview):
+            held_bytes += memoryview(first.obj).nbytes - len(first)
+        return held_bytes
+
 
 def advance_hello(connection: Connection, data: bytes) -> list[Message]:
     """Feed bytes to the hello; return what to send.

@@ -53,7 +53,7 @@ from dynacache.server.pauses import PauseWatch
 from dynacache.server.poller import WRITABLE
 from dynacache.server.transport import Transport
 from dynacache.types import Instant
-from dynacache.wire.codec import frame_of_messages, frame_of_packed, pack_message
+from dynacache.wire.codec import frame_of_messages, pack_in_place, pack_message, pieces_of_packed
 
 __all__ = [
     "EVENT_LIMIT",
@@ -338,9 +338,9 @@ class DataLoop:
     def _send_shared(self, effects: Effects) -> None:
         """Encode each shared message once; a connection's own messages stand before them in its frame."""
         sends = effects.sends
-        chunks_of: dict[ConnectionId, list[bytes]] = {}
+        chunks_of: dict[ConnectionId, list[bytes | memoryview]] = {}
         for numbers, message in effects.shared:
-            packed = pack_message(message)
+            packed = pack_in_place(message)
             for number in numbers:
                 chunks = chunks_of.get(number)
                 if chunks is None:
@@ -352,13 +352,15 @@ class DataLoop:
             connection = self.transport.by_number.get(number)
             if connection is not None:
                 try:
-                    frame = frame_of_packed(chunks, len(chunks))
+                    pieces = pieces_of_packed(chunks)
                 except ValueError as error:
                     self.transport.close(connection, ProtocolError(str(error)))
                     continue
-                self.transport.send(connection, frame)
+                for piece in pieces:
+                    if number in self.transport.by_number:
+                        self.transport.send(connection, piece)
                 if connection.is_client:
-                    self.admission.sent(connection, own, len(frame))
+                    self.admission.sent(connection, own, sum(map(len, pieces)))
 
     # The rare things.
 

@@ -29,6 +29,7 @@ from dynacache.entropy import monotonic_now
 from dynacache.errors import InvalidOption
 from dynacache.events import Note
 from dynacache.storage.memory.governor import first_limit
+from dynacache.wire.messages import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
 __all__ = [
     "BUFFERS_LIMIT_BYTES",
@@ -39,6 +40,7 @@ __all__ = [
     "buffer_budget",
     "calm_allocator",
     "config_within",
+    "request_limit",
 ]
 
 BUFFERS_LIMIT_BYTES: Final = 32 * 1024 * 1024
@@ -48,6 +50,8 @@ MAPPED_ABOVE_BYTES: Final = 128 * 1024
 TRIM_NOTICE_S: Final = 0.01
 """A trim that took longer is noted."""
 
+_ENVELOPE_BYTES: Final = 64 * 1024
+"""More than a write takes beside its value."""
 _TRIM_TOP_BYTES: Final = 1024 * 1024
 _TRIM_INTERVAL_S: Final = 0.5
 _TRIM_SHARE: Final = 1 / 1000
@@ -164,6 +168,12 @@ def buffer_budget(config: Config) -> int:
     """Return the bytes that client requests and replies may occupy."""
     share_bytes = int(config.memory.limit_bytes * config.memory.buffers_share)
     return min(share_bytes or BUFFERS_LIMIT_BYTES, BUFFERS_LIMIT_BYTES, config.coordination.turn_reply_limit_bytes)
+
+
+def request_limit(config: Config) -> int:
+    """Return the size of the largest client request that is worth receiving."""
+    value_bytes = config.memory.value_limit_bytes
+    return value_bytes + _ENVELOPE_BYTES if value_bytes < VALUE_LIMIT_BYTES else FRAME_LIMIT_BYTES
 
 
 def config_within(config: Config, resident_bytes: int | None) -> Config:

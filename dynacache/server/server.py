@@ -58,7 +58,7 @@ from dynacache.server.collector import CollectorCare, calm
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.listener import bind
 from dynacache.server.logs import LogWriter
-from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within
+from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within, request_limit
 from dynacache.server.peer_links import PeerLinks
 from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
@@ -152,7 +152,10 @@ class Server:
         hello = _Hello(birth, network.secret or None)
         driver = BirthDriver(birth, hello.initiator, log.write)
         transport = Transport(
-            network, lambda: NodeAcceptor(birth, hello.secret, draw_nonce(), driver.changed), log.write
+            network,
+            lambda: NodeAcceptor(birth, hello.secret, draw_nonce(), driver.changed),
+            log.write,
+            request_limit(config),
         )
         core = BirthCore(birth, driver.changed)
         linger_s = LINGER_S if owns_process else 0.0

@@ -30,6 +30,7 @@ from dynacache.server.poller import READABLE, WRITABLE, Poller
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Acceptor, Initiator, refusal_of
+from dynacache.wire.messages import FRAME_LIMIT_BYTES
 
 __all__ = ["PEER_LIMIT_FACTOR", "PEER_RESERVE", "STALL_S", "Transport"]
 
@@ -48,6 +49,8 @@ class Transport:
     acceptor: Callable[[], Acceptor]
     """Makes the hello of an accepted connection, with a fresh nonce."""
     note: Callable[[Note], None]
+    request_limit_bytes: int = FRAME_LIMIT_BYTES
+    """A larger request from a client is skipped instead of buffered."""
 
     poller: Poller = attrs.field(factory=Poller, init=False)
     by_descriptor: dict[int, Connection] = attrs.field(factory=dict, init=False)
@@ -113,14 +116,15 @@ class Transport:
             if self.clients >= self.network.client_limit:
                 raise Overloaded(f"too many clients: network.client_limit is {self.network.client_limit}")
             self.clients += 1
+            connection.reader.message_limit_bytes = self.request_limit_bytes
         connection.admit(self.network)
         self.inputs.append(
             Connected(connection.number, connection.role, connection.node_id, outbound=connection.outbound)
         )
         return connection.reader.feed(b"")
 
-    def send(self, connection: Connection, data: bytes) -> None:
-        """Write whole frames, at once as far as the socket takes them; the rest waits its turn."""
+    def send(self, connection: Connection, data: bytes | memoryview) -> None:
+        """Write frames, at once as far as the socket takes them; the rest waits its turn."""
         size = len(data)
         rest: bytes | memoryview = data
         if connection.closing_s is not None:
@@ -201,7 +205,7 @@ class Transport:
 
     def buffered_bytes(self) -> int:
         """Return the bytes of unsent output and incomplete input."""
-        return sum(each.output_bytes + each.reader.pending_bytes for each in self.by_number.values())
+        return sum(each.held_bytes() for each in self.by_number.values())
 
     def is_replication_behind(self) -> bool:
         """Return whether more than ``link_limit_bytes`` wait for peers that are not stalled."""

@@ -22,18 +22,24 @@ import msgpack
 
 from dynacache.errors import ProtocolError
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
+from dynacache.wire.sizing import Sizer
 
 __all__ = [
     "LENGTH_BYTES",
+    "SKIPPED",
     "BodyDecoder",
     "Message",
     "frame_of_messages",
     "frame_of_packed",
     "messages_of_body",
+    "pack_in_place",
     "pack_message",
+    "pieces_of_packed",
 ]
 
 LENGTH_BYTES: Final = 4
+SKIPPED: Final = -1
+"""The kind of ``[SKIPPED, request id, size]``, which stands for a request too large to be kept. It is never sent."""
 
 Message = list[Any] | tuple[Any, ...]
 """A message as it is encoded: its kind, then its fields by position."""
@@ -45,12 +51,21 @@ _SMALL_HEADERS: Final = tuple(bytes((0x90 | count,)) for count in range(16))
 _pack_array_header = struct.Struct(">BH").pack
 _Packer = msgpack.Packer
 _FIRST_BUFFER_BYTES: Final = 1024
+_JOINED_BYTES: Final = 128 * 1024
 
 
 def pack_message(message: object) -> bytes:
     """Encode one message, or a list of them. Safe in any thread and in signal handlers."""
     # A shared packer is not re-entrant and keeps its largest buffer for ever. One with a small buffer is cheap to make.
     packed: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(message)
+    return packed
+
+
+def pack_in_place(message: Message) -> memoryview:
+    """Encode one message without copying it out of the encoder's buffer."""
+    packer = _Packer(buf_size=_FIRST_BUFFER_BYTES, autoreset=False)
+    packer.pack(message)
+    packed: memoryview = packer.getbuffer()
     return packed
 
 
@@ -66,22 +81,35 @@ def frame_of_messages(messages: Sequence[Message]) -> bytes:
     return frame_of_packed([pack_message(message) for message in messages], len(messages))
 
 
-def frame_of_packed(chunks: Sequence[bytes], count: int) -> bytes:
+def frame_of_packed(chunks: Sequence[bytes | memoryview], count: int) -> bytes:
     """Join packed messages (one chunk each) into one frame, or into several where one would pass its limits.
 
     ``count`` is the number of chunks. Raises ValueError when a single message is larger than a frame may be.
     """
     assert count == len(chunks)
     if count <= MESSAGE_LIMIT_COUNT:
-        body = b"".join(chunks)
         header = _SMALL_HEADERS[count] if count < 16 else _pack_array_header(0xDC, count)
-        length = len(header) + len(body)
+        length = len(header) + sum(map(len, chunks))
         if length <= FRAME_LIMIT_BYTES:
-            return b"".join((_pack_length(length), header, body))
+            return b"".join((_pack_length(length), header, *chunks))
     if count == 1:
         raise ValueError(f"message is too large: {len(chunks[0])} bytes, the limit is {FRAME_LIMIT_BYTES}")
     half = count // 2
     return frame_of_packed(chunks[:half], half) + frame_of_packed(chunks[half:], count - half)
+
+
+def pieces_of_packed(chunks: Sequence[bytes | memoryview]) -> list[bytes | memoryview]:
+    """Like `frame_of_packed`, in pieces to be sent in order. A large message gets its own frame and is not copied."""
+    pieces: list[bytes | memoryview] = []
+    start = 0
+    for at, chunk in enumerate(chunks):
+        if _JOINED_BYTES < len(chunk) < FRAME_LIMIT_BYTES:
+            before = frame_of_packed(chunks[start:at], at - start) if start < at else b""
+            pieces += (before + _pack_length(1 + len(chunk)) + _SMALL_HEADERS[1], chunk)
+            start = at + 1
+    if start < len(chunks):
+        pieces.append(frame_of_packed(chunks[start:], len(chunks) - start))
+    return pieces
 
 
 def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_COUNT) -> list[Message]:
@@ -110,48 +138,29 @@ def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_
 
 
 class BodyDecoder:
-    """Decodes the body of one frame as it arrives, so that only an incomplete message is buffered."""
+    """Decodes the body of one frame as it arrives, so that only an incomplete message is buffered.
 
-    def __init__(self, length: int, limit_count: int) -> None:
+    An incomplete message that turns out larger than ``limit_bytes`` is discarded. ``SKIPPED`` takes its place.
+    """
+
+    def __init__(self, length: int, limit_count: int, limit_bytes: int = FRAME_LIMIT_BYTES) -> None:
         self.missing_bytes = self._length = length
-        self._limit_count = limit = min(length, limit_count)
+        self._limit_count = min(length, limit_count)
+        self._limit_bytes = limit_bytes
         self._missing_count: int | None = None
-        self._decoded_bytes = 0
-        self._unpacker = msgpack.Unpacker(
-            read_size=_FIRST_BUFFER_BYTES,
-            max_buffer_size=max(length, _FIRST_BUFFER_BYTES),
-            strict_map_key=False,
-            timestamp=2,
-            ext_hook=_refuse_extension,
-            max_array_len=limit,
-            max_map_len=limit,
-        )
+        self._sizer = Sizer()
+        self._start_at(0)
 
     @property
     def pending_bytes(self) -> int:
-        """Bytes received of the next message."""
+        """Bytes held of the next message."""
         return self._length - self.missing_bytes - self._decoded_bytes
 
     def feed(self, data: bytes | memoryview) -> list[Message]:
         """Take at most `missing_bytes` and return the messages they complete. Raises ProtocolError."""
-        unpacker = self._unpacker
-        messages: list[Message] = []
         self.missing_bytes -= len(data)
         try:
-            unpacker.feed(data)
-            if self._missing_count is None:
-                self._missing_count = unpacker.read_array_header()
-                self._decoded_bytes = unpacker.tell()
-            if self._missing_count > self._limit_count:
-                raise ValueError(f"{self._missing_count} messages, the limit is {self._limit_count}")
-            for message in islice(unpacker, self._missing_count):
-                if type(message) is not list or not message or type(message[0]) is not int:
-                    raise ValueError("malformed message, expected an array that starts with an integer kind")
-                messages.append(message)
-                self._decoded_bytes = unpacker.tell()
-            self._missing_count -= len(messages)
-        except msgpack.OutOfData:
-            pass
+            messages = self._skip(data) if self._sizer.size_bytes > self._limit_bytes else self._decode(data)
         except _MALFORMED as error:
             raise ProtocolError(
                 f"malformed frame, expected one msgpack array of messages: {_shortened(error)}"
@@ -159,6 +168,57 @@ class BodyDecoder:
         if self._decoded_bytes != self._length if self._missing_count == 0 else not self.missing_bytes:
             raise ProtocolError("the frame's length does not match its messages")
         return messages
+
+    def _start_at(self, position: int) -> None:
+        """Drop what is buffered, and decode from this position of the body."""
+        self._start = self._decoded_bytes = position
+        self._unpacker = msgpack.Unpacker(
+            read_size=_FIRST_BUFFER_BYTES,
+            max_buffer_size=max(self._length, _FIRST_BUFFER_BYTES),
+            strict_map_key=False,
+            timestamp=2,
+            ext_hook=_refuse_extension,
+            max_array_len=self._limit_count,
+            max_map_len=self._limit_count,
+        )
+
+    def _decode(self, data: bytes | memoryview) -> list[Message]:
+        unpacker, start = self._unpacker, self._start
+        messages: list[Message] = []
+        unpacker.feed(data)
+        if self._missing_count is None:
+            try:
+                self._missing_count = unpacker.read_array_header()
+            except msgpack.OutOfData:
+                return messages
+            self._decoded_bytes = unpacker.tell()
+        if self._missing_count > self._limit_count:
+            raise ValueError(f"{self._missing_count} messages, the limit is {self._limit_count}")
+        for message in islice(unpacker, self._missing_count):
+            if type(message) is not list or not message or type(message[0]) is not int:
+                raise ValueError("malformed message, expected an array that starts with an integer kind")
+            messages.append(message)
+            self._decoded_bytes = start + unpacker.tell()
+        self._missing_count -= len(messages)
+        if self._length > self._limit_bytes and self._missing_count:
+            if self.pending_bytes <= len(data):
+                self._sizer, data = Sizer(), data[len(data) - self.pending_bytes :]
+            self._sizer.feed(data)
+        return messages
+
+    def _skip(self, data: bytes | memoryview) -> list[Message]:
+        rest = data[self._sizer.feed(data) :]
+        self._start_at(self._length - self.missing_bytes - len(rest))
+        if not self._sizer.is_complete:
+            return []
+        sizer, self._sizer = self._sizer, Sizer()
+        head = msgpack.Unpacker(read_size=_FIRST_BUFFER_BYTES)
+        head.feed(sizer.head)
+        head.read_array_header()
+        head.skip()
+        assert self._missing_count
+        self._missing_count -= 1
+        return [[SKIPPED, head.unpack(), sizer.size_bytes], *self._decode(rest)]
 
 
 def _refuse_extension(kind: int, _: bytes) -> NoReturn:

@@ -38,6 +38,8 @@ class FrameReader:
     """Most elements of a list; more are accepted from nodes than from clients."""
     stream_above_bytes: int = FRAME_LIMIT_BYTES
     """The messages of a larger frame are returned as they arrive, without waiting for its end."""
+    message_limit_bytes: int = FRAME_LIMIT_BYTES
+    """A larger message of such a frame is skipped instead of buffered; see `BodyDecoder`."""
     _body: BodyDecoder | None = attrs.field(default=None, init=False)
     frames: int = attrs.field(default=0, init=False)
     """Frames completed since the start."""
@@ -121,7 +123,7 @@ class FrameReader:
             wanted = LENGTH_BYTES + length
             if end - start < wanted:
                 if length > self.stream_above_bytes:
-                    self._body = BodyDecoder(length, self.element_limit_count)
+                    self._body = BodyDecoder(length, self.element_limit_count, self.message_limit_bytes)
                     return messages + self._feed_body(self._body, view[start + LENGTH_BYTES :])
                 break
             messages += messages_of_body(view[start + LENGTH_BYTES : start + wanted], self.element_limit_count)

@@ -18,6 +18,7 @@ def test_no_limit_by_default() -> None:
         ("hints_share", 0.0),
         ("buffers_share", 0.51),
         ("floor_share", -0.1),
+        ("value_share", 0.6),
         ("aim_share", 1.0),
         ("aim_share", 0.4),
         ("interval_s", 0.0),
@@ -37,4 +38,10 @@ def test_every_field_has_a_range_or_is_checked() -> None:
         "floor_share",
         "aim_share",
         "interval_s",
+        "value_share",
     }
+
+
+@pytest.mark.parametrize(("limit_mib", "value_mib"), [(0, 16), (32, 2), (96, 3), (512, 16), (4096, 16)])
+def test_the_value_limit_follows_the_memory_limit(limit_mib: int, value_mib: int) -> None:
+    assert MemoryConfig(limit_bytes=limit_mib << 20).value_limit_bytes == value_mib << 20

@@ -50,6 +50,7 @@ from dynacache.types import Level
 from dynacache.versioning.attachments import attach_life, pack_tags
 from dynacache.versioning.context import Context, parse_context
 from dynacache.versioning.packed import COMPRESSED, RAW, SLIDING, TAGGED
+from dynacache.wire.codec import SKIPPED
 from dynacache.wire.messages import (
     BATCH,
     CALL,
@@ -63,7 +64,6 @@ from dynacache.wire.messages import (
     TIME,
     TOUCH,
     USER_KEY_LIMIT_BYTES,
-    VALUE_LIMIT_BYTES,
 )
 
 __all__ = ["Gate", "Handler"]
@@ -225,7 +225,7 @@ class Gate:
             or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
             or type(rid) is not int
             or type(payload) is not bytes
-            or len(payload) > VALUE_LIMIT_BYTES
+            or len(payload) > self.turn.value_limit_bytes
             or payload_flags not in _PLAIN_FLAGS
             or type(level) is not int
             or not 0 < level <= _HIGHEST_LEVEL
@@ -287,6 +287,8 @@ class Gate:
         if kind == PING:
             self.turn.effects.send(connection, (PONG, rid))
             return
+        if kind == SKIPPED:
+            raise self.turn.too_large("the request", int(message[2]))
         if kind == COMMAND and connection > 0:  # commands are never forwarded
             self.command(connection, message)
             return
@@ -363,6 +365,8 @@ class Gate:
             settings.read_timeout_ms if reading else settings.write_timeout_ms,
             settings.longest_timeout_ms,
         )
+        if len(request.payload) > self.turn.value_limit_bytes:
+            raise self.turn.too_large("the value", len(request.payload))
         if request.operation == CALL:
             ttl_ms = namespace.lifetime_ms(request.ttl_ms)
             if not ttl_ms:

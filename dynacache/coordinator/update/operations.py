@@ -28,7 +28,7 @@ from dynacache.datatypes.members import Operate, Outcome
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.reading import View, read
 from dynacache.datatypes.text import joined
-from dynacache.errors import InvalidContext, InvalidRequest, WrongType
+from dynacache.errors import InvalidContext, WrongType
 from dynacache.events import Message
 from dynacache.types import WriteCondition
 from dynacache.versioning import packed
@@ -51,7 +51,6 @@ from dynacache.wire.messages import (
     RESULT,
     SET,
     TOUCH,
-    VALUE_LIMIT_BYTES,
 )
 
 __all__ = ["Change", "Operations", "Update"]
@@ -326,8 +325,8 @@ class Operations:
             unasked=not asked,
         )
         if performed.local is not None:
-            if (size := len(performed.local)) > max(VALUE_LIMIT_BYTES, len(old or b"")):
-                raise InvalidRequest(f"the collection would take {size} bytes, expected at most {VALUE_LIMIT_BYTES}")
+            if (size := len(performed.local)) > max(self.turn.value_limit_bytes, len(old or b"")):
+                raise self.turn.too_large("the collection", size)
             self.local.count_resolved(old)
         return performed
 

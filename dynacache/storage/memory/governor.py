@@ -8,9 +8,14 @@ excess once the process limit is passed. Evicted entries free room inside the he
 the whole excess at every measurement would empty the store. If resident memory stays above the process limit, the limit
 drops by half of the excess every ``SETTLE_S``.
 
+Growth that buffers explain counts only once it has lasted for ``SPIKE_S``. A large value passes through them sooner
+than evicting could give any memory back.
+
 The limit rises only while the store is full: by half of the gap when memory is clearly below the target, and otherwise
 in small probes. It never drops below a floor, because an empty cache does not help when something else uses the memory.
 """
+
+from collections import deque
 
 import attrs
 
@@ -18,7 +23,10 @@ from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
 from dynacache.storage.memory.waste import SETTLE_S, Waste
 
-__all__ = ["Governor", "Verdict", "first_limit"]
+__all__ = ["SPIKE_S", "Governor", "Verdict", "first_limit"]
+
+SPIKE_S = 1.0
+"""How long buffers must hold memory before entries are evicted for it."""
 
 _FIRST_SHARE = 0.9
 """Of what is free at the start; the account is a few per cent below what the system counts, and growing is easy."""
@@ -82,7 +90,7 @@ class Governor:
     first_bytes: int
     store_limit_bytes: int = attrs.field(init=False)
     resident_bytes: int = attrs.field(init=False, default=0)
-    """The last measurement."""
+    """The last measurement, without a spike."""
     base_bytes: int = attrs.field(init=False, default=0)
     """What was resident beside the store at the first measurement: the interpreter and what it has loaded."""
 
@@ -93,6 +101,8 @@ class Governor:
     _least_waste_bytes: int = attrs.field(init=False, default=0)
     """The least that was resident for nothing since a compaction was asked for."""
     _waste: Waste = attrs.field(init=False, factory=Waste)
+    _buffers: deque[tuple[float, int]] = attrs.field(init=False, factory=deque)
+    """The time and the buffered bytes of the measurements of the last ``SPIKE_S``."""
 
     def __attrs_post_init__(self) -> None:
         self.store_limit_bytes = self.first_bytes
@@ -111,8 +121,11 @@ class Governor:
     def _probe_bytes(self) -> int:
         return int(self.settings.limit_bytes * _PROBE_SHARE)
 
-    def measured(self, resident_bytes: int, used_bytes: int, now_s: float, reserve_bytes: int = 0) -> Verdict:
+    def measured(
+        self, resident_bytes: int, used_bytes: int, now_s: float, reserve_bytes: int = 0, buffer_bytes: int = 0
+    ) -> Verdict:
         """Take a measurement, with what the store's account says at that moment, and what a full store keeps free."""
+        resident_bytes -= min(self._spike_bytes(buffer_bytes, now_s), max(0, resident_bytes - self.resident_bytes))
         if not self.resident_bytes:
             self.base_bytes = resident_bytes - used_bytes
         self.resident_bytes = resident_bytes
@@ -141,6 +154,14 @@ class Governor:
         if compact:
             self._least_waste_bytes = waste_bytes
         return Verdict(self.store_limit_bytes, trim, at_floor, compact)
+
+    def _spike_bytes(self, buffer_bytes: int, now_s: float) -> int:
+        """Return the part of the buffers that was free at some time in the last ``SPIKE_S``."""
+        buffers = self._buffers
+        buffers.append((now_s, buffer_bytes))
+        while buffers[0][0] < now_s - SPIKE_S:
+            buffers.popleft()
+        return buffer_bytes - min(size for _, size in buffers)
 
     def _lower(self, resident_bytes: int, excess: int, held_bytes: int, is_full: bool, now_s: float) -> None:
         """Lower the limit if that is due, or raise it a little to see whether the heap has found room."""

@@ -225,3 +225,13 @@ def test_a_small_overshoot_is_not_answered_again_while_the_store_is_on_its_way_d
         governor.measured(int((1 + 0.001 * tick) * limit), used, tick * INTERVAL_S)
         used -= min(10 * MIB, max(0, used - governor.store_limit_bytes))
     assert governor.store_limit_bytes > 0.75 * limit
+
+
+@pytest.mark.parametrize(("seconds", "evicts"), [(0.5, False), (2.0, True)])
+def test_only_buffers_that_last_lower_the_limit(seconds: float, evicts: bool) -> None:
+    first = first_limit(SETTINGS, BASE)
+    governor = Governor(SETTINGS, first)
+    governor.measured(governor.aim_bytes, first, 0.0)
+    for step in range(1, round(seconds / INTERVAL_S)):
+        governor.measured(governor.aim_bytes + 60 * MIB, first, step * INTERVAL_S, buffer_bytes=60 * MIB)
+    assert (governor.store_limit_bytes <= first - 60 * MIB) == evicts

@@ -1,0 +1,43 @@
+"""Large values neither empty a small node nor take it far beyond its limit."""
+
+import re
+import sys
+from pathlib import Path
+
+import pytest
+
+from dynacache import Client
+from dynacache.errors import InvalidRequest
+from dynacache.harness.local_cluster import running_cluster
+
+pytestmark = [pytest.mark.processes, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+
+LIMIT = 96 * 2**20
+LARGEST = LIMIT // 32
+
+
+def peak_bytes(pid: int) -> int:
+    return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) * 1024
+
+
+def test_a_full_node_refuses_what_is_too_large_and_keeps_its_keys() -> None:
+    with running_cluster(1, str(LIMIT)) as cluster, Client(cluster.addresses[0], timeout=30) as cache:
+        for batch in range(45):
+            cache.set_many({f"k{batch}.{number}": bytes(8_000) for number in range(100)})
+        before = len(list(cache.scan("k")))
+        cache.set("large", b"old")
+        for size in (16 * 2**20, LARGEST + 1):
+            with pytest.raises(InvalidRequest, match=f"at most {LARGEST}.*--memory"):
+                cache.set("large", bytes(size))
+        assert cache.get("large") == b"old"
+        cache.set("large", bytes(LARGEST))
+        assert cache.get("large") == bytes(LARGEST)
+        assert len(list(cache.scan("k"))) > 0.7 * before
+        assert peak_bytes(cluster.children[0].pid) < 1.15 * LIMIT
+
+        fields = cache.hash("fields")
+        for number in range(3):
+            fields.set(f"f{number}", bytes(1_000_000))
+        with pytest.raises(InvalidRequest, match=f"collection.*at most {LARGEST}"):
+            fields.set("f3", bytes(1_000_000))
+        assert cache.delete("fields")
