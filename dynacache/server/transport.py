@@ -204,7 +204,7 @@ class Transport:
             self.poller.modify(connection.descriptor, mask)
 
     def buffered_bytes(self) -> int:
-        """Return the bytes of unsent output and incomplete input."""
+        """Return the memory that output and incomplete input hold."""
         return sum(each.held_bytes() for each in self.by_number.values())
 
     def is_replication_behind(self) -> bool:

@@ -78,7 +78,8 @@ async def test_clients_that_never_read_make_way_for_one_that_does():
         async with calling(bench) as caller:
             await caller.send(*gets(30))
             assert len(await caller.receive(30, 20)) == 30
-        assert bench.loop.transport.buffered_bytes() < BUDGET // 2
+        connections = bench.loop.transport.by_number.values()
+        assert sum(each.output_bytes + each.reader.pending_bytes for each in connections) < BUDGET // 2
 
 
 async def test_large_uploads_take_turns_and_an_abandoned_one_is_dropped():
