@@ -9,10 +9,11 @@ from typing import Any
 import attrs
 
 from dynacache.errors import InvalidOption
-from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
 __all__ = ["MemoryConfig"]
 
+_MOST_VALUE_LIMIT_BYTES = 16 * 1024 * 1024
+"""What the wire protocol allows."""
 _LEAST_VALUE_LIMIT_BYTES = 2 * 1024 * 1024
 """Enough for a batch of the most deletes with the longest keys."""
 
@@ -59,8 +60,8 @@ class MemoryConfig:
     @property
     def value_limit_bytes(self) -> int:
         """The size of the largest value or collection that clients may write."""
-        share_bytes = int(self.limit_bytes * self.value_share) if self.limit_bytes else VALUE_LIMIT_BYTES
-        return min(max(share_bytes, _LEAST_VALUE_LIMIT_BYTES), VALUE_LIMIT_BYTES)
+        share_bytes = int(self.limit_bytes * self.value_share) if self.limit_bytes else _MOST_VALUE_LIMIT_BYTES
+        return min(max(share_bytes, _LEAST_VALUE_LIMIT_BYTES), _MOST_VALUE_LIMIT_BYTES)
 
     @property
     def pressing_bytes(self) -> int:

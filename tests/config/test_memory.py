@@ -5,6 +5,7 @@ import pytest
 
 from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
+from dynacache.wire.messages import VALUE_LIMIT_BYTES
 
 
 def test_no_limit_by_default() -> None:
@@ -44,4 +45,4 @@ def test_every_field_has_a_range_or_is_checked() -> None:
 
 @pytest.mark.parametrize(("limit_mib", "value_mib"), [(0, 16), (32, 2), (96, 3), (512, 16), (4096, 16)])
 def test_the_value_limit_follows_the_memory_limit(limit_mib: int, value_mib: int) -> None:
-    assert MemoryConfig(limit_bytes=limit_mib << 20).value_limit_bytes == value_mib << 20
+    assert MemoryConfig(limit_bytes=limit_mib << 20).value_limit_bytes == value_mib << 20 <= VALUE_LIMIT_BYTES
