@@ -133,12 +133,12 @@ class Updater:
             return
         try:
             for each, read in job.reads.items():
-                self._accept_read(job, each, *read)
+                self._accept_read(each, *read)
             self._reload(job)
         except DynacacheError as error:
             self.turn.fail(job.connection, job.rid, error)
 
-    def _accept_read(self, job: Job, update: Update, operation: ReadOperation, outcome: Concluded) -> None:
+    def _accept_read(self, update: Update, operation: ReadOperation, outcome: Concluded) -> None:
         """Raise unless the update may go ahead after this read."""
         request = update.request
         update.is_read, update.evicted = True, operation.forgotten_until()
@@ -148,7 +148,7 @@ class Updater:
             known = outcome.record or self.local.load(route, update.partition, request.key)
             if not may_be_blind(request, known, update.confirms):
                 raise outcome.error or NotEnoughReplicas("too few complete replicas answered to decide the condition")
-        if not job.is_batch and operation.remaining_ms() < (-request.timeout_ms if update.blind else 0):
+        if operation.remaining_ms() < (-request.timeout_ms if update.blind else 0):
             raise NotEnoughReplicas("replicas answered too late; the write could have undone a later one")
 
     def _reload(self, job: Job) -> None:
