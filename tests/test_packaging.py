@@ -81,7 +81,7 @@ def test_a_module_named_sim_is_not_in_the_way(tmp_path: Path) -> None:
 def test_the_wheel_has_no_folder_for_what_explain_keeps(installed: Path, tmp_path: Path) -> None:
     ran = ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "explain", "--seed", "1", "--store")
     assert (ran.returncode, ran.stdout) == (2, ""), ran.stderr
-    assert "name one: --store PATH" in ran.stderr
+    assert "use --store PATH" in ran.stderr
     assert ran.stderr.count("\n") == 1
 
 

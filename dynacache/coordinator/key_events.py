@@ -125,7 +125,7 @@ class Subscription:
         self._queue_bytes -= len(self._queue.popleft()[1]) + EVENT_BYTES
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, slots=False)
 class KeyEvents:
     """The subscriptions of one node.
 

@@ -23,7 +23,7 @@ from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 __all__ = ["LocalStore"]
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, slots=False)
 class LocalStore:
     """Loads, stores and merges records. A route says whether a key is in the store or in the hints."""
 

@@ -60,7 +60,7 @@ class _Sample:
     at_s: float
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, slots=False)
 class ClockWatch:
     """Judges one machine's clock. ``offset_ms`` is its wall clock minus its monotonic clock."""
 

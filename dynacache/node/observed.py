@@ -26,7 +26,7 @@ REPORTED_PREFIXES_LIMIT = 200
 """Rows of misses by prefix in one report."""
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, slots=False)
 class Observed:
     """The observers of one node."""
 

@@ -15,16 +15,14 @@ from typing import Any
 
 import attrs
 
-from dynacache.coordinator.read.misses import Miss, MissMemory
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
-from dynacache.node.observed import Observed
-from dynacache.observability.space_saving import SpaceSaving
 from dynacache.wire.messages import CALL, GET
 
 from ..recording.evidence import NodeReport
+from .wrapping import Method, around
 
 __all__ = ["Counts", "follow", "reads_collection"]
 
@@ -77,36 +75,23 @@ def follow(node: Node) -> Counts:
     """Count what happens at a node from its start on."""
     counts = Counts(node, node.observed.hot_keys.started_s)
 
-    class CountedMisses(MissMemory):
-        __slots__ = ()
+    @around(node.turn.misses, "settle")
+    def settle(original: Method) -> Any:
+        settled = original()
+        counts.missed.update((without_factor(miss[0]), miss[3]) for miss in settled)
+        return settled
 
-        def settle(self) -> list[Miss]:
-            settled = MissMemory.settle(self)
-            counts.missed.update((without_factor(miss[0]), miss[3]) for miss in settled)
-            return settled
+    @around(node.observed, "sample")
+    def sample(original: Method, messages: list[Message]) -> None:
+        counts.requests += len(messages)
+        read = [message[2] for message in messages if message[0] == GET or reads_collection(message)]
+        counts.read.update(read)
+        counts.reads += len(read)
+        original(messages)
 
-    class CountedRequests(Observed):
-        __slots__ = ()
+    @around(node.observed.hot_keys._table, "halve")
+    def halve(original: Method) -> None:
+        original()
+        counts.halve()
 
-        def sample(self, messages: list[Message]) -> None:
-            counts.requests += len(messages)
-            read = [message[2] for message in messages if message[0] == GET or reads_collection(message)]
-            counts.read.update(read)
-            counts.reads += len(read)
-            Observed.sample(self, messages)
-
-    class CountedTable(SpaceSaving[bytes]):
-        __slots__ = ()
-
-        def halve(self) -> None:
-            SpaceSaving.halve(self)
-            counts.halve()
-
-    parts: list[tuple[Any, type]] = [
-        (node.turn.misses, CountedMisses),
-        (node.observed, CountedRequests),
-        (node.observed.hot_keys._table, CountedTable),
-    ]
-    for part, kind in parts:
-        part.__class__ = kind
     return counts

@@ -41,7 +41,7 @@ class Hint:
     """It waits to be offered to all owners."""
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, slots=False)
 class HintStore:
     """Hints by target."""
 

@@ -386,13 +386,13 @@ def test_what_a_stale_copy_is_believed_without_its_context_is_told() -> None:
 
 
 def test_a_batch_that_is_brought_is_told_with_what_it_brings(monkeypatch: pytest.MonkeyPatch) -> None:
-    node, events, observer = watched()
     _, sent = record(ActorIssuer(8))
 
     def merge(self: Replica, connection: int, message: list[Any]) -> None:
         node.engine.merge(0, KEY, sent, NOW_MS)
 
     monkeypatch.setattr(Replica, "write", merge)
+    node, events, observer = watched()
     plain = [1, 1, 0, 0, 500, None, [KEY, sent]]
     node.replica.write(1, plain)
     assert observer.recorder.batches == []

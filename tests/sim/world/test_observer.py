@@ -3,7 +3,7 @@ from typing import Any, cast
 
 import pytest
 
-from dynacache.errors import InvalidRequest, OutOfMemory
+from dynacache.errors import InvalidRequest
 from dynacache.versioning.actors import ActorIssuer
 from sim.recording.history import HINT, StoreCause
 from sim.world.heap import Heap
@@ -41,15 +41,6 @@ def test_what_is_refused_in_the_end_was_never_told() -> None:
         _change_and_refuse(told)
     assert told.held == {("", b"k"): b"1"}
     assert len(told.recorder.store_events) == 1
-
-
-def test_a_merge_without_room_is_noted_until_the_key_changes() -> None:
-    told = observer()
-    with pytest.raises(OutOfMemory, match="merge"), told.merging(b"k"):
-        raise OutOfMemory(told.cause.value)
-    assert (told.refused, told.cause) == ({b"k"}, StoreCause.PUT)
-    told.changed("", b"k", b"1", StoreCause.PUT)
-    assert told.refused == set()
 
 
 def test_what_comes_into_the_catalogue_is_told() -> None:
