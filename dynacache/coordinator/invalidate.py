@@ -206,6 +206,8 @@ def _parse(message: Message, settings: CoordinationConfig) -> Invalidation:
         what = "pattern" if kind == PATTERN else "tag"
         raise InvalidRequest(f"{what}: got {argument!r:.80}, expected {min(1, longest)} to {longest} bytes")
     level, timeout_ms = level or settings.default_write_level, timeout_ms or settings.write_timeout_ms
+    if level == Level.STRONG:
+        raise InvalidRequest("level: invalidations do not support strong; use strict_quorum or all")
     if type(level) is not int or not Level.ONE <= level <= Level.ALL:
         raise InvalidRequest(f"level: got {level!r:.80}, expected one, quorum, strict_quorum or all")
     if type(timeout_ms) is not int or not 0 < timeout_ms <= settings.longest_timeout_ms:

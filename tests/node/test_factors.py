@@ -254,7 +254,7 @@ def test_a_client_may_not_name_a_factor_itself() -> None:
     for message in ([GET, with_factor(qualify(ONE, b"k"), 1)], [DELETE, with_factor(qualify("other", b"k"), 2)]):
         reply = cluster.ask("n1", message)
         assert reply[0] == ERROR
-        assert "without a factor" in reply[3]
+        assert "without a replication factor" in reply[3]
 
 
 def test_what_a_node_tells_of_a_key_is_of_its_own_partition() -> None:

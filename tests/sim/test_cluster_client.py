@@ -131,7 +131,7 @@ def others(cluster: SimulatedCluster, some: list[str]) -> list[str]:
 
 def test_the_clients_operations_are_all_there() -> None:
     """What the real synchronous client has, but for pipelines and what asks about the cluster."""
-    others = {"command", "of_namespace", "ping", "report", "status"}
+    others = {"command", "of_namespace", "ping", "report", "scan_page", "status"}
     named = {name for kind in Requests.__mro__ for name, value in vars(kind).items() if callable(value)}
     operations = {name for name in named if not name.startswith("_")} - others
     assert operations - {"owners"} <= set(dir(Beginning))

@@ -259,12 +259,13 @@ def test_two_full_stores_never_play_ping_pong(missing: int) -> None:
     assert world.total("witnessed") > 0 or world.total("settled_leaves") > 0
 
 
-def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy() -> None:
+def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy(monkeypatch) -> None:
     """Simulator, 6019 and 6043 with small stores: one holds a value, one has its ghost, one has nothing of it."""
     world = World(("a", "b", "c"), storage=ROOMY)
+    roomy = world.owners["a"].engine.admission
+    monkeypatch.setattr(type(roomy), "admits", lambda admission: admission is roomy)
     for name in "bc":
-        full = world.owners[name].engine
-        full.admits = lambda: False  # type: ignore[method-assign]
+        world.owners[name].engine.admits = lambda: False
     world.owners["c"].engine.store.ghosts.shard_limit = 0
     for index in range(20):
         world.write(b"key%d" % index, b"value", "a", ())
