@@ -23,7 +23,7 @@ from dynacache.repair.anti_entropy.differences import Entry, unpack_entries
 from dynacache.repair.anti_entropy.entry_tags import tags_of
 from dynacache.repair.anti_entropy.scheduler import Ask, Pause, Steps
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import Listed
+from dynacache.repair.anti_entropy.store_port import RESIDENT, TOMBSTONE, Listed
 from dynacache.repair.anti_entropy.tree_nodes import pack_numbers, unpack_numbers
 from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GROUP
 
@@ -151,18 +151,27 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
         mine: Side = {each[1]: (Entry.of(each), each[6]) for each in missing_here}
         theirs = _side(entries, keys)
         if partition in session.outdated:
-            changed = _discard_old(session, partition, mine)
+            changed = _discard_old(session, partition, mine, theirs)
             more.update(forest.node(partition, level, number >> 64 - level) for number in changed)
             theirs = {number: entry for number, entry in theirs.items() if number not in changed}
         decisions.decide(partition, level, mine, theirs, watermark)
     yield from _carry_out(session, decisions)
 
 
-def _discard_old(session: Session, partition: int, mine: Side) -> set[int]:
+def _discard_old(session: Session, partition: int, mine: Side, theirs: Side) -> set[int]:
     """Discard what is too old of our entries that the peer has not. They leave ``mine``, and so do those of which a
     part is left; these are returned."""
     ghosts = {number for number, (entry, key) in mine.items() if key is None and entry.time_ms >= session.keep_from_ms}
-    keys = {number: key for number, (_, key) in mine.items() if number not in ghosts}
+    # However old it is, a tombstone is needed while the peer holds a value from before it.
+    needed = {
+        number
+        for number, (entry, _) in mine.items()
+        if entry.kind == TOMBSTONE
+        and number in theirs
+        and theirs[number][0].kind == RESIDENT
+        and theirs[number][0].time_ms <= entry.time_ms
+    }
+    keys = {number: key for number, (_, key) in mine.items() if number not in ghosts and number not in needed}
     kept, changed = session.ground.discard(partition, keys, session.keep_from_ms)
     for number in keys.keys() - kept:
         del mine[number]

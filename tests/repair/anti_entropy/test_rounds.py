@@ -67,6 +67,20 @@ def test_a_stale_copy_discards_only_what_differs_from_a_complete_one_and_is_old(
         assert owner.held(b"changed") == world.owners["a"].held(b"changed")
 
 
+def test_a_stale_replica_keeps_an_old_tombstone_for_a_value_that_its_peer_still_holds() -> None:
+    world = World(("a", "b"), storage=SHORT)
+    world.write(b"key", b"value", "a")
+    world.cut.add(frozenset("ab"))
+    world.run(1)
+    world.write(b"key", None, "b", reaches=())
+    world.run(180)
+    world.owners["b"].engine.stale |= BitMap(range(16))
+    world.owners["a"].engine.stale.clear()
+    world.cut.clear()
+    world.run(60)
+    assert [owner.held(b"key") for owner in world.owners.values()] == [None, None]
+
+
 def test_a_full_store_that_was_stale_keeps_what_the_others_hold_too() -> None:
     full = attrs.evolve(SHORT, limit_bytes=300_000, eviction="noeviction")
     world = World(("a", "b"), storage=full)
