@@ -32,7 +32,7 @@ from ..scenario.frames import unframed
 from .invalidations import Invalidations, namespace_of
 from .last_writes import LastWrites
 from .lost_hints import lost_hints
-from .memory_losses import MemoryLosses, was_told
+from .memory_losses import MemoryLosses, was_told, with_removals_as_losses
 
 __all__ = ["DELETERS", "SETTERS", "Case", "value_of"]
 
@@ -88,7 +88,7 @@ class Case:
                 living.setdefault(key, {}).update(decode(record).dots)
         losses = MemoryLosses.of(
             ledger,
-            evidence.store_events,
+            with_removals_as_losses(evidence),
             lambda key: write_quorum(evidence.options, namespace_of(key)[0].decode()),
             evidence.tables,
             evidence.partitions,

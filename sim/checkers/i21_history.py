@@ -4,7 +4,8 @@ This checker reads the clients' history and the run's ``Conditions``. It knows n
 catches a cluster whose bookkeeping is consistent and whose answers are wrong.
 
 One operation *precedes* another if both ran at ``strict_quorum`` or ``all`` and the first returned before the second
-began. In a pipeline, the order given counts instead, and any consistency level will do while no fault is active.
+began. In a pipeline, the order given counts instead, and any consistency level will do for a first attempt
+while no fault is active.
 Eviction, expiry and invalidation excuse a miss or an undercount on the keys concerned, and nothing else.
 """
 
@@ -188,7 +189,9 @@ class _KeyHistory:
             return False
         if first.level in _STRICT and second.level in _STRICT:
             return True
-        return _same_pipeline(first, second) and not self.conditions.fault_during(second)
+        # A retry may go to another coordinator, where only the consistency levels decide what is visible.
+        is_undisturbed = second.metadata.get("attempts", 1) == 1 and not self.conditions.fault_during(second)
+        return _same_pipeline(first, second) and is_undisturbed
 
     def _finished_before(self, first: OperationRecord, second: OperationRecord) -> bool:
         return self._precedes(first, second) and not _may_be_late(first)

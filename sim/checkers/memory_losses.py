@@ -30,7 +30,7 @@ from ..recording.evidence import Evidence, TableEvent
 from ..recording.history import StoreCause, StoreEvent
 from ..recording.ledger import Ledger, dots_of
 
-__all__ = ["MemoryLosses", "founded_since", "was_told"]
+__all__ = ["MemoryLosses", "founded_since", "was_told", "with_removals_as_losses"]
 
 _LOSSES = (StoreCause.LOST, StoreCause.CLEANSE)
 
@@ -54,6 +54,7 @@ class MemoryLosses:
     """What matters of them, decoded once for all versions of a key."""
     _first: dict[bytes, dict[Dot, int]] = attrs.field(factory=dict)
     """The first of these steps that a dot is in."""
+    _loss_sequences: set[int] = attrs.field(factory=set)
     _known: dict[tuple[bytes, Dot], tuple[StoreEvent, ...]] = attrs.field(factory=dict)
 
     @classmethod
@@ -69,6 +70,7 @@ class MemoryLosses:
         losses = cls(ledger, needed, partitions or {})
         for table in tables:
             losses.tables.setdefault(table.node_id, []).append(table)
+        losses._loss_sequences = {event.sequence for event in events if event.cause in _LOSSES}
         lost = {event.key for event in events if event.cause in _LOSSES}
         for event in events:
             if event.key in lost:
@@ -106,7 +108,7 @@ class MemoryLosses:
         losses: dict[tuple[str, int], StoreEvent] = {}
         needed = self.needed(key)
         for event, held, holds in steps:
-            if held and event.cause in _LOSSES:
+            if held and (event.cause in _LOSSES or event.sequence in self._loss_sequences):
                 losses.setdefault((event.node_id, event.incarnation), event)
                 if len(losses) >= self._allowed(event, key):
                     return tuple(losses.values())
@@ -129,6 +131,17 @@ class MemoryLosses:
             return ()
         partition = self.partitions.get(key)
         return table.owners if partition is None else table.owners[partition : partition + 1]
+
+
+def with_removals_as_losses(evidence: Evidence) -> Sequence[StoreEvent]:
+    """Return the store events. What a member discards when it learns of its removal is lost, as in a restart."""
+    removals = {(node_id, at_s) for at_s, node_id, name, _ in evidence.notes if name == "ring.own_place_removed"}
+    return [
+        attrs.evolve(event, cause=StoreCause.LOST)
+        if event.cause is StoreCause.DISCARD and (event.node_id, event.at_s) in removals
+        else event
+        for event in evidence.store_events
+    ]
 
 
 def _that_matter(events: Sequence[StoreEvent]) -> list[_Step]:
