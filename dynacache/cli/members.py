@@ -120,5 +120,7 @@ def _fan_out(members: Sequence[Member], request: Callable[[str], Report]) -> Rep
         try:
             replies.reports[member.node] = future.result()
         except (DynacacheError, OSError) as error:
-            replies.errors[member.node] = " ".join(str(error).split()) or type(error).__name__
+            # The error is shown after the node's name, which by default is the address that it begins with.
+            text = " ".join(str(error).split()).removeprefix(f"{member.node}: ")
+            replies.errors[member.node] = text or type(error).__name__
     return replies
