@@ -1,6 +1,7 @@
 """The cache routes, beside a Python client of the same cluster."""
 
 import base64
+import gzip
 import math
 import time
 import uuid
@@ -14,6 +15,7 @@ from urllib.parse import quote
 import pytest
 
 import dynacache
+from dynacache.gateway.http.api import collections
 from tests.gateway.web import Reply, Web
 from tests.processes.nodes import HOST, Process
 
@@ -282,7 +284,7 @@ def test_a_missing_element_differs_from_null(web, cache, key) -> None:
         ("", {"key": "bad", "value": 1, "ttl": 0}, "ttl: got 0"),
         ("", {"key": "bad", "value": 1, "ttl": "soon"}, "such as 250ms"),
         ("", {"key": "bad", "value": 1, "tll": 1}, "did you mean ttl?"),
-        ("", {"key": "bad", "value": 1, "consistency_level": "most"}, "quorum"),
+        ("", {"key": "bad", "value": 1, "consistency_level": "most"}, "consistency_level: got"),
         ("", {"key": "bad", "value": 1, "namespace": "No"}, "namespace: got"),
         ("", {"key": "bad", "value": {"$bytes": "?"}, "encoding": "extended"}, "$bytes"),
         ("?key=other", {"key": "bad", "value": 1}, "more than once"),
@@ -298,8 +300,60 @@ def test_bad_input_is_explained(web, cache, path, body, detail) -> None:
     assert not cache.exists("bad")
 
 
+@pytest.mark.parametrize("name", ["level", "consistency_level"])
+def test_an_error_names_the_argument_as_it_was_sent(web, name) -> None:
+    assert problem(web("GET", f"{API}/k?{name}=most"), 400)["detail"].startswith(f"{name}: got")
+
+
+def test_a_body_is_never_ignored(web, cache, key) -> None:
+    cache.set(key, 1)
+    requests = [(method, path) for method in ("GET", "DELETE") for path in (f"/cache/{key}", f"{API}?key={key}")]
+    for method, path in (*requests, ("GET", f"{API}/stats"), ("GET", f"/api/v1/explain?key={key}")):
+        assert "takes no body" in problem(web(method, path, {"namespace": "web"}), 400)["detail"]
+    assert cache.get(key) == 1
+    assert ok(web("DELETE", f"{API}/{key}", b""))["deleted"]
+
+
+def test_a_compressed_or_partial_body_is_refused(web, cache, key) -> None:
+    for method, path in (("PUT", f"{API}/{key}"), ("POST", f"{API}?key={key}")):
+        reply = web(method, path, gzip.compress(b'{"value": 1}'), {"content-encoding": "gzip"})
+        assert (problem(reply, 415)["error"], reply.headers["accept-encoding"]) == ("UnsupportedEncoding", "identity")
+    problem(web("PUT", f"{API}/{key}", b"ab", {"content-range": "bytes 2-3/4"}), 400)
+    assert not cache.exists(key)
+    ok(web("PUT", f"{API}/{key}", b"plain", {"content-encoding": "Identity"}))
+
+
+def test_a_condition_is_never_ignored(web, cache, key) -> None:
+    cache.set(key, 1)
+    paths = [f"{API}/{name}" for name in ("increment", "touch", "invalidate", "batch-get")]
+    for path in (*paths, *(endpoint.path for endpoint in collections.ENDPOINTS)):
+        body = {"keys": [key]} if path.endswith("invalidate") else {"key": key}
+        for name in ("If-Match", "If-None-Match"):
+            assert problem(web("POST", path, body, {name: "*"}), 400)["detail"].startswith(f"{name}: not supported")
+    for method in ("PUT", "DELETE"):
+        problem(web(method, f"{API}/{key}", headers={"if-unmodified-since": "Wed, 20 Mar 2024 10:00:00 GMT"}), 400)
+    assert cache.get(key) == 1
+
+
+@pytest.mark.parametrize(
+    ("path", "hint"),
+    [
+        ("/cache/sorted_set/add", "sorted-set/add"),
+        (f"{API}/set/union", "one of set/members"),
+        ("/cache/bitmap/set", "hash/OPERATION"),
+        ("/cache/batch_get", "batch-get"),
+        ("/cache/some-key", "use PUT"),
+    ],
+)
+def test_an_unknown_operation_lists_the_known_ones(web, path, hint) -> None:
+    found = problem(web("POST", path, {"key": "k"}), 404)
+    assert found["error"] == "UnknownRoute"
+    assert hint in found["detail"]
+
+
 def test_unknown_routes_and_methods(web) -> None:
     assert problem(web("GET", "/api/v2/cache"), 404)["error"] == "UnknownRoute"
-    reply = web("POST", f"{API}/some-key", {"value": 1})
+    problem(web("POST", f"{API}/stats"), 405)
+    reply = web("PATCH", f"{API}/some-key", {"value": 1})
     problem(reply, 405)
     assert reply.headers["allow"] == "DELETE, GET, HEAD, PUT"

@@ -9,6 +9,7 @@ import pytest
 
 import dynacache
 from dynacache.gateway.http.api import collections
+from dynacache.gateway.http.api.arguments import COMMON
 from tests.processes.nodes import HOST, ROOT
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("gateway")]
@@ -40,8 +41,16 @@ def test_the_readme_has_examples() -> None:
     assert ROOT / "README.md" in PAGES
 
 
-def test_every_collection_route_is_listed() -> None:
+def test_every_collection_route_is_listed_with_its_arguments() -> None:
     section = (ROOT / "docs/guides/http.md").read_text().partition("## Collections")[2].partition("\n## ")[0]
-    rows = [re.findall(r"`(.+?)`", line) for line in section.splitlines() if line.startswith("| `")]
-    listed = {f"/api/v1/cache/{kind}/{operation}" for kind, *operations in rows for operation in operations}
-    assert listed == {endpoint.path for endpoint in collections.ENDPOINTS}
+    listed = {
+        f"/api/v1/cache/{kind}/{operation}": set(re.findall(r"[*\w]+", arguments))
+        for kind, cell in re.findall(r"^\| `(.+?)` \|(.*)", section, re.MULTILINE)
+        for operation, arguments in re.findall(r"`(.+?)`(?: \((.+?)\))?", cell)
+    }
+    served = {}
+    for endpoint in collections.ENDPOINTS:
+        schema = endpoint.operation["requestBody"]["content"]["application/json"]["schema"]
+        names = schema["properties"].keys() - {"key", "ttl", "tags", "encoding", *COMMON}
+        served[endpoint.path] = {f"**{name}**" if name in schema["required"] else name for name in names}
+    assert listed == served

@@ -1,5 +1,6 @@
 """The ASGI application: routes a request, checks access, reads the body, and turns errors into problem documents."""
 
+import re
 import traceback
 from typing import Final
 
@@ -12,6 +13,7 @@ from starlette.types import Receive, Scope, Send
 from dynacache.errors import DynacacheError
 from dynacache.events import Note
 from dynacache.gateway.http.access import check_access
+from dynacache.gateway.http.api.operations import PREFIX
 from dynacache.gateway.http.bodies import BUFFERED_BODIES, BoundedRequest, Buffers
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem, problem_of
@@ -32,10 +34,21 @@ def _routes() -> dict[str, list[tuple[Route, Endpoint]]]:
     """Index the routes by path, those with parameters under "". `/cache` is short for `/api/v1/cache`."""
     routes: dict[str, list[tuple[Route, Endpoint]]] = {}
     for endpoint in ENDPOINTS:
-        for path in dict.fromkeys((endpoint.path, endpoint.path.replace("/api/v1/cache", "/cache"))):
+        for path in dict.fromkeys((endpoint.path, endpoint.path.replace(PREFIX, "/cache"))):
             route = Route(path, endpoint.handler, methods=[endpoint.method])
             routes.setdefault("" if "{" in path else path, []).append((route, endpoint))
     return routes
+
+
+def _unknown_operation(path: str) -> Problem:
+    """Return the problem for a POST to a path under `PREFIX`, which other methods would take for a key."""
+    known = [each.path.removeprefix(PREFIX).strip("/") for each in ENDPOINTS if each.method == "POST"]
+    kind = path.partition("/")[0].lower().replace("_", "-")
+    expected = ", ".join(each for each in known if each.startswith(f"{kind}/"))
+    if not expected:
+        groups = dict.fromkeys(re.sub("/.*", "/OPERATION", each) for each in known if each)
+        expected = f"{', '.join(groups)}; to set a key with this name, use PUT"
+    return Problem(404, "UnknownRoute", f"no operation {path!r:.80}; expected one of {expected}")
 
 
 @attrs.define(eq=False)
@@ -78,6 +91,7 @@ class App:
             await request.read_body(
                 0 if endpoint.public else config.http.body_limit_bytes, config.http.client_timeout_s
             )
+            request.check_body()
             response = await endpoint.handler(self.gateway, request)
             request.hold(len(getattr(response, "body", b"")), may_refuse=not is_write)
             return response
@@ -102,6 +116,8 @@ class App:
                 allowed |= route.methods or set()
         if not allowed:
             raise Problem(404, "UnknownRoute", f"no route {scope['path']!r:.80}; /openapi.json lists the routes")
+        if scope["method"] == "POST" and scope["path"] not in self._routes:
+            raise _unknown_operation(scope["path"].partition("/cache/")[2])
         methods = ", ".join(sorted(allowed))
         raise Problem(
             405, "MethodNotAllowed", f"got {scope['method']:.20}, expected {methods}", headers={"allow": methods}

@@ -7,7 +7,7 @@ import trio
 from starlette.requests import ClientDisconnect, Request
 from starlette.types import Receive, Scope
 
-from dynacache.errors import Overloaded
+from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.gateway.http.problems import Problem
 
 __all__ = ["BUFFERED_BODIES", "FREE_BYTES", "BoundedRequest", "Buffers"]
@@ -56,6 +56,19 @@ class BoundedRequest(Request):
                 body += await self._next_chunk()
             raise Problem(413, "BodyTooLarge", f"the request body is larger than the limit of {limit_bytes} bytes")
         raise Problem(408, "RequestTimeout", f"the request body did not arrive within {timeout_s:g} s")
+
+    def check_body(self) -> None:
+        """Refuse a body that would be ignored, or mistaken for the whole, plain content. Call after `read_body`."""
+        if not self._body:
+            return
+        if self.method not in ("POST", "PUT"):
+            raise InvalidRequest(f"a {self.method} request takes no body; put its arguments in the query")
+        if "content-range" in self.headers:
+            raise InvalidRequest("Content-Range: not supported; send the whole body")
+        for coding in self.headers.getlist("content-encoding"):
+            if coding.lower() not in ("", "identity"):
+                detail = f"Content-Encoding: got {coding!r:.80}, expected an uncompressed body"
+                raise Problem(415, "UnsupportedEncoding", detail, headers={"accept-encoding": "identity"})
 
     async def skip_body(self) -> bool:
         """Try to skip what is unread, and return whether that worked.

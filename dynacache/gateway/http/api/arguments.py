@@ -88,8 +88,11 @@ def _timeout(given: Any, name: str) -> float:
     return seconds
 
 
-def _level(given: Any, _: str) -> Any:
-    level_of(given)
+def _level(given: Any, name: str) -> Any:
+    try:
+        level_of(given)
+    except InvalidRequest:
+        raise _invalid(name, given, f"one of {', '.join(_LEVELS)}") from None
     return given
 
 
@@ -199,6 +202,7 @@ def read_arguments(
 ) -> dict[str, Any]:
     """Parse the path, the query and a JSON body. Null stands for a missing argument, except where it is a value."""
     given: dict[str, Any] = {name: unquote_to_bytes(text) for name, text in request.path_params.items()}
+    spelling: dict[str, str] = {}
     for written, value in (*_of_query(request).items(), *_of_body(body).items()):
         name = _ALIASES.get(written, written)
         if name not in fields:
@@ -208,13 +212,15 @@ def read_arguments(
         if name in given:
             raise InvalidRequest(f"{name}: given more than once")
         if value is not None or (name in required and fields[name].holds_values):
-            given[name] = value
+            given[name], spelling[name] = value, written
     for name in required:
         if name not in given:
             raise InvalidRequest(f"{name}: required")
     is_extended = "encoding" in given and _encoding(given.pop("encoding"), "encoding")
     return {
-        name: fields[name].parse(from_extended(value) if is_extended and fields[name].holds_values else value, name)
+        name: fields[name].parse(
+            from_extended(value) if is_extended and fields[name].holds_values else value, spelling.get(name, name)
+        )
         for name, value in given.items()
     }
 

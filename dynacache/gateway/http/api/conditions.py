@@ -1,12 +1,23 @@
 """Versions as entity tags, and the conditional request headers."""
 
-from typing import Any
+from typing import Any, Final
 
 from starlette.datastructures import Headers
 
 from dynacache.errors import ConditionFailed, InvalidRequest
 
-__all__ = ["etag", "is_modified", "write_condition"]
+__all__ = ["CONDITIONS", "check_conditions", "etag", "is_modified", "write_condition"]
+
+CONDITIONS: Final = ("If-Match", "If-None-Match")
+
+
+def check_conditions(headers: Headers, *, is_conditional: bool) -> None:
+    """Raise InvalidRequest for a condition that the route would ignore."""
+    for name in ("If-Unmodified-Since", *(() if is_conditional else CONDITIONS)):
+        if name in headers:
+            raise InvalidRequest(
+                f"{name}: not supported here; only the get, set and delete of one key take If-Match or If-None-Match"
+            )
 
 
 def etag(version: bytes | None) -> dict[str, str]:

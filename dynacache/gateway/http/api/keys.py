@@ -197,12 +197,10 @@ _KEY: Final = {"key": KEY}
 _SET_OPTIONS: Final = {"ttl": TTL, "sliding": BOOLEAN, "tags": TAGS}
 
 
-def _conditional(route: Endpoint, **changes: Any) -> Endpoint:
-    """Add the conditional headers, and any other changes, to the description of a route."""
+def _described(route: Endpoint, **changes: Any) -> Endpoint:
+    """Change the description of a route."""
     assert route.operation is not None
-    headers = [{"name": name, "in": "header", "schema": {"type": "string"}} for name in ("If-Match", "If-None-Match")]
-    parameters = [*route.operation["parameters"], *headers]
-    return attrs.evolve(route, operation={**route.operation, "parameters": parameters, **changes})
+    return attrs.evolve(route, operation={**route.operation, **changes})
 
 
 def _key_routes(path: str) -> list[Endpoint]:
@@ -211,21 +209,32 @@ def _key_routes(path: str) -> list[Endpoint]:
     found = {"description": "The entry, or its bytes.", "headers": version, "content": json_content(_ENTRY) | binary}
     any_value = json_content(VALUE.schema) | {"text/plain": {"schema": {"type": "string"}}} | binary
     return [
-        _conditional(
-            endpoint("GET", path, "Get a value", _get, _KEY, {}, _ENTRY),
+        _described(
+            endpoint("GET", path, "Get a value", _get, _KEY, {}, _ENTRY, is_conditional=True),
             responses={"200": found, "304": {"description": "The key still has that version."}},
         ),
-        _conditional(
-            endpoint("PUT", path, "Set a key to the request body", _put, _KEY, _SET_OPTIONS, _STORED),
+        _described(
+            endpoint(
+                "PUT", path, "Set a key to the request body", _put, _KEY, _SET_OPTIONS, _STORED, is_conditional=True
+            ),
             requestBody={"content": any_value},
         ),
-        _conditional(
-            endpoint("DELETE", path, "Delete a key", _delete, _KEY, {}, success_schema(deleted=BOOLEAN.schema))
+        endpoint(
+            "DELETE",
+            path,
+            "Delete a key",
+            _delete,
+            _KEY,
+            {},
+            success_schema(deleted=BOOLEAN.schema),
+            is_conditional=True,
         ),
     ]
 
 
-_SET: Final = _conditional(endpoint("POST", "", "Set a value", _set, {**_KEY, "value": VALUE}, _SET_OPTIONS, _STORED))
+_SET: Final = endpoint(
+    "POST", "", "Set a value", _set, {**_KEY, "value": VALUE}, _SET_OPTIONS, _STORED, is_conditional=True
+)
 
 ENDPOINTS: Final = (
     _SET,

@@ -9,6 +9,7 @@ from starlette.responses import Response
 
 from dynacache.client.io.asynchronous.client import AsyncNamespace
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, read_arguments
+from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
 
 __all__ = ["PREFIX", "Invocation", "endpoint", "json_content", "object_schema", "success", "success_schema"]
@@ -59,13 +60,18 @@ def endpoint(
     response: Mapping[str, Any],
     *,
     is_read: bool = False,
+    is_conditional: bool = False,
 ) -> Endpoint:
-    """Return a route under `PREFIX`. Only a POST has arguments in its body."""
+    """Return a route under `PREFIX`. Only a POST has arguments in its body.
+
+    ``is_conditional``: ``perform`` evaluates the conditional headers, which other routes refuse.
+    """
     fields = {**required, **optional, **COMMON}
     if any(field.holds_values for field in fields.values()):
         fields["encoding"] = ENCODING
 
     async def handle(gateway: Gateway, request: Request) -> Response:
+        check_conditions(request.headers, is_conditional=is_conditional)
         arguments = read_arguments(request, await request.body() if method == "POST" else None, fields, required)
         _ = gateway.node  # raises at once if the node has not joined, where the client would wait
         cache = gateway.client.namespace(arguments.pop("namespace", ""))
@@ -90,6 +96,8 @@ def endpoint(
             }
             for name, field in fields.items()
         ]
+    if is_conditional:
+        operation["parameters"] += [{"name": name, "in": "header", "schema": {"type": "string"}} for name in CONDITIONS]
     return Endpoint(method, PREFIX + path, handle, operation, is_read=is_read)
 
 
