@@ -207,7 +207,7 @@ def _parse(message: Message, settings: CoordinationConfig) -> Invalidation:
         raise InvalidRequest(f"{what}: got {argument!r:.80}, expected {min(1, longest)} to {longest} bytes")
     level, timeout_ms = level or settings.default_write_level, timeout_ms or settings.write_timeout_ms
     if level == Level.STRONG:
-        raise InvalidRequest("level: invalidations do not support strong; use strict_quorum or all")
+        raise InvalidRequest("level: got strong, which invalidations do not support; use strict_quorum or all")
     if type(level) is not int or not Level.ONE <= level <= Level.ALL:
         raise InvalidRequest(f"level: got {level!r:.80}, expected one, quorum, strict_quorum or all")
     if type(timeout_ms) is not int or not 0 < timeout_ms <= settings.longest_timeout_ms:
