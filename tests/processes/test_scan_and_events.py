@@ -126,7 +126,7 @@ input("full")
         with subprocess.Popen([sys.executable, "-c", holds_all], stdin=PIPE, stdout=PIPE) as other:
             assert other.stdout is not None
             assert other.stdout.read(4) == b"full"
-            with pytest.raises(Overloaded, match="64 clients already subscribe to events of this node"):
+            with pytest.raises(Overloaded, match="64 clients already subscribe"):
                 client.subscribe()
             other.kill()
         with client.subscribe() as events:
