@@ -8,6 +8,7 @@ Invariant kept by: ``coordinator.dispatch.gate``, ``namespaces.settings``. That 
 judges of reads and writes to say, who take the receipt at its word.
 """
 
+from math import inf
 from typing import Final
 
 from dynacache.types import Level
@@ -29,6 +30,7 @@ def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each request that was served at a level which nobody had asked for."""
     unnamed = [each for each in evidence.history if each.metadata.get("unnamed") and each.outcome is Outcome.OK]
     spans = settings_of(evidence) if unnamed else {}
+    first_hint_s = next((event.at_s for event in evidence.store_events if event.place), inf)
     found = []
     for operation in unnamed:
         receipt = operation.metadata.get("receipt")
@@ -42,6 +44,7 @@ def check(evidence: Evidence) -> list[Violation]:
         expected = {_LEVELS[name] if name else _UNCONFIGURED[reads] for name in said}
         is_raised = reads and Level.ONE in expected and receipt["level"] == Level.QUORUM
         may_lag = evidence.options.loss_rate or any(evidence.start_s + each.at_s <= end_s for each in evidence.faults)
+        may_lag = may_lag or first_hint_s <= end_s  # a slow network alone can make a replica miss a write
         if receipt["level"] not in expected and not exempt("I19", "lagging node read a quorum", is_raised and may_lag):
             names = " or ".join(sorted(level.name.lower() for level in expected))
             text = (
