@@ -186,7 +186,7 @@ class Quarantine:
                 turn.note("hint.lost", "warning", target=target, partition=hint.partition)
         self.forget_after((limit_ms + turn.clock.max_skew_ms) << 16)  # an epoch may lie in the future by the skew
         turn.clock.set_back(now.wall_ms)
-        self.issuer.last_birth = min(self.issuer.last_birth, (limit_ms + 1) << 16)
+        self.issuer.set_back((limit_ms + 1) << 16)
         self._cleansed, self._ran_ahead = None, False
         self.begin_warming("clock")
         self._set(True)

@@ -50,6 +50,9 @@ WRITER_LIMIT = 2**32 - 1
 _VERSIONS_ONLY = 1 << 31
 """Set in the writer of an actor that writes no collection members."""
 
+_WRITER_STEP = 0x9E3779B1
+"""Far from the numbers of processes that started at about the same time."""
+
 
 def process_of(number: int) -> int:
     """Return the bits that an incarnation has in common with the writers of its actors."""
@@ -89,6 +92,16 @@ class ActorIssuer:
             raise InvalidRequest(f"incarnation {self.incarnation} is outside 0 to {INCARNATION_LIMIT}")
         self.member_writer = process_of(self.incarnation)
         self.writer = self.member_writer | _VERSIONS_ONLY
+
+    def set_back(self, time: int) -> None:
+        """Follow a clock that had run ahead. Actors born after ``time`` may still return through a merge.
+
+        They would then be this writer's youngest, and it would resume them. So it continues under another number.
+        """
+        if self.last_birth > time:
+            self.last_birth = time
+            self.member_writer = process_of(self.member_writer + _WRITER_STEP)
+            self.writer = self.member_writer | _VERSIONS_ONLY
 
     def new_actor(self, writer: int, time: int, clock: Mapping[Actor, int]) -> Actor:
         """Return an actor that was never used, is born no earlier than ``time`` and may write under ``clock``."""

@@ -30,3 +30,11 @@ def test_an_actor_stops_writing_once_enough_others_are_younger(younger: int) -> 
     is_active = younger < ACTIVE_ACTORS
     assert (active_actor(decode(record).context, issuer.writer) is not None) == is_active
     assert packed.live_dot(put(record, issuer, time=99))[1] == (2 if is_active else 1)
+
+
+def test_an_actor_from_a_clock_that_ran_ahead_is_not_resumed() -> None:
+    issuer = ActorIssuer(7)
+    ahead = issuer.new_actor(issuer.writer, 9_000, {})
+    issuer.set_back(100)
+    current = issuer.new_actor(issuer.writer, 200, {})
+    assert active_actor({ahead: 1, current: 1}, issuer.writer) == current
