@@ -23,6 +23,7 @@ __all__ = [
     "FLOOR",
     "INCARNATION_LIMIT",
     "WRITER_LIMIT",
+    "WRITER_STEP",
     "Actor",
     "ActorIssuer",
     "Dot",
@@ -50,7 +51,7 @@ WRITER_LIMIT = 2**32 - 1
 _VERSIONS_ONLY = 1 << 31
 """Set in the writer of an actor that writes no collection members."""
 
-_WRITER_STEP = 0x9E3779B1
+WRITER_STEP = 0x9E3779B1
 """Far from the numbers of processes that started at about the same time."""
 
 
@@ -100,7 +101,7 @@ class ActorIssuer:
         """
         if self.last_birth > time:
             self.last_birth = time
-            self.member_writer = process_of(self.member_writer + _WRITER_STEP)
+            self.member_writer = process_of(self.member_writer + WRITER_STEP)
             self.writer = self.member_writer | _VERSIONS_ONLY
 
     def new_actor(self, writer: int, time: int, clock: Mapping[Actor, int]) -> Actor:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache.versioning.actors import Actor, Dot
+from dynacache.versioning.actors import WRITER_STEP, Actor, Dot
 from dynacache.versioning.kernel import COUNTER, EXPIRED, REGISTER, TOMBSTONE, Version, longest
 from dynacache.versioning.layout import decode
 
@@ -31,6 +31,7 @@ _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
 _MAKING_WAY = (StoreCause.EVICT, StoreCause.EXPIRE)
 """Causes for which a record may go between the mint that follows it and the put of what was minted."""
 
+_WRITER_OFFSETS = frozenset(times * WRITER_STEP % 2**31 for times in range(16))
 _FLOOR: Actor = (0, 0)
 """The key under which a pruned clock holds its floor."""
 
@@ -189,8 +190,11 @@ class Ledger:
                     self.superseders.setdefault((key, dot), []).append(heir)
 
     def _own(self, event: StoreEvent, dot: Dot) -> bool:
-        """An actor ends with the low 31 bits of its incarnation; in protocol 1 it begins with the incarnation."""
-        return (dot[0][1] - event.incarnation) % 2**31 == 0 or dot[0][0] == event.incarnation
+        """An actor ends with the low 31 bits of its incarnation, plus a step for each time its clock was set back.
+
+        In protocol 1 it begins with the incarnation.
+        """
+        return (dot[0][1] - event.incarnation) % 2**31 in _WRITER_OFFSETS or dot[0][0] == event.incarnation
 
     def _meet(self, event: StoreEvent, dot: Dot, version: Version, new_here: bool) -> None:
         """A dot has one version for ever; only its life may be raised, and it may expire."""
