@@ -177,6 +177,17 @@ def test_a_stuck_reader_is_disconnected_and_frees_its_memory(impatient) -> None:
         assert len(read_all(stuck)) < 12_000_000
 
 
+def test_a_closed_connection_frees_its_slot(nodes) -> None:
+    _, web = alone(nodes, "--set", "http.connection_limit=12", "--set", "http.client_timeout_s=1h")
+    for _ in range(20):
+        connect(web).close()
+        connect(web, b"GET /hea").close()
+        connect(web, head("GET /healthz")).close()
+        connect(web, head("PUT /cache/k", "content-length: 10")).close()
+        until(lambda: web("GET", "/healthz").status == 200, 30, "a slot is free")
+        until(lambda: web("POST", "/cache/touch", {"key": "k"}, {"if-match": "*"}).status == 400, 30, "a slot is free")
+
+
 def test_limits_under_stuck_clients_and_a_clean_stop(nodes) -> None:
     limits = ("http.connection_limit=12", "http.body_limit_bytes=100k", "http.client_timeout_s=1h")
     process, web = alone(nodes, *(word for limit in limits for word in ("--set", limit)))

@@ -129,7 +129,17 @@ class HttpService:
 
 
 class _Http1Server(TCPServer):
-    """Ignores upgrades to HTTP/2 and WebSocket, which would escape the limits. Hypercorn has no option for that."""
+    """Hypercorn's connection, with two changes that it has no options for.
+
+    Upgrades to HTTP/2 and WebSocket are ignored, because they would escape the limits. The keep-alive timer ends with
+    the input, or a closed connection would count toward the connection limit until the timer ran out.
+    """
+
+    _input_ended = False
+
+    async def _idle_timeout(self) -> None:
+        if not self._input_ended:
+            await super()._idle_timeout()
 
     async def _read_data(self) -> None:
         protocol = cast(Any, self.protocol.protocol)
@@ -147,6 +157,8 @@ class _Http1Server(TCPServer):
 
         protocol._check_protocol, protocol._create_stream = keep_protocol, create_http_stream
         await super()._read_data()
+        self._input_ended = True
+        await self.idle_task.stop()
 
 
 @attrs.define(eq=False)
