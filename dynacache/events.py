@@ -37,6 +37,7 @@ __all__ = [
     "Received",
     "StopRequested",
     "Stopped",
+    "TablesSynced",
     "TrimMemory",
     "Writable",
 ]
@@ -109,7 +110,17 @@ class StopRequested:
     deadline_s: float
 
 
-Input = Connected | Disconnected | Blocked | Writable | DatagramReceived | LoopLag | MemoryMeasured | StopRequested
+@attrs.frozen
+class TablesSynced:
+    """The first ``position`` changes to the durable tables are on disk."""
+
+    position: int
+
+
+Input = (
+    Connected | Disconnected | Blocked | Writable | DatagramReceived | LoopLag | MemoryMeasured | StopRequested
+    | TablesSynced
+)  # fmt: skip
 
 
 @attrs.frozen

@@ -61,6 +61,7 @@ from dynacache.events import (
     Message,
     Received,
     StopRequested,
+    TablesSynced,
     Writable,
 )
 from dynacache.node.admin.commands import Commands
@@ -83,6 +84,7 @@ from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
 from dynacache.node.repair_port import NodeRepairPort
 from dynacache.node.upkeep import Upkeep
+from dynacache.persistence.tables import DurableTables
 from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.anti_entropy.sync_times import STALE_SHARE
 from dynacache.repair.hints.replay import HintReplay
@@ -124,9 +126,11 @@ class Node:
         complete: bool,
         random: Random,
         now: Instant,
+        durable: DurableTables | None = None,
     ) -> None:
         settings = config.coordination
         self.config, self.node_id, self.random = config, node_id, random
+        self.durable = durable or DurableTables()
         self.turn = turn = Turn(HybridClock(settings.max_clock_skew_ms), now.monotonic_s, now.wall_ms, now.wall_ms)
         turn.value_limit_bytes = config.memory.value_limit_bytes
         turn.clock.tick(now.wall_ms)
@@ -361,6 +365,8 @@ class Node:
                 self.members.note_loop_lag(item.seconds)
             case MemoryMeasured():
                 self.cleaning.measured(item)
+            case TablesSynced():
+                self.durable.synced(item.position)
             case StopRequested():
                 self._next_tick_s = now.monotonic_s
                 self.closing.stop(item.deadline_s)

@@ -266,14 +266,7 @@ class DataLoop:
         pending = self.transport.inputs
         inputs = pending.copy()
         pending.clear()
-        effects = self.core.handle(now, received, inputs)
-        meter = self.meter
-        if meter is not None and meter.followed:
-            answered = meter.answered(effects.sends)
-            self._send_all(effects)
-            meter.sent(answered, monotonic_now())
-        else:
-            self._send_all(effects)
+        self.deliver(self.core.handle(now, received, inputs))
         if now_s >= self._sweep_due_s:
             self._sweep(now_s)
         due_s = self.core.next_deadline()
@@ -281,6 +274,16 @@ class DataLoop:
             ended_s = monotonic_now()
             due_s = min(due_s, max(ended_s, admission.next_deadline(ended_s)))
         self._due_s = min(self._sweep_due_s, due_s)
+
+    def deliver(self, effects: Effects) -> None:
+        """Perform the effects of this turn, or of an earlier one that waited for the disk."""
+        meter = self.meter
+        if meter is not None and meter.followed:
+            answered = meter.answered(effects.sends)
+            self._send_all(effects)
+            meter.sent(answered, monotonic_now())
+        else:
+            self._send_all(effects)
 
     def _receive_all(self, events: Sequence[tuple[int, int]], now_s: float) -> list[Received]:
         received: list[tuple[ConnectionId, list[Message]]] = []
