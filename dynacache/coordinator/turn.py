@@ -2,9 +2,13 @@
 
 All parts of a node see the same instant during one turn. Replies to a negative connection id belong to a forwarded
 request; the node sends them to that peer inside ``FORWARD_REPLY``.
+
+A part with work to do asks to be called (``at_end``, ``call_at``), so that idle parts cost a turn nothing.
 """
 
+import math
 from collections import Counter
+from collections.abc import Callable
 
 import attrs
 
@@ -44,6 +48,35 @@ class Turn:
     misses: MissMemory = attrs.field(factory=MissMemory)
     value_limit_bytes: int = VALUE_LIMIT_BYTES
     """The largest value or collection that clients may write through this node."""
+    endings: dict[Callable[[], None], None] = attrs.field(factory=dict)
+    """What ``at_end`` was given, in order."""
+    alarm_s: float = math.inf
+    """The earliest time that ``call_at`` was given."""
+    _alarms: dict[Callable[[], None], float] = attrs.field(factory=dict)
+
+    def at_end(self, work: Callable[[], None]) -> None:
+        """Call ``work`` once after this turn's messages and timers, before its writes, reads and forwards are sent."""
+        self.endings[work] = None
+
+    def run_endings(self) -> None:
+        """Do the work that was left for the end of the turn."""
+        endings, self.endings = self.endings, {}
+        for work in endings:
+            work()
+
+    def call_at(self, due_s: float, work: Callable[[], None]) -> None:
+        """Call ``work`` once, in the first turn at or after a monotonic time. Of several times the earliest counts."""
+        self._alarms[work] = min(due_s, self._alarms.get(work, math.inf))
+        self.alarm_s = min(self.alarm_s, due_s)
+
+    def run_alarms(self) -> None:
+        """Do the work that is due."""
+        due = [work for work, due_s in self._alarms.items() if due_s <= self.now_s]
+        for work in due:
+            del self._alarms[work]
+        self.alarm_s = min(self._alarms.values(), default=math.inf)
+        for work in due:
+            work()
 
     def timestamp(self) -> int:
         """Issue the next hybrid timestamp."""

@@ -4,6 +4,7 @@ Delays are rounded up to a few timeout classes, so one FIFO queue per class is a
 an append. Nothing is cancelled: the id of a finished request is ignored when it comes up.
 """
 
+import math
 from collections import deque
 from collections.abc import Container
 
@@ -18,7 +19,6 @@ TIMEOUT_CLASSES_MS = (
 """Delays are rounded up to one of these, so that the number of queues is bounded."""
 
 _ROUNDED: dict[int, int] = {}
-_NOTHING = (float("inf"), 0)
 
 
 def timeout_class_ms(timeout_ms: int) -> int:
@@ -36,40 +36,41 @@ class Timeline:
     """Request ids by due time, one queue per timeout class."""
 
     _queues: dict[int, deque[tuple[float, int]]] = attrs.field(factory=dict)
-    _first: tuple[float, int] = _NOTHING
-    """The earliest of the fronts."""
+    first_s: float = math.inf
+    """The earliest due time. Nothing is due before it, but its request may have finished."""
+    first_id: int = 0
 
     def add(self, now_s: float, delay_ms: int, request_id: int) -> None:
         """Remember that ``request_id`` is due ``delay_ms`` (one of the classes) after ``now_s``."""
         queue = self._queues.get(delay_ms)
         if queue is None:
             queue = self._queues[delay_ms] = deque()
-        item = (now_s + delay_ms / 1000, request_id)
-        queue.append(item)
-        if item < self._first:
-            self._first = item
+        due_s = now_s + delay_ms / 1000
+        queue.append((due_s, request_id))
+        if due_s < self.first_s:
+            self.first_s, self.first_id = due_s, request_id
 
     def due(self, now_s: float) -> list[int]:
         """Remove and return every id that is due at ``now_s``."""
         found: list[int] = []
-        if self._first[0] <= now_s:
+        if self.first_s <= now_s:
             for queue in self._queues.values():
                 while queue and queue[0][0] <= now_s:
                     found.append(queue.popleft()[1])
-            self._find_first()
+            fronts = [queue[0] for queue in self._queues.values() if queue]
+            self.first_s, self.first_id = min(fronts, default=(math.inf, 0))
         return found
 
     def next_due(self, waiting: Container[int]) -> float:
         """Return the earliest due time of the ids in ``waiting``, or infinity."""
-        if self._first is not _NOTHING and self._first[1] not in waiting:
+        if self.first_id not in waiting:
+            self.first_s, self.first_id = math.inf, 0
             for queue in self._queues.values():
                 while queue and queue[0][1] not in waiting:
                     queue.popleft()
-            self._find_first()
-        return self._first[0]
-
-    def _find_first(self) -> None:
-        self._first = min([queue[0] for queue in self._queues.values() if queue], default=_NOTHING)
+                if queue and queue[0][0] < self.first_s:
+                    self.first_s, self.first_id = queue[0]
+        return self.first_s
 
     def __len__(self) -> int:
         """Return how many ids are waiting, finished ones included."""

@@ -243,22 +243,22 @@ class Asker:
     in_flight: InFlight
     settings: CoordinationConfig
     catalogue_port: CataloguePort
-    _batches: dict[tuple[ConnectionId, int], ReadBatch] = attrs.field(factory=dict)
+    batches: dict[tuple[ConnectionId, int], ReadBatch] = attrs.field(factory=dict)
     rounds: int = 0
     hedges_left: float = HEDGES_LIMIT
 
     def ask(self, target: Target, timeout_ms: int, key: bytes, prefix: bytes | None, item: Any) -> None:
         """Add a question for one peer to this turn's batch."""
         batch_key = (target.connection, timeout_ms)
-        batch = self._batches.get(batch_key)
+        batch = self.batches.get(batch_key)
         if batch is None:
             batch = ReadBatch(self.turn, self.cluster, self.local, self.in_flight, self, target, timeout_ms)
-            self._batches[batch_key] = batch
+            self.batches[batch_key] = batch
         batch.items.append(item)
         batch.payload.append(key)
         batch.payload.append(prefix)
         if len(batch.items) >= GROUP_LIMIT_KEYS:
-            del self._batches[batch_key]
+            del self.batches[batch_key]
             batch.start()
 
     def may_hedge(self) -> bool:
@@ -275,8 +275,8 @@ class Asker:
 
     def flush(self) -> None:
         """Send the batches that this turn filled."""
-        if self._batches:
+        if self.batches:
             self.rounds += 1
-            batches, self._batches = self._batches, {}
+            batches, self.batches = self.batches, {}
             for batch in batches.values():
                 batch.start()

@@ -42,7 +42,7 @@ class Writer:
     in_flight: InFlight
     key_events: KeyEvents
     operations: OperationIds
-    _groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = attrs.field(factory=dict)
+    groups: dict[tuple[Route, int, int, bool, int, bool], WriteGroup] = attrs.field(factory=dict)
 
     def set(
         self,
@@ -160,10 +160,10 @@ class Writer:
         size = len(key) + len(record)
         bulk = size > BULK_BYTES
         group_key = (route, level, timeout_ms, bulk, restarts, must_win)
-        group = self._groups.get(group_key)
+        group = self.groups.get(group_key)
         if group is None:
             group = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, route, level, timeout_ms, bulk)
-            self._groups[group_key] = group
+            self.groups[group_key] = group
             group.restarts, group.again = restarts, self.again
             if must_win and level == Level.QUORUM:
                 group.rewrite = self.rewrite
@@ -172,7 +172,7 @@ class Writer:
         group.payload += (key, record)
         group.size_bytes += size
         if group.size_bytes > _GROUP_LIMIT_BYTES or len(group.partitions) >= GROUP_LIMIT_KEYS:
-            del self._groups[group_key]
+            del self.groups[group_key]
             group.start()
 
     def replicate_batch(
@@ -218,8 +218,8 @@ class Writer:
 
     def flush(self) -> None:
         """Start the groups that this turn filled."""
-        if self._groups:
-            groups, self._groups = self._groups, {}
+        if self.groups:
+            groups, self.groups = self.groups, {}
             for group in groups.values():
                 group.start()
 
