@@ -24,7 +24,7 @@ from dynacache.cluster.swim.core import Swim
 from dynacache.cluster.swim.state import Member
 from dynacache.config import Config
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.dispatch.forward import Forwarder, in_frames
+from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder, in_frames
 from dynacache.coordinator.dispatch.gate import Gate, Handler
 from dynacache.coordinator.dispatch.key_order import KeyOrder
 from dynacache.coordinator.in_flight import InFlight
@@ -288,16 +288,16 @@ class Node:
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""
         turn = self.turn
-        turn.effects = effects = Effects()
+        turn.effects = effects = Effects({}, [], [], [])
         turn.reply_bytes = 0
         self.local.orders.next_turn()
         self.key_order.turn += 1
-        if (now.monotonic_s - self._next_tick_s) * 1000 > self.config.coordination.replica_timeout_ms:
+        turn.now_s = now_s = now.monotonic_s
+        if (now_s - self._next_tick_s) * 1000 > self.config.coordination.replica_timeout_ms:
             self.lag.paused()
-        turn.now_s = now.monotonic_s
         clock = turn.clock
         if not 0 <= now.wall_ms - turn.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
-            self._next_tick_s = now.monotonic_s
+            self._next_tick_s = now_s
         turn.wall_ms = now.wall_ms
         clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if turn.clock_safe else 0)
         turn.now_ms = clock.last >> 16
@@ -317,33 +317,47 @@ class Node:
             else:
                 self._serve_client(connection, messages)
         self._act_on_time(now, bool(received))
+        self._end_turn(effects)
+        return effects
+
+    def _end_turn(self, effects: Effects) -> None:
+        """Send what the turn has collected. A part is called only if it has something to do."""
+        turn, forwarder = self.turn, self.forwarder
         while True:
+            if turn.endings:
+                turn.run_endings()
             if turn.sliding:
                 self.slider.flush()
             if self.local.long_clocks:
                 self.pruner.flush()
-            self.writer.flush()
+            if self.writer.groups:
+                self.writer.flush()
             if ITSELF in effects.sends:
                 self.updater.parts.end_turn()
-            if not self.gate.advance():
+            has_waiting = self.key_order.lanes or forwarder.loopback or LOOPBACK in effects.sends
+            if not (has_waiting and self.gate.advance()) and not turn.endings:
                 break
-        self.asker.flush()
-        self.forwarder.flush()
-        self.observed.end_turn()
-        self.members.push_topology()
-        self._wrap_forward_replies(effects)
-        return effects
+        if self.asker.batches:
+            self.asker.flush()
+        if forwarder.batches:
+            forwarder.flush()
+        if turn.misses.fresh or self.observed.key_events.subscriptions:
+            self.observed.end_turn()
+        if self.members.topology_changed:
+            self.members.push_topology()
+        for connection in effects.sends:
+            if connection < 0:
+                self._wrap_forward_replies(effects)
+                break
 
     def next_deadline(self) -> float:
         """Return the monotonic second at which ``handle`` must be called even if nothing arrives."""
         in_flight = self.in_flight
-        return min(
-            in_flight.deadlines.next_due(in_flight.pending),
-            in_flight.attention.next_due(in_flight.pending),
-            self.members.swim_due_s,
-            self.cleaning.due_s,
-            self._next_tick_s,
-        )
+        due_s = min(self.members.swim_due_s, self.cleaning.due_s, self._next_tick_s, self.turn.alarm_s)
+        for timeline in (in_flight.deadlines, in_flight.attention):
+            if timeline.first_s < due_s and (first_s := timeline.next_due(in_flight.pending)) < due_s:
+                due_s = first_s
+        return due_s
 
     def statistics(self) -> dict[str, object]:
         """Return counters and gauges by name."""
@@ -403,22 +417,38 @@ class Node:
 
     def _serve_client(self, connection: ConnectionId, messages: list[Message]) -> None:
         self.observed.sample(messages)
-        if any(message[0] == REPORT for message in messages):
-            reports = [message for message in messages if message[0] == REPORT]
-            messages = [message for message in messages if message[0] != REPORT]
-            for message in reports:
-                self.reports.answer(connection, message)
+        for message in messages:
+            if message[0] == REPORT:
+                messages = self._answer_reports(connection, messages)
+                break
         self.gate.serve(connection, messages)
+
+    def _answer_reports(self, connection: ConnectionId, messages: list[Message]) -> list[Message]:
+        """Answer the requests for reports, and return the others."""
+        for message in messages:
+            if message[0] == REPORT:
+                self.reports.answer(connection, message)
+        return [message for message in messages if message[0] != REPORT]
 
     # Time
 
     def _act_on_time(self, now: Instant, busy: bool) -> None:
-        self.in_flight.fire_timers(now.monotonic_s)
-        self.members.tick(now)
-        is_tick = now.monotonic_s >= self._next_tick_s
-        self.cleaning.act(is_tick, busy)
-        if not is_tick:
-            return
+        now_s, in_flight = now.monotonic_s, self.in_flight
+        if now_s >= in_flight.attention.first_s or now_s >= in_flight.deadlines.first_s:
+            in_flight.fire_timers(now_s)
+        if now_s >= self.members.swim_due_s:
+            self.members.tick(now)
+        if now_s >= self.turn.alarm_s:
+            self.turn.run_alarms()
+        is_tick = now_s >= self._next_tick_s
+        if is_tick or now_s >= self.cleaning.due_s:
+            self.cleaning.act(is_tick, busy)
+        else:
+            self.engine.make_reserve()
+        if is_tick:
+            self._tick(now)
+
+    def _tick(self, now: Instant) -> None:
         self.links.tick(now.monotonic_s)
         self.operations.tick(now.monotonic_s)
         self.quarantine.tick(now)
@@ -461,8 +491,6 @@ class Node:
 
     def _wrap_forward_replies(self, effects: Effects) -> None:
         """Send the replies to forwarded requests, collected under negative connection ids, to their peers."""
-        if not effects.sends or min(effects.sends) >= 0:
-            return
         wrapped = [connection for connection in effects.sends if connection < 0]
         for connection in wrapped:
             replies = effects.sends.pop(connection)

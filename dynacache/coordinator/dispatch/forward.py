@@ -111,7 +111,7 @@ class Forwarder:
     key_order: KeyOrder
     loopback: list[Message] = attrs.field(factory=list)
     """Requests sent on ``LOOPBACK``, for the gate to serve."""
-    _batches: dict[tuple[ConnectionId, int], list[Message]] = attrs.field(factory=dict)
+    batches: dict[tuple[ConnectionId, int], list[Message]] = attrs.field(factory=dict)
 
     def forward(self, client: ConnectionId, message: Message, timeout_ms: int, hops: int) -> None:
         """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``."""
@@ -175,9 +175,9 @@ class Forwarder:
 
     def flush(self) -> None:
         """Send what this turn collected."""
-        if not self._batches:
+        if not self.batches:
             return
-        batches, self._batches = self._batches, {}
+        batches, self.batches = self.batches, {}
         for (connection, hops), messages in batches.items():
             for part in in_frames(messages):
                 # In the same list as this turn's WRITE messages, so that it cannot overtake them.
@@ -208,7 +208,7 @@ class Forwarder:
         if forwarded.connection == LOOPBACK:
             self.loopback.append(message)
         else:
-            self._batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
+            self.batches.setdefault((forwarded.connection, forwarded.hops), []).append(message)
 
 
 def in_frames(messages: list[Message]) -> Iterator[list[Message]]:
