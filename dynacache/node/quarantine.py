@@ -110,8 +110,7 @@ class Quarantine:
         if type(sequence) is not int or type(wall_ms) is not int:
             raise TypeError("a peer's time must be an integer")
         self.watch.answered(node_id, sequence, wall_ms, now)
-        if self.watch.trust is not Trust.SAFE:
-            self._judge(now)
+        self._judge(now)
 
     def report(self) -> dict[str, object]:
         """Return the verdict on this clock, and how many ms each peer's clock is ahead of it."""

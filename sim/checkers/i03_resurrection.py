@@ -131,19 +131,22 @@ def _too_early(case: Case) -> list[Violation]:
 
 
 def _believed_unanswered(evidence: Evidence, event: StoreEvent, ahead_s: float) -> bool:
-    """Return whether the clock of an event's node had jumped ahead by so much, and no peer had answered it since."""
+    """Return whether the clock of an event's node had jumped ahead by so much, and no peer had answered it since.
+
+    A process that starts after the jump cannot notice it, so it believes the clock until most peers answer.
+    """
     answers = evidence.clock_answers.get(event.node_id, ())
-    jumped_s = None
+    jumped_s, doubt_s, needed = None, 0.0, 1
     for machine in evidence.machines:
         if machine.node_id != event.node_id or machine.sequence > event.sequence:
             continue
-        if machine.kind == "started":
-            jumped_s = None
+        if machine.kind == "started" and jumped_s is not None:
+            jumped_s, doubt_s, needed = machine.at_s, 0.0, (evidence.options.nodes - 1) // 2 + 1
         elif machine.kind == "clock" and machine.detail["offset_ms"] >= ahead_s * 1000:
-            jumped_s = machine.at_s
-    if jumped_s is None or event.at_s < jumped_s + _DOUBT_S:
+            jumped_s, doubt_s, needed = machine.at_s, _DOUBT_S, 1
+    if jumped_s is None or event.at_s < jumped_s + doubt_s:
         return False
-    return not any(jumped_s <= answer_s <= event.at_s for answer_s in answers)
+    return sum(jumped_s <= answer_s <= event.at_s for answer_s in answers) < needed
 
 
 def _reads(case: Case) -> list[Violation]:

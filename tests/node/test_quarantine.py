@@ -6,10 +6,10 @@ import pytest
 
 from dynacache.errors import ClockUnsafe
 from dynacache.node.quarantine import is_dated_after
-from dynacache.types import Level
+from dynacache.types import Instant, Level
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.wire.messages import DELETE, DONE, ERROR, GET, MISS, SET, VALUE
+from dynacache.wire.messages import CLOCKED, DELETE, DONE, ERROR, GET, MISS, SET, VALUE
 from tests.fake_cluster import FakeCluster
 
 RAW = 1
@@ -273,3 +273,17 @@ def test_what_counts_as_dated_later() -> None:
     assert expired is not None
     assert is_dated_after(expired, 5_000), "an expiry found too early"
     assert not is_dated_after(outlived, 5_000)
+
+
+def test_a_wrong_clock_is_distrusted_with_the_answer_that_makes_the_majority() -> None:
+    cluster = FakeCluster(3)
+    node = cluster.nodes["n3"]
+    cluster.wall_offset_ms["n3"] = 400
+    cluster.run(1.5)
+    assert node.turn.clock_safe
+    watch = node.quarantine.watch
+    now = Instant(watch.next_round_s, round(watch.next_round_s * 1000 + watch.offset_ms))
+    watch.max_skew_ms = 100
+    for peer, sequence in watch.questions(now, ["n1", "n2"]):
+        node.quarantine.answered(peer, [CLOCKED, sequence, now.wall_ms - 400], now)
+    assert not node.turn.clock_safe
