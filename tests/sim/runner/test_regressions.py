@@ -18,15 +18,8 @@ from tests.sim.restored import RESTORED
 FOLDER = Path(__file__).parents[1] / "regressions"
 ROOT = Path(__file__).resolve().parents[3]
 STORED = sorted(FOLDER.glob("*.json"), key=lambda path: path.name)
-SEEDS: tuple[int, ...] = (8, 16, 17, 21, 22, 28, 41, 45, 70, 101, 128, 307, 366, 411, 454, 464, 491, 507, 561, 673)
-SEEDS += (680, 683, 704, 833, 879, 904, 932, 994, 1094, 1147, 1272, 1301, 1326, 1411, 1886, 1948, 2092, 2100, 2101)
-SEEDS += (2127, 2191, 2252, 2269, 2326, 2386, 2550, 2636, 2659, 2667, 2676, 2750, 2808, 3016, 3057, 3181, 3266, 3550)
-SEEDS += (3866, 4161, 4225, 4537, 4578, 4940, 4986, 5223, 5776, 7001, 7078, 7112, 7256, 50143, 50165)
-SEEDS += (301, 328, 358, 468, 819, 857, 1139, 1247, 1461, 7310288, 7310400)
-SEEDS += (8120107, 8120203, 8120216, 8120273, 8130089, 8140451)
-"""Seeds that were violated once, or broke a judge, under the draws of their day."""
-RUN_ANYWAY = 300
-"""`just sim` runs the seeds up to this one."""
+SEEDS = (7310288, 7310400, 8120107, 8120203, 8120216, 8120273, 8130089, 8140451)
+"""Seeds that failed once and still draw the same faults."""
 
 
 def kept(path: Path) -> Regression:
@@ -61,7 +54,7 @@ def test_there_are_stored_ones() -> None:
     assert len(RESTORED) >= 2
 
 
-@pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed > RUN_ANYWAY])
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.slow
 def test_seeds_that_were_once_violated_hold(seed: int) -> None:
     assert run(seed).verdict == "held"
