@@ -1,0 +1,104 @@
+"""Three nodes and a synchronous client on real sockets, run by one thread with the nodes' clocks under its control.
+
+The nodes take their turns whenever the client waits, so every run executes the same code and its work can be counted.
+"""
+
+import io
+import select
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from unittest.mock import patch
+
+import attrs
+import trio
+
+from dynacache import Client
+from dynacache.config import ClusterConfig, Config, NetworkConfig
+from dynacache.entropy import instant_now
+from dynacache.harness.processes import free_ports
+from dynacache.server import data_loop
+from dynacache.server.logs import LogWriter
+from dynacache.server.server import Server, serve
+from dynacache.types import Instant
+
+_real_poll = select.poll
+
+
+@attrs.define(eq=False)
+class Lockstep:
+    servers: list[Server]
+    now: Instant = attrs.field(factory=instant_now)
+    on_nodes: Callable[[bool], None] = lambda _: None
+    """Called with True before a node's turn and with False after it."""
+
+    def pump(self) -> None:
+        for server in self.servers:
+            if events := server.loop.transport.poller.poll(data_loop.EVENT_LIMIT):
+                self.on_nodes(True)
+                server.loop.turn(events)
+                self.on_nodes(False)
+
+    def settle(self) -> None:
+        """Deliver what is still under way after the client has its reply."""
+        for _ in range(3):
+            self.pump()
+
+    def instant(self) -> Instant:
+        return self.now
+
+    def poller(self):
+        return _Poller(self, _real_poll())
+
+
+class _Poller:
+    def __init__(self, cluster, real):
+        self.cluster, self.real = cluster, real
+        self.register, self.modify, self.unregister = real.register, real.modify, real.unregister
+
+    def poll(self, timeout_ms):
+        for _ in range(100_000 if timeout_ms else 0):
+            if self.real.poll(0):
+                break
+            self.cluster.pump()
+        return self.real.poll(0)
+
+
+def _is_settled(server: Server) -> bool:
+    node = server.node
+    if node is None or node.cluster.version < 2 or node.cluster.is_lagging or node.engine.warming:
+        return False
+    return sum(link.usable() for link in node.links.by_node.values()) == 2
+
+
+@contextmanager
+def lockstep() -> Iterator[tuple[Lockstep, Client]]:
+    ports, servers = free_ports(3), []
+    addresses = [f"127.0.0.1:{port}" for port in ports]
+    started, done = threading.Event(), threading.Event()
+
+    async def run(log):
+        async with trio.open_nursery() as nursery:
+            for number, port in enumerate(ports):
+                network = NetworkConfig(host="127.0.0.1", port=port, name=f"n{number}")
+                seeds = tuple(addresses[:number] + addresses[number + 1 :])
+                config = Config(network=network, cluster=ClusterConfig(founders=3, seeds=seeds))
+                servers.append(await nursery.start(serve, config, log))
+            while not (all(map(_is_settled, servers)) or done.is_set()):  # noqa: ASYNC110
+                await trio.sleep(0.02)
+            started.set()
+            done.wait()  # blocks the event loop: the caller takes the turns from here on
+            nursery.cancel_scope.cancel()
+
+    with ExitStack() as stack:
+        log = LogWriter(io.StringIO())
+        stack.callback(log.close)
+        thread = threading.Thread(target=trio.run, args=(run, log))
+        thread.start()
+        stack.callback(thread.join)
+        stack.callback(done.set)
+        assert started.wait(60), "the nodes did not form a cluster"
+        cluster = Lockstep(servers)
+        stack.enter_context(patch.object(data_loop, "instant_now", cluster.instant))
+        stack.enter_context(patch.object(select, "poll", cluster.poller))
+        yield cluster, stack.enter_context(Client(addresses, timeout=60))
