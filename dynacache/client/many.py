@@ -9,8 +9,9 @@ from typing import Any, Final, TypeVar
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
-from dynacache.client.values import Key, listed
+from dynacache.client.values import Key, encode_key, listed
 from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.wire.messages import PAYLOAD_RAW, VALUE
 
 __all__ = [
     "Bulk",
@@ -78,7 +79,10 @@ def get_calls(
     max_staleness: Duration | None,
 ) -> list[Call[Any]]:
     """Return one read for each key."""
-    return [requests.get(key, _MISSING, level=level, timeout=timeout, max_staleness=max_staleness) for key in keys]
+    if not keys:
+        return []
+    first = requests.get(keys[0], _MISSING, level=level, timeout=timeout, max_staleness=max_staleness)
+    return first.for_keys([encode_key(key, requests.head) for key in keys])
 
 
 def set_calls(
@@ -92,7 +96,7 @@ def set_calls(
     """Return one unconditional write for each key."""
     if not hasattr(values, "items"):
         raise InvalidRequest(f"values: got {type(values).__name__}, expected a mapping of keys to values")
-    tags = listed("tags", tags)
+    tags = listed("tags", tags) or ()
     return [requests.set(key, value, ttl=ttl, tags=tags, level=level, timeout=timeout) for key, value in values.items()]
 
 
@@ -106,8 +110,14 @@ def delete_calls(
 def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]], wall_ms: int) -> dict[Key, Any]:
     """Return the keys that exist with their values, in order. Raises as `raise_failed` does."""
     raise_failed(calls)
-    results = (call.result(wall_ms) for call in calls)
-    return {key: value for key, value in zip(keys, results, strict=True) if value is not _MISSING}
+    found = {}
+    for key, call in zip(keys, calls, strict=True):
+        reply = call.reply
+        if reply is not None and len(reply) == 4 and reply[0] == VALUE and reply[2] == PAYLOAD_RAW:
+            found[key] = reply[3]  # as every codec would decode it
+        elif (value := call.result(wall_ms)) is not _MISSING:
+            found[key] = value
+    return found
 
 
 def raise_failed(calls: Sequence[Call[Any]]) -> None:

@@ -14,12 +14,14 @@ timer.
 
 import heapq
 import math
+from collections.abc import Sequence
+from itertools import repeat
 from typing import Any, Final
 
 import attrs
 
 from dynacache.errors import DynacacheError, Overloaded, ProtocolError, error_from_code
-from dynacache.wire.codec import Message, frame_of_messages, frame_of_packed, pack_message
+from dynacache.wire.codec import KEPT_BYTES, Encoder, Message, frame_of_messages, frame_of_packed
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import HELLO_LIMIT_BYTES, Initiator
 from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, ERROR, FRAME_LIMIT_BYTES, GET, STAMP, TIME, TOPOLOGY
@@ -53,6 +55,10 @@ class ClientProtocol:
     """Why the connection must be closed now: the node said so, or broke the protocol."""
     heard_s: float = attrs.field(default=0.0, init=False)
     """When the last whole message arrived. Bytes alone do not count: a corrupt length can make a frame endless."""
+    ready: bool = attrs.field(default=False, init=False)
+    """Whether the handshake is done."""
+
+    _encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _hello: bytes = attrs.field(init=False)
     _reader: FrameReader = attrs.field(init=False)
     _pending: dict[int, Any] = attrs.field(factory=dict, init=False)
@@ -61,6 +67,8 @@ class ClientProtocol:
     _queued_bytes: int = attrs.field(default=0, init=False)
     _last_id: int = attrs.field(default=0, init=False)
     _last_handed_id: int = attrs.field(default=0, init=False)
+    _has_gaps: bool = attrs.field(default=False, init=False)
+    """Some entries of the queue were emptied."""
     _has_write: bool = attrs.field(default=False, init=False)
     _node_ahead_ms: float | None = attrs.field(default=None, init=False)
     """The node's monotonic clock less ours, as far as known."""
@@ -73,11 +81,6 @@ class ClientProtocol:
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
 
     @property
-    def ready(self) -> bool:
-        """Whether the handshake is done."""
-        return self.initiator.done
-
-    @property
     def in_flight(self) -> int:
         """The number of requests waiting for a reply."""
         return len(self._pending)
@@ -85,39 +88,73 @@ class ClientProtocol:
     @property
     def has_data(self) -> bool:
         """Whether `data_to_send` would return something."""
-        return bool(self._hello) or (bool(self._queue) and self.initiator.done)
+        return bool(self._hello) or (bool(self._queue) and self.ready)
 
     def submit(self, message: list[Any], timeout_position: int, now_s: float, deadline_s: float, token: Any) -> None:
         """Queue a request; ``deadline_s`` is monotonic seconds. Fills in the message's id and timeout.
 
         Raises Overloaded at a limit, with nothing queued.
         """
-        if len(self._pending) >= self.in_flight_limit:
+        pending = self._pending
+        if len(pending) >= self.in_flight_limit:
             raise Overloaded(f"{self.in_flight_limit} requests are already in flight on this connection")
         request_id = message[1] = self._last_id + 1
         if timeout_position:
             left_ms = int((deadline_s - now_s) * 1000)
-            message[timeout_position] = min(max(left_ms, 1), TIMEOUT_LIMIT_MS)
+            message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else _bounded_ms(left_ms)
         if message[0] != GET:
             self._has_write = True
-        packed = pack_message(message)
-        if self._queued_bytes + len(packed) > self.unsent_limit_bytes and self._queue:
+        packed = self._encoder.pack(message)
+        size = len(packed)
+        if size > KEPT_BYTES:
+            self._encoder.shrink()
+        if self._queue and self._queued_bytes + size > self.unsent_limit_bytes:
             raise Overloaded(f"{self._queued_bytes} bytes are already queued on this connection")
         self._last_id = request_id
-        self._pending[request_id] = token
+        pending[request_id] = token
         self._queue.append(packed)
-        self._queued_bytes += len(packed)
-        deadlines = self._deadlines
-        heapq.heappush(deadlines, (deadline_s, request_id))
-        if len(deadlines) > 2 * len(self._pending) + _COMPACT_SLACK:
+        self._queued_bytes += size
+        heapq.heappush(self._deadlines, (deadline_s, request_id))
+        if len(self._deadlines) > 2 * len(pending) + _COMPACT_SLACK:
             self._compact()
+
+    def submit_all(
+        self, messages: list[list[Any]], timeout_position: int, now_s: float, deadline_s: float, tokens: Sequence[Any]
+    ) -> bool:
+        """`submit` several requests with one deadline. Return False, with nothing queued, if that would raise."""
+        ids = range(self._last_id + 1, self._last_id + 1 + len(messages))
+        timeout_ms = _bounded_ms(int((deadline_s - now_s) * 1000))
+        for request_id, message in zip(ids, messages, strict=True):
+            message[1] = request_id
+            if timeout_position:
+                message[timeout_position] = timeout_ms
+            if message[0] != GET:
+                self._has_write = True
+        try:
+            packed = list(map(Encoder().pack, messages))
+        except (OverflowError, TypeError, ValueError):
+            return False
+        queued_bytes = self._queued_bytes + sum(map(len, packed))
+        if queued_bytes > self.unsent_limit_bytes or len(self._pending) + len(ids) > self.in_flight_limit:
+            return False
+        self._last_id += len(ids)
+        self._pending.update(zip(ids, tokens, strict=True))
+        self._queue += packed
+        self._queued_bytes = queued_bytes
+        for entry in zip(repeat(deadline_s), ids):
+            heapq.heappush(self._deadlines, entry)
+        if len(self._deadlines) > 2 * len(self._pending) + _COMPACT_SLACK:
+            self._compact()
+        return True
 
     def data_to_send(self, now_s: float) -> bytes:
         """Return the bytes to send now, which the caller must send in full."""
-        hello, self._hello = self._hello, b""
-        if hello or not self._queue or not self.initiator.done:
+        queue = self._queue
+        if not queue or self._hello or not self.ready:
+            hello, self._hello = self._hello, b""
             return hello
-        queue = [packed for packed in self._queue if packed]
+        if self._has_gaps:
+            queue, self._has_gaps = [packed for packed in queue if packed], False
         if self._has_write or now_s >= self._ask_s:
             self._has_write = False
             if self._node_ahead_ms is not None:
@@ -138,7 +175,7 @@ class ClientProtocol:
         message: Message | None = None
         pop = self._pending.pop
         for message in self._reader.feed(data):
-            if not self.initiator.done:
+            if not self.ready:
                 self._greet(message)
                 continue
             try:
@@ -152,6 +189,8 @@ class ClientProtocol:
                 self._unasked(message, now_s)
         if message is not None:
             self.heard_s = now_s
+        if not self._pending:
+            self._deadlines.clear()
         return answered
 
     def next_deadline(self) -> float:
@@ -188,13 +227,14 @@ class ClientProtocol:
         """Drop an expired request that was not sent: its retry, or a later write, may already be on its way."""
         index = request_id - self._last_handed_id - 1
         self._queued_bytes -= len(self._queue[index])
-        self._queue[index] = b""
+        self._queue[index], self._has_gaps = b"", True
         if not self._queued_bytes:
             self._queue.clear()
             self._last_handed_id = self._last_id
 
     def _greet(self, message: Message) -> None:
         self._hello = frame_of_messages(self.initiator.receive(message))
+        self.ready = self.initiator.done
         self._reader.limit_bytes = FRAME_LIMIT_BYTES
         self._reader.element_limit_count = ELEMENT_LIMIT_COUNT
 
@@ -228,10 +268,13 @@ class ClientProtocol:
         asks = now_s >= self._ask_s
         if asks:
             self._ask_s = now_s + _ASK_TIME_S
-        stamp: bytes = pack_message((STAMP, 0, int(now_s * 1000 + (self._node_ahead_ms or 0.0)), asks))
-        return stamp
+        return self._encoder.pack((STAMP, 0, int(now_s * 1000 + (self._node_ahead_ms or 0.0)), asks))
 
     def _compact(self) -> None:
         pending = self._pending
         self._deadlines = [entry for entry in self._deadlines if entry[1] in pending]
         heapq.heapify(self._deadlines)
+
+
+def _bounded_ms(left_ms: int) -> int:
+    return min(max(left_ms, 1), TIMEOUT_LIMIT_MS)

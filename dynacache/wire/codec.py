@@ -14,7 +14,7 @@ holds plain values only.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any, Final, NoReturn
 
@@ -25,9 +25,11 @@ from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 from dynacache.wire.sizing import Sizer
 
 __all__ = [
+    "KEPT_BYTES",
     "LENGTH_BYTES",
     "SKIPPED",
     "BodyDecoder",
+    "Encoder",
     "Message",
     "frame_of_messages",
     "frame_of_packed",
@@ -38,6 +40,8 @@ __all__ = [
 ]
 
 LENGTH_BYTES: Final = 4
+KEPT_BYTES: Final = MESSAGE_LIMIT_COUNT
+"""The size up to which an `Encoder` keeps its buffer. A body of this size cannot have too many messages."""
 SKIPPED: Final = -1
 """The kind of ``[SKIPPED, request id, size]``, which stands for a request too large to be kept. It is never sent."""
 
@@ -59,6 +63,32 @@ def pack_message(message: object) -> bytes:
     # A shared packer is not re-entrant and keeps its largest buffer for ever. One with a small buffer is cheap to make.
     packed: bytes = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack(message)
     return packed
+
+
+class Encoder:
+    """Encodes for one owner, which saves making a packer each time. It is not re-entrant.
+
+    Call `shrink` after using `pack` for more than ``KEPT_BYTES``, because a packer keeps its largest buffer.
+    """
+
+    __slots__ = ("pack",)
+
+    def __init__(self) -> None:
+        self.shrink()
+
+    def shrink(self) -> None:
+        """Start again with a small buffer."""
+        self.pack: Callable[[object], bytes] = _Packer(buf_size=_FIRST_BUFFER_BYTES).pack
+
+    def frame(self, messages: Sequence[Message]) -> bytes:
+        """As `frame_of_messages`."""
+        body = self.pack(messages)
+        length = len(body)
+        if length > KEPT_BYTES:
+            self.shrink()
+            if length > FRAME_LIMIT_BYTES or len(messages) > MESSAGE_LIMIT_COUNT:
+                return frame_of_messages(messages)
+        return _pack_length(length) + body
 
 
 def pack_in_place(message: Message) -> memoryview:
@@ -86,7 +116,6 @@ def frame_of_packed(chunks: Sequence[bytes | memoryview], count: int) -> bytes:
 
     ``count`` is the number of chunks. Raises ValueError when a single message is larger than a frame may be.
     """
-    assert count == len(chunks)
     if count <= MESSAGE_LIMIT_COUNT:
         header = _SMALL_HEADERS[count] if count < 16 else _pack_array_header(0xDC, count)
         length = len(header) + sum(map(len, chunks))

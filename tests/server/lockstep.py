@@ -68,7 +68,7 @@ def _is_settled(server: Server) -> bool:
     node = server.node
     if node is None or node.cluster.version < 2 or node.cluster.is_lagging or node.engine.warming:
         return False
-    return sum(link.usable() for link in node.links.by_node.values()) == 2
+    return sum(link.usable() for link in node.links.by_node.values()) == 2 and not any(node.members.states().values())
 
 
 @contextmanager

@@ -14,26 +14,40 @@ import queue
 import select
 import time
 import weakref
-from typing import Final
+from collections.abc import Callable
+from typing import Any, Final
 
 import attrs
 
+from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint
+from dynacache.client.io.blocking.link import exchange
 from dynacache.client.io.link import Link
 from dynacache.client.io.pool import CLOSED, Pool
-from dynacache.errors import Overloaded, UnavailableError
+from dynacache.client.retries import attempt_deadline_s
+from dynacache.errors import DynacacheError, Overloaded, UnavailableError
 
 __all__ = ["IDLE_LIMIT_S", "BlockingPool", "Lease"]
 
 IDLE_LIMIT_S: Final = 60.0
 """A connection that was idle for longer is replaced, because nodes close silent connections."""
 _RECHECK_S: Final = 0.05
+_FIRST_WAIT_MS: Final = 5
+"""How long a single call waits before it looks at its deadline, and so how late a shorter timeout can be noticed."""
 
 
 @attrs.define(eq=False, repr=False)
 class _PooledLink(Link):
     lease: "weakref.ref[Lease] | None" = None
     used_s: float = 0.0
+    wait: Callable[[float], Any] | None = None
+    """Once the link is ready: waits this many milliseconds at most, and returns whether the socket is readable."""
+
+    def changed(self) -> None:
+        if self.wait is None and self.ready and self.sock is not None:
+            poller = select.poll()
+            poller.register(self.sock, select.POLLIN)
+            self.wait = poller.poll
 
 
 @attrs.define(eq=False)
@@ -75,6 +89,54 @@ class BlockingPool(Pool):
             else:
                 with self.lock:
                     self._discard(link)
+
+    def attempt_alone(self, lease: Lease, call: Call[Any], now_s: float) -> None:
+        """Make one attempt of one call, and release the lease.
+
+        The usual case is short: a link is idle, and its next read brings the reply. `exchange` takes over otherwise.
+        """
+        link = None
+        with self.lock:
+            call.endpoint = endpoint = self.router.choose_for(call, now_s)
+            slots = self._slots.get(endpoint)
+            for each in slots.links if slots is not None else ():
+                if each.lease is None:
+                    link = each
+                    lease.links.append(link)
+                    link.lease = weakref.ref(lease)
+                    break
+        if slots is None or link is None or link.wait is None or now_s - link.used_s > IDLE_LIMIT_S or link.wait(0):
+            self._attempt_slowly(lease, call, endpoint, link)
+            return
+        link.submit((call,), now_s)
+        link.send()
+        if call.error is None and not link.backlog and link.wait(_FIRST_WAIT_MS):
+            link.receive()
+        if call.reply is None or link.failure is not None or link.backlog:
+            exchange((link,))
+            self.release(lease)
+            return
+        link.used_s, link.lease = now_s, None
+        if slots.freed.empty():
+            slots.freed.put(None)
+        if self.closed:
+            self.close()
+
+    def _attempt_slowly(self, lease: Lease, call: Call[Any], endpoint: Endpoint, idle: _PooledLink | None) -> None:
+        if idle is not None:
+            with self.lock:
+                idle.lease = None
+                lease.links = []
+                if self.closed:
+                    self._discard(idle)
+        try:
+            link = self.acquire(lease, endpoint, attempt_deadline_s(call, self.settings.policy, time.monotonic()))
+        except DynacacheError as error:
+            call.error = error
+        else:
+            link.submit((call,), time.monotonic())
+            exchange((link,))
+        self.release(lease)
 
     def release(self, lease: Lease, *, discard: bool = False) -> None:
         """Take back a lease's links. Pass ``discard`` after an exception, which may have left them in any state."""

@@ -15,6 +15,7 @@ from dynacache.client.retries import attempt_deadline_s
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import DynacacheError, ProtocolError
+from dynacache.wire.messages import ERROR
 
 __all__ = ["BlockingSession"]
 
@@ -69,20 +70,36 @@ class BlockingSession:
     def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         pool = self.pool
-        for todo in pool.start(calls):
-            while todo and not pool.closed:
-                lease = Lease()
-                try:
-                    _attempt(pool, lease, todo)
-                    pool.release(lease)
-                except BaseException:  # not `finally`: the release above can be interrupted too
-                    pool.release(lease, discard=True)
-                    raise
-                todo, delay_s = pool.settle(todo)
-                if delay_s and not pool.closed:
-                    time.sleep(delay_s)
-            if todo:
-                pool.abandon(todo)
+        if len(calls) != 1 or pool.closed:
+            for todo in pool.start(calls):
+                _finish(pool, todo, 0.0)
+            return
+        call, now_s, lease = calls[0], time.monotonic(), Lease([])
+        call.deadline_s = now_s + (call.timeout_s or pool.settings.options.timeout_s)
+        try:
+            pool.attempt_alone(lease, call, now_s)
+        except BaseException:
+            pool.release(lease, discard=True)
+            raise
+        if call.reply is None or call.reply[0] == ERROR:
+            _finish(pool, *pool.settle(calls))
+
+
+def _finish(pool: BlockingPool, todo: Sequence[Call[Any]], delay_s: float) -> None:
+    """Attempt calls, after a delay, until none is to be retried."""
+    while todo and not pool.closed:
+        if delay_s:
+            time.sleep(delay_s)
+        lease = Lease()
+        try:
+            _attempt(pool, lease, todo)
+            pool.release(lease)
+        except BaseException:  # not `finally`: the release above can be interrupted too
+            pool.release(lease, discard=True)
+            raise
+        todo, delay_s = pool.settle(todo)
+    if todo:
+        pool.abandon(todo)
 
 
 def _attempt(pool: BlockingPool, lease: Lease, todo: Sequence[Call[Any]]) -> None:
