@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterator
 
+from dynacache.bench.application import measure_application
 from dynacache.bench.availability.churn import churn
 from dynacache.bench.availability.scenarios import run_trials
 from dynacache.bench.collections.report import types_report
@@ -65,6 +66,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield invalidation_report([run_isolated(sweep.run_here, entries) for entries in (0, options.entries)])
     if options.monitoring:
         yield measure_monitoring(options, _log)
+    if options.application:
+        yield measure_application(options, _log)
     if options.http:
         yield measure_http(options, _log)
     if options.types:

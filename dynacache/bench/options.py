@@ -65,6 +65,10 @@ class BenchOptions:
     """
     types: _Benchmark = False
     """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
+    application: _Benchmark = False
+    """Calls per second of the Python clients, one call at a time, beside redis-py. Needs redis-server and the `bench`
+    extra. Runs 7 --rounds of 0.3 --seconds for each call.
+    """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()

@@ -68,6 +68,7 @@ DELTA_LIMIT: Final = 2**63 - 1
 LevelName = Level | str
 """A `Level`, or its name: one, quorum, strict_quorum, all, strong. ``eventual`` names the namespace's default."""
 
+_STRONG: Final = int(Level.STRONG)
 _NO_TIMEOUT: Final = 0
 _TAIL_FIELDS: Final = 5
 _GET_TIMEOUT: Final = 4
@@ -136,7 +137,7 @@ class Requests:
         timeout: Duration | None,
         max_staleness: Duration | None,
     ) -> Call[Any]:
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         wire_level, spread = self.options.read(level, max_staleness)
         message = [GET, 0, encoded, wire_level, 0, flags]
         return Call(message, _GET_TIMEOUT, encoded, decode, True, False, optional_timeout_s(timeout), spread, default)
@@ -234,7 +235,7 @@ class Requests:
         An unconditional write is retried automatically. A conditional write, a fill or a write with ``previous=True``
         raises an `UncertainError` if its outcome is unknown.
         """
-        encoded = self._key(key)
+        encoded = encode_key(key, self.head)
         payload_flags, payload = self.codec.encode(value)
         if self.namespace in self.compressions:
             payload_flags, payload = compress(payload_flags, payload)
@@ -248,9 +249,10 @@ class Requests:
             repeatable = False
         else:
             flags = FLAG_METADATA | FLAG_RECEIPT if receipt else 0
-            repeatable = fill is None and write_level != Level.STRONG
+            repeatable = fill is None and write_level != _STRONG
             tail = [ttl_ms, flags, 0, None, self.next_id() if repeatable else None]
-        tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
+        if tags != () or fill is not None:
+            tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
         message = [SET, 0, encoded, payload_flags, payload, write_level, 0, *tail]
         return Call(
             message,

@@ -56,7 +56,8 @@ def attempt_deadline_s(call: Call[Any], policy: RetryPolicy, now_s: float) -> fl
     """Return when an attempt that starts now times out, in monotonic seconds."""
     if not call.repeatable or call.patient or call.attempts + 1 >= policy.attempts_limit:
         return call.deadline_s
-    return now_s + min(policy.attempt_timeout_s, (call.deadline_s - now_s) / 2)
+    half_s = (call.deadline_s - now_s) / 2
+    return now_s + (min(policy.attempt_timeout_s, half_s))
 
 
 def settle(call: Call[Any], policy: RetryPolicy, now_s: float, random_source: random.Random) -> float | None:

@@ -100,6 +100,11 @@ class Router:
             return self.endpoint_at(call.address)
         if call.partition is not None:
             return self._choose_slowly(self.owners_of(call.partition), now_s, call.tried, call.repeatable)
+        key = call.key
+        if key and key[0] and self._partitions and not call.spread and not call.tried:
+            owners = self._partitions[key_hash(key) >> self._shift]
+            if owners and owners[0].alive and not owners[0].failures:
+                return owners[0]
         return self.choose(call.key, call.spread, now_s, call.tried, call.repeatable)
 
     def _numbered(self, key: bytes) -> int:

@@ -23,6 +23,8 @@ def pattern_bytes(pattern: object) -> bytes:
 
 def tags_field(tags: Iterable[Key]) -> list[bytes] | None:
     """Return the wire form of a value's tags, or None if there are none. Raises InvalidRequest."""
+    if tags == ():
+        return None
     encoded = sorted({tag_bytes(tag) for tag in listed("tags", tags)})
     if len(encoded) > TAGS_LIMIT:
         raise InvalidRequest(f"tags: got {len(encoded)}, expected at most {TAGS_LIMIT}")

@@ -63,13 +63,13 @@ _BYTES_LIKE: Final = (bytes, bytearray, memoryview)
 
 def encode_key(key: Key, prefix: bytes = b"") -> bytes:
     """Return a key as it travels, in the namespace with this prefix. Raises InvalidRequest."""
-    if type(key) is bytes:
-        encoded = key
-    elif isinstance(key, str):
+    if isinstance(key, str):
         try:
             encoded = key.encode()
         except UnicodeEncodeError as error:
             raise InvalidRequest(f"a key must be valid Unicode, got {_shortened(key)}") from error
+    elif type(key) is bytes:
+        encoded = key
     elif isinstance(key, bytes):
         encoded = bytes(key)
     else:

@@ -14,6 +14,7 @@ import socket
 import threading
 import time
 from collections.abc import Sequence
+from operator import attrgetter
 from typing import Any, Final
 
 import attrs
@@ -41,7 +42,10 @@ from dynacache.wire.handshake import Initiator
 
 __all__ = ["Link"]
 
-_RECEIVE_BYTES: Final = 256 * 1024
+_RECEIVE_BYTES: Final = 96 * 1024
+"""Below the size from which malloc maps memory for each call."""
+_TERMS: Final = attrgetter("deadline_s", "repeatable", "patient", "attempts", "timeout_position")
+"""Calls that agree in these get the same timeout."""
 _LOOKUP_POLL_S: Final = 0.002
 
 
@@ -90,6 +94,10 @@ class Link:
             self._held += calls
         else:
             policy, submit = self.settings.policy, self.protocol.submit
+            if len(calls) > 3 and len(set(map(_TERMS, calls))) == 1:
+                messages, deadline_s = [call.message for call in calls], attempt_deadline_s(calls[0], policy, now_s)
+                if self.protocol.submit_all(messages, calls[0].timeout_position, now_s, deadline_s, calls):
+                    return
             for call in calls:
                 try:
                     submit(call.message, call.timeout_position, now_s, attempt_deadline_s(call, policy, now_s), call)

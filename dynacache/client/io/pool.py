@@ -19,6 +19,7 @@ from dynacache.client.retries import give_up, settle_all
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import DynacacheError, ProtocolError, UnavailableError
+from dynacache.wire.messages import ERROR
 
 __all__ = ["CLOSED", "OperationIds", "Pool", "connect_error", "requests_for"]
 
@@ -80,7 +81,7 @@ class Pool:
     def settle(self, calls: Sequence[Call[Any]]) -> tuple[Sequence[Call[Any]], float]:
         """After an attempt of each call, return those to send again and the delay before that."""
         for call in calls:
-            if call.failed:
+            if call.reply is None or call.reply[0] == ERROR:
                 with self.lock:
                     addresses = len(self.router.endpoints)
                     return settle_all(calls, self.settings.policy, time.monotonic(), self._random, addresses)

@@ -25,6 +25,8 @@ Hot code writes ``mmh3_32_uintdigest(key, 0) >> shift`` in line for keys that do
 functions here are its meaning. Keys with a tag always begin with one: clients escape them (``namespaces.names``).
 """
 
+from collections.abc import Callable
+
 from mmh3 import mmh3_32_uintdigest, mmh3_x64_128_utupledigest
 
 from dynacache.cluster.placement.checks import WireValueError, shown
@@ -55,9 +57,8 @@ MAX_FACTOR = 9
 _OPENING = ord("{")
 
 
-def key_hash(key: bytes) -> int:
-    """Return the 32-bit unsigned hash of a qualified key."""
-    return mmh3_32_uintdigest(key, 0)
+key_hash: Callable[[bytes], int] = mmh3_32_uintdigest
+"""Return the 32-bit unsigned hash of a qualified key."""
 
 
 def partition_shift(partition_count: int) -> int:

@@ -44,7 +44,8 @@ class AsyncPool(Pool):
     """None until the background task has started."""
     _links: dict[Endpoint, list[AsyncLink]] = attrs.field(factory=dict, init=False)
     _dirty: dict[AsyncLink, None] = attrs.field(factory=dict, init=False)
-    _turn_open: bool = attrs.field(default=False, init=False)
+    is_gathering: bool = attrs.field(default=False, init=False)
+    """A task is in `flush_soon`, and will send what others queue."""
     _wakes_s: float = attrs.field(default=math.inf, init=False)
     _wake: anyio.Event = attrs.field(factory=anyio.Event, init=False)
 
@@ -71,13 +72,13 @@ class AsyncPool(Pool):
 
     async def flush_soon(self) -> None:
         """Let the other ready tasks queue their calls, then send everything."""
-        if self._turn_open:
+        if self.is_gathering:
             return
-        self._turn_open = True
+        self.is_gathering = True
         try:
             await checkpoint()
         finally:
-            self._turn_open = False
+            self.is_gathering = False
             self.flush()
 
     def flush(self) -> None:

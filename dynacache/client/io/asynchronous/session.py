@@ -96,7 +96,7 @@ class AsyncSession:
                     pool.submit(pool.link_to(endpoint), group, now_s)
                 if len(todo) >= _FLUSH_AT_ONCE:
                     pool.flush()
-                else:
+                elif not pool.is_gathering:
                     await pool.flush_soon()
                 await waiter.wait()
                 todo, delay_s = pool.settle(todo)

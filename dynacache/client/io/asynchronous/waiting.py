@@ -1,12 +1,12 @@
 """Lets a task wait until all calls of its batch have ended, with one wake-up.
 
-One task waits, once. Calls may end before it starts waiting or after it was cancelled. On Trio the task is parked
+One task waits, once. Calls may end before it starts waiting or after it was cancelled. The task is parked
 directly, which costs a third as much as an event.
 """
 
+import asyncio
 from typing import Protocol
 
-import anyio
 import attrs
 import trio
 
@@ -57,19 +57,19 @@ class EventWaiter:
     """For tasks of asyncio."""
 
     waiting: int
-    _event: anyio.Event | None = attrs.field(default=None, init=False)
+    _future: asyncio.Future[None] | None = attrs.field(default=None, init=False)
 
     def done_one(self) -> None:
         """One call has ended."""
         self.waiting -= 1
-        if not self.waiting and self._event is not None:
-            self._event.set()
+        if not self.waiting and self._future is not None and not self._future.done():
+            self._future.set_result(None)
 
     async def wait(self) -> None:
         """Return when all calls have ended."""
         if self.waiting:
-            self._event = anyio.Event()
-            await self._event.wait()
+            self._future = asyncio.get_running_loop().create_future()
+            await self._future
 
 
 def waiter_type() -> type[TrioWaiter] | type[EventWaiter]:
