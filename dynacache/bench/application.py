@@ -116,7 +116,9 @@ def measure_application(options: BenchOptions, log: Callable[[str], None]) -> Re
         for name in TARGETS:
             log(f"measuring {name}")
             sides = (ours[name], cluster.children), (theirs[name], servers.children)
-            rounds = [[_round(*side, options.seconds or 0.3) for side in sides] for _ in range(options.rounds or 7)]
+            rounds = [
+                [_round(run, on, options.seconds or 0.3) for run, on in sides] for _ in range(options.rounds or 7)
+            ]
             rows.append(_row(name, rounds))
     has_hiredis = importlib.util.find_spec("hiredis") is not None
     title = f"Redis {servers.version}, redis-py {redis.__version__} {'with' if has_hiredis else 'without'} hiredis"
