@@ -1,4 +1,4 @@
-"""Subscriptions to key events: one long-poll conversation with every node.
+"""Subscriptions: one long-poll conversation with every node. An `Interest` says what it is about.
 
 Every event that a node queued for a subscriber is delivered once, in that node's order, or is counted in an
 `EventsLost`. Events of different nodes are not ordered.
@@ -10,13 +10,13 @@ subscribing again after a lost reply does not take a second slot.
 
 from collections.abc import Sequence
 from random import Random
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
 
 import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint, Misdirected
-from dynacache.client.results import Reply, read_pong
+from dynacache.client.results import Reply, read_applied, read_pong
 from dynacache.client.routing import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
 from dynacache.client.values import Key
@@ -25,11 +25,12 @@ from dynacache.errors import (
     InvalidRequest,
     Overloaded,
     ProtocolError,
+    RequestError,
     UnavailableError,
     UncertainError,
 )
 from dynacache.types import KeyChange
-from dynacache.wire.messages import EVENTS, HAPPENED, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.wire.messages import DONE, EVENTS, HAPPENED, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 
 __all__ = [
     "FAREWELL_S",
@@ -40,6 +41,7 @@ __all__ = [
     "Conversation",
     "Conversations",
     "EventsLost",
+    "Interest",
     "KeyEvent",
     "Watch",
     "rediscovery",
@@ -59,6 +61,8 @@ FAREWELL_S: Final = 1.0
 """How long closing a subscription waits for the nodes to confirm."""
 _ANSWER_S: Final = 2.0
 """Time beyond the node's wait in which its answer must arrive."""
+
+ItemT = TypeVar("ItemT")
 
 _ALL: Final = KeyChange.SET | KeyChange.DELETE | KeyChange.EXPIRE | KeyChange.EVICT
 _BY_NAME: Final = {change.name.lower(): change for change in KeyChange if change.name}
@@ -85,8 +89,27 @@ class EventsLost:
     count: int | None
 
 
+class Interest(Generic[ItemT]):
+    """What a subscription asks for, and how its events are decoded."""
+
+    __slots__ = ()
+
+    @property
+    def pace(self) -> tuple[float, float]:
+        """How long a node may hold a poll, and the pause after one that brought events, in seconds."""
+        return POLL_WAIT_S, 0.0
+
+    def request(self, number: int) -> list[Any]:
+        """Return the message that opens the subscription."""
+        raise NotImplementedError
+
+    def items(self, node: str, fields: list[Any], asked_s: float) -> Sequence[ItemT | EventsLost]:
+        """Decode the answer to a poll that was sent at ``asked_s``. Raises ValueError or TypeError if malformed."""
+        raise NotImplementedError
+
+
 @attrs.frozen
-class Watch:
+class Watch(Interest[KeyEvent]):
     """The keys and changes to report. ``head`` is the namespace's key prefix."""
 
     head: bytes
@@ -96,6 +119,15 @@ class Watch:
     def plain(self, key: bytes) -> bytes:
         """Return a key without its namespace prefix."""
         return key[len(self.head) :] if self.head else key if key[0] else key[2:]
+
+    def request(self, number: int) -> list[Any]:
+        """Return the SUBSCRIBE message."""
+        return [SUBSCRIBE, 0, self.prefix, int(self.changes), number]
+
+    def items(self, node: str, fields: list[Any], asked_s: float) -> list[KeyEvent]:
+        """Decode key events."""
+        rows = zip(fields[::3], fields[1::3], fields[2::3], strict=True)
+        return [KeyEvent(KeyChange(change), self.plain(key), at_ms / 1000, node) for change, key, at_ms in rows]
 
 
 def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -> Watch:
@@ -121,10 +153,10 @@ def rediscovery(router: Router, timeout_s: float) -> list[Call[bool]]:
 
 
 @attrs.define(eq=False)
-class Conversation:
+class Conversation(Generic[ItemT]):
     """The subscription at one node. ``late`` means that events may have been missed before it began."""
 
-    wanted: Watch
+    wanted: Interest[ItemT]
     endpoint: Endpoint
     number: int
     """The subscription's number, chosen here unless the node returns another."""
@@ -134,10 +166,12 @@ class Conversation:
     failure: DynacacheError | None = None
     """The error of the last request, if it failed."""
     pause_s: float = 0.0
-    """The delay before the next request; 0 unless the last one failed."""
+    """The delay before the next request."""
     _is_known: bool = False
     """The node has a queue for us, as far as we have heard."""
     _taken: int = 0
+    _registered: Interest[ItemT] | None = None
+    """What the node has confirmed."""
 
     @property
     def name(self) -> str:
@@ -145,11 +179,26 @@ class Conversation:
         return self.endpoint.node_id or str(self.endpoint)
 
     def next_call(self) -> Call[Any]:
-        """Return the next request: a subscribe or a poll."""
-        if self._is_known:
-            message = [EVENTS, 0, self.number, self._taken, int(POLL_WAIT_S * 1000)]
-            return self._call(message, POLL_WAIT_S + _ANSWER_S)
-        return self._call([SUBSCRIBE, 0, self.wanted.prefix, int(self.wanted.changes), self.number], _ANSWER_S)
+        """Return the next request: a subscribe, a change that the node has not confirmed, or a poll."""
+        if not self._is_known:
+            return self._call(self.wanted.request(self.number), _ANSWER_S)
+        if self._registered is not self.wanted:
+            return self.change_call()
+        wait_s = self.wanted.pace[0]
+        return self._call([EVENTS, 0, self.number, self._taken, int(wait_s * 1000)], wait_s + _ANSWER_S)
+
+    def change_call(self) -> Call[Any]:
+        """Return the request that replaces a subscription's channels. It can run beside a poll."""
+        call = self._call([*self.wanted.request(self.number), True], _ANSWER_S)
+        call.decode = _decode_change
+        return call
+
+    def changed(self, call: Call[Any]) -> None:
+        """Take the outcome of a change that ran beside a poll. One that failed is repeated after the poll."""
+        if call.error is None and call.reply is not None and call.reply[2:3] == [True]:
+            self._registered = call.default
+        elif self.subscribed:
+            self.late = True
 
     def farewell(self) -> Call[Any] | None:
         """Return the unsubscribe request. None if the last request failed: such a node frees the slot by itself."""
@@ -157,14 +206,14 @@ class Conversation:
 
     def _call(self, message: list[Any], timeout_s: float) -> Call[Any]:
         call: Call[Any] = Call(message, 0, None, _decode, False, False, timeout_s)
-        call.address, call.once = self.endpoint.address, True
+        call.address, call.once, call.default = self.endpoint.address, True, self.wanted
         return call
 
-    def answered(self, call: Call[Any], wall_ms: int) -> list[KeyEvent | EventsLost]:
-        """Take a finished request and return the items for the caller. Raises InvalidRequest if key events are off."""
+    def answered(self, call: Call[Any], wall_ms: int) -> list[ItemT | EventsLost]:
+        """Take a finished request and return the items for the caller. Raises a RequestError if the node refuses it."""
         try:
-            reply = call.result(wall_ms)
-        except InvalidRequest:
+            items = self._take(call, call.result(wall_ms))
+        except RequestError:
             raise
         except Misdirected:
             return []
@@ -173,36 +222,38 @@ class Conversation:
             self.pause_s = min(max(2 * self.pause_s, RETRY_FIRST_S), RETRY_LONGEST_S)
             self.late = self.late or not self.subscribed
             return []
-        self.failure, self.pause_s = None, 0.0
-        if reply[0] == SUBSCRIBED:
-            self._is_known, self.number, self._taken = True, reply[2], 0
-            lost = self.late
-            self.late, self.subscribed = False, True
-            return [EventsLost(self.name, None)] if lost else []
-        _, _, last, lost_count, laid = reply[:5]
-        if last is None:
-            self._is_known, self.late = False, True
-            return []
-        self._taken = last
-        items: list[KeyEvent | EventsLost] = [EventsLost(self.name, lost_count)] if lost_count else []
-        plain, name = self.wanted.plain, self.name
-        items += [
-            KeyEvent(KeyChange(laid[at]), plain(laid[at + 1]), laid[at + 2] / 1000, name)
-            for at in range(0, len(laid), 3)
-        ]
+        self.failure = None
         return items
+
+    def _take(self, call: Call[Any], reply: Reply) -> list[ItemT | EventsLost]:
+        if reply[0] == SUBSCRIBED or (reply[0] == DONE and reply[2]):
+            if reply[0] == SUBSCRIBED:
+                self._is_known, self.number, self._taken = True, reply[2], 0
+            lost = self.late
+            self.late, self.subscribed, self._registered, self.pause_s = False, True, call.default, 0.0
+            return [EventsLost(self.name, None)] if lost else []
+        if reply[0] == DONE or reply[2] is None:
+            self._is_known, self.late, self.pause_s = False, True, 0.0
+            return []
+        _, _, last, lost_count, fields = reply[:5]
+        try:
+            items = self.wanted.items(self.name, fields, call.deadline_s - (call.timeout_s or 0.0))
+        except (IndexError, TypeError, ValueError) as error:
+            raise ProtocolError(f"malformed events: {error}") from error
+        self._taken, self.pause_s = last, self.wanted.pace[1] if fields else 0.0
+        return [EventsLost(self.name, lost_count), *items] if lost_count else [*items]
 
 
 @attrs.define(eq=False)
-class Conversations:
+class Conversations(Generic[ItemT]):
     """One conversation with each current member."""
 
-    wanted: Watch
+    wanted: Interest[ItemT]
     random: Random
-    _open: dict[Endpoint, Conversation] = attrs.field(factory=dict)
+    _open: dict[Endpoint, Conversation[ItemT]] = attrs.field(factory=dict)
     _begun: bool = False
 
-    def follow(self, nodes: Sequence[Endpoint]) -> tuple[list[Conversation], list[Conversation]]:
+    def follow(self, nodes: Sequence[Endpoint]) -> tuple[list[Conversation[ItemT]], list[Conversation[ItemT]]]:
         """Take the present members; return the conversations that begin now, and those that end."""
         begun = [
             Conversation(self.wanted, endpoint, self.random.getrandbits(62), self._begun)
@@ -214,6 +265,25 @@ class Conversations:
         self._open |= {one.endpoint: one for one in begun}
         self._begun = True
         return begun, ended
+
+    def change(self, wanted: Interest[ItemT]) -> dict[Conversation[ItemT], Call[Any]]:
+        """Replace the interest. Return the requests for the reachable nodes; pass them to `changed` when finished."""
+        self.wanted = wanted
+        for one in self._open.values():
+            one.wanted = wanted
+            one.late = one.late or one.failure is not None
+        return {one: one.change_call() for one in self._open.values() if one.failure is None}
+
+    def changed(self, calls: dict[Conversation[ItemT], Call[Any]]) -> DynacacheError | None:
+        """Take the outcome of `change`, and return the error of a node that refused it."""
+        for one, call in calls.items():
+            one.changed(call)
+        return next((call.error for call in calls.values() if isinstance(call.error, RequestError | Overloaded)), None)
+
+    @property
+    def subscribed(self) -> list[str]:
+        """The nodes that have accepted the subscription."""
+        return [one.name for one in self._open.values() if one.subscribed]
 
     @property
     def are_settled(self) -> bool:
@@ -239,9 +309,14 @@ def _is_silence(failure: DynacacheError | None) -> bool:
     return type(failure) is UnavailableError or isinstance(failure, UncertainError)
 
 
+def _decode_change(reply: Reply, _: Any, __: int) -> Reply:
+    read_applied(reply, None, 0)
+    return reply
+
+
 def _decode(reply: Reply, _: Any, __: int) -> Reply:
     if reply[0] == SUBSCRIBED and type(reply[2]) is int:
         return reply
-    if reply[0] == HAPPENED and len(reply) >= 5 and isinstance(reply[4], list) and not len(reply[4]) % 3:
+    if reply[0] == HAPPENED and len(reply) >= 5 and isinstance(reply[4], list):
         return reply
     raise ProtocolError(f"unexpected reply of kind {reply[0]!r} to a subscription")

@@ -41,8 +41,9 @@ class _Following:
     """One subscription."""
 
     subscriber: Subscriber
-    conversations: Conversations
-    asked: dict[Conversation, tuple[int, float]] = attrs.field(factory=dict)
+    conversations: Conversations[KeyEvent]
+    wanted: Watch
+    asked: dict[Conversation[KeyEvent], tuple[int, float]] = attrs.field(factory=dict)
     """When the question under way was asked: number and virtual second."""
     quiet_s: dict[str, float] = attrs.field(factory=dict)
     """By node, when the last question was asked that was answered with nothing."""
@@ -80,7 +81,7 @@ class SimSubscriber(SimClient):
         name = f"{self.name}.{len(self.subscribed)}" if self.subscribed else self.name
         subscriber = Subscriber(name, wanted.prefix, int(wanted.changes), self.recorder.next_sequence())
         self.subscribed.append(subscriber)
-        self._following = _Following(subscriber, Conversations(wanted, self._random))
+        self._following = _Following(subscriber, Conversations(wanted, self._random), wanted)
         self._look(self._following)
         if self.lasts_s:
             self.heap.after(self.lasts_s, self._close, self._following)
@@ -95,7 +96,7 @@ class SimSubscriber(SimClient):
         for one in following.asked:
             self._leave(following, one)
         following.asked.clear()
-        self.heap.after(_AWAY_S, self._begin, following.conversations.wanted)
+        self.heap.after(_AWAY_S, self._begin, following.wanted)
 
     def _look(self, following: _Following) -> None:
         if following is not self._following:
@@ -109,17 +110,17 @@ class SimSubscriber(SimClient):
             following.asked[one] = (0, 0.0)
             self._ask(following, one)
 
-    def _ask(self, following: _Following, one: Conversation) -> None:
+    def _ask(self, following: _Following, one: Conversation[KeyEvent]) -> None:
         """Put the next question, unless nobody wants to know any more."""
         if one in following.asked:
             following.asked[one] = (self._call(following, one, one.next_call()), self.heap.now_s)
 
-    def _leave(self, following: _Following, one: Conversation) -> None:
+    def _leave(self, following: _Following, one: Conversation[KeyEvent]) -> None:
         farewell = one.farewell()
         if farewell is not None:
             self._call(following, one, farewell)
 
-    def _call(self, following: _Following, one: Conversation, call: Call[Any]) -> int:
+    def _call(self, following: _Following, one: Conversation[KeyEvent], call: Call[Any]) -> int:
         """Send a question; return when, as a number in the order of all that happens."""
         call.waiter = following, one
         self._number += 1
@@ -161,7 +162,7 @@ class SimSubscriber(SimClient):
         else:
             self._ask(following, one)
 
-    def _note_answer(self, following: _Following, one: Conversation, call: Call[Any]) -> None:
+    def _note_answer(self, following: _Following, one: Conversation[KeyEvent], call: Call[Any]) -> None:
         """Keep what an answer says beside its events."""
         reply = call.reply if call.error is None else None
         if reply is None:
@@ -173,7 +174,7 @@ class SimSubscriber(SimClient):
             following.quiet_s[one.endpoint.address[0]] = asked_s
             self._tell(following, one, "quiet", asked_sequence=sequence)
 
-    def _tell(self, following: _Following, one: Conversation, kind: str, **what: Any) -> None:
+    def _tell(self, following: _Following, one: Conversation[KeyEvent], kind: str, **what: Any) -> None:
         sequence, at_s = self.recorder.stamp()
         told = Told(sequence, at_s, following.subscriber.name, one.endpoint.address[0], kind, **what)
         self.recorder.told.append(told)

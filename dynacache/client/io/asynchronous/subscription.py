@@ -1,4 +1,4 @@
-"""Key events for the asynchronous client.
+"""Subscriptions for the asynchronous client.
 
 One task per member polls it for events and passes them through an unbuffered channel. A slow caller therefore holds
 back the next polls, and queues overflow at the nodes, which report it. Each task unsubscribes when it is cancelled.
@@ -6,24 +6,27 @@ back the next polls, and queues overflow at the nodes, which report it. Each tas
 
 import contextlib
 from collections import deque
+from collections.abc import Iterable
 from types import TracebackType
-from typing import Self
+from typing import Generic, Self, TypeVar
 
 import anyio
 import anyio.abc
 import attrs
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
+from dynacache.client.channels import changed_interest
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.session import AsyncSession
+from dynacache.client.options import Duration, seconds_of
+from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
     Conversation,
     Conversations,
     EventsLost,
-    KeyEvent,
-    Watch,
+    Interest,
     rediscovery,
 )
 from dynacache.entropy import draw_random, wall_ms_now
@@ -31,31 +34,31 @@ from dynacache.errors import DynacacheError
 
 __all__ = ["AsyncSubscription"]
 
-_Items = list[KeyEvent | EventsLost]
+ItemT = TypeVar("ItemT")
 
 
 @attrs.define(eq=False)
-class AsyncSubscription:
-    """A stream of key events, from `AsyncClient.subscribe`.
+class AsyncSubscription(Generic[ItemT]):
+    """A stream of `KeyEvent` items from `AsyncClient.subscribe`, or of `Message` items from `AsyncClient.listen`.
 
-    Enter it with ``async with``. ``async for`` then yields `KeyEvent` and `EventsLost` items.
+    Enter it with ``async with``, and iterate with ``async for``. An `EventsLost` stands for items that were missed.
     """
 
     _session: AsyncSession
-    _watch: Watch
+    _interest: Interest[ItemT]
     _timeout_s: float
-    _conversations: Conversations = attrs.field(init=False)
-    _scopes: dict[Conversation, anyio.CancelScope] = attrs.field(init=False, factory=dict)
-    _ready: deque[KeyEvent | EventsLost] = attrs.field(init=False, factory=deque)
+    _conversations: Conversations[ItemT] = attrs.field(init=False)
+    _scopes: dict[Conversation[ItemT], anyio.CancelScope] = attrs.field(init=False, factory=dict)
+    _ready: deque[ItemT | EventsLost] = attrs.field(init=False, factory=deque)
     _failure: DynacacheError | None = attrs.field(init=False, default=None)
     _moved: anyio.Event = attrs.field(init=False)
     _background: Background | None = attrs.field(init=False, default=None)
-    _sender: MemoryObjectSendStream[_Items] = attrs.field(init=False)
-    _receiver: MemoryObjectReceiveStream[_Items] = attrs.field(init=False)
+    _sender: MemoryObjectSendStream[list[ItemT | EventsLost]] = attrs.field(init=False)
+    _receiver: MemoryObjectReceiveStream[list[ItemT | EventsLost]] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Prepare for the first conversations."""
-        self._conversations = Conversations(self._watch, draw_random())
+        self._conversations = Conversations(self._interest, draw_random())
 
     async def __aenter__(self) -> Self:
         """Wait until every reachable node has accepted the subscription.
@@ -65,7 +68,7 @@ class AsyncSubscription:
         """
         if self._session.pool.router.table is None:
             await self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
-        self._sender, self._receiver = anyio.create_memory_object_stream[_Items](0)
+        self._sender, self._receiver = anyio.create_memory_object_stream[list[ItemT | EventsLost]](0)
         self._moved = anyio.Event()
         self._background = Background(self._look)
         try:
@@ -85,10 +88,31 @@ class AsyncSubscription:
     ) -> None:
         await self._close()
 
+    async def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
+        """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
+        with anyio.move_on_after(None if timeout is None else seconds_of(timeout)):
+            return await anext(self, None)
+        return None
+
+    async def change(self, *channels: Key, patterns: Iterable[Key] = ()) -> None:
+        """Replace the channels and patterns of a subscription from ``listen``. Queued messages are still delivered.
+
+        Raises InvalidRequest or Overloaded, and then keeps the previous ones.
+        """
+        before = self._conversations.wanted
+        if refusal := await self._change(changed_interest(before, channels, patterns)):
+            await self._change(before)
+            raise refusal
+
+    async def _change(self, interest: Interest[ItemT]) -> DynacacheError | None:
+        calls = self._conversations.change(interest)
+        await self._session.run(list(calls.values()))
+        return self._conversations.changed(calls)
+
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> KeyEvent | EventsLost:
+    async def __anext__(self) -> ItemT | EventsLost:
         while not self._ready:
             if self._failure is not None:
                 raise self._failure
@@ -120,7 +144,7 @@ class AsyncSubscription:
         finally:
             self._sender.close()
 
-    async def _converse(self, one: Conversation, scope: anyio.CancelScope, tasks: anyio.abc.TaskGroup) -> None:
+    async def _converse(self, one: Conversation[ItemT], scope: anyio.CancelScope, tasks: anyio.abc.TaskGroup) -> None:
         """Poll one member until cancelled, or until an error shows that there will never be events."""
         with scope:
             try:
@@ -140,7 +164,7 @@ class AsyncSubscription:
             finally:
                 await self._leave(one)
 
-    async def _leave(self, one: Conversation) -> None:
+    async def _leave(self, one: Conversation[ItemT]) -> None:
         """Unsubscribe, even when cancelled. If the client is already closed, the node frees the slot by itself."""
         call = one.farewell()
         if call is not None:

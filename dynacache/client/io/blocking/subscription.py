@@ -1,4 +1,4 @@
-"""Key events for the synchronous client.
+"""Subscriptions for the synchronous client.
 
 The iterating thread keeps one poll request open on each member and waits for all of them at once; there are no other
 threads. Nothing is requested while nobody waits, so a slow caller makes queues overflow at the nodes, which report it.
@@ -7,12 +7,14 @@ threads. Nothing is requested while nobody waits, so a slow caller makes queues 
 import os
 import time
 from collections import deque
+from collections.abc import Iterable
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Generic, Self, TypeVar
 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.channels import changed_interest
 from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.blocking.session import BlockingSession
@@ -20,14 +22,14 @@ from dynacache.client.io.link import Link
 from dynacache.client.io.pool import CLOSED
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import error_of
+from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
     Conversation,
     Conversations,
     EventsLost,
-    KeyEvent,
-    Watch,
+    Interest,
     rediscovery,
 )
 from dynacache.entropy import draw_random, wall_ms_now
@@ -35,12 +37,14 @@ from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
 __all__ = ["Subscription"]
 
+ItemT = TypeVar("ItemT")
+
 
 @attrs.define(eq=False)
 class _Line:
     """The connection to one member."""
 
-    conversation: Conversation
+    conversation: Conversation[Any]
     lease: Lease = attrs.field(factory=Lease)
     link: Link | None = None
     call: Call[Any] | None = None
@@ -54,25 +58,27 @@ class _Line:
 
 
 @attrs.define(eq=False)
-class Subscription:
-    """A stream of key events, from `Client.subscribe`. Iterating yields `KeyEvent` and `EventsLost` items.
+class Subscription(Generic[ItemT]):
+    """A stream of `KeyEvent` items from `Client.subscribe`, or of `Message` items from `Client.listen`.
+
+    An `EventsLost` item stands for those that were missed.
 
     Use it from one thread at a time. Until it is closed, it holds one pooled connection to each node.
     """
 
     _session: BlockingSession
-    _watch: Watch
+    _interest: Interest[ItemT]
     _timeout_s: float
-    _conversations: Conversations = attrs.field(init=False)
-    _lines: dict[Conversation, _Line] = attrs.field(init=False, factory=dict)
-    _ready: deque[KeyEvent | EventsLost] = attrs.field(init=False, factory=deque)
+    _conversations: Conversations[ItemT] = attrs.field(init=False)
+    _lines: dict[Conversation[ItemT], _Line] = attrs.field(init=False, factory=dict)
+    _ready: deque[ItemT | EventsLost] = attrs.field(init=False, factory=deque)
     _looked_s: float = attrs.field(init=False, default=-LOOK_S)
     _closed: bool = attrs.field(init=False, default=False)
     _pool: BlockingPool = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Wait until every reachable node has accepted the subscription."""
-        self._conversations = Conversations(self._watch, draw_random())
+        self._conversations = Conversations(self._interest, draw_random())
         self._pool = self._session.pool
         until_s = time.monotonic() + self._timeout_s
         if self._pool.router.table is None:
@@ -85,7 +91,7 @@ class Subscription:
             self.close()
             raise
 
-    def get(self, timeout: Duration | None = None) -> KeyEvent | EventsLost | None:
+    def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
         """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
         until_s = float("inf") if timeout is None else time.monotonic() + seconds_of(timeout)
         while not self._ready and not self._closed:
@@ -94,10 +100,25 @@ class Subscription:
                 return None
         return self._ready.popleft() if self._ready else None
 
+    def change(self, *channels: Key, patterns: Iterable[Key] = ()) -> None:
+        """Replace the channels and patterns of a subscription from ``listen``. Queued messages are still delivered.
+
+        Raises InvalidRequest or Overloaded, and then keeps the previous ones.
+        """
+        before = self._conversations.wanted
+        if refusal := self._change(changed_interest(before, channels, patterns)):
+            self._change(before)
+            raise refusal
+
+    def _change(self, interest: Interest[ItemT]) -> DynacacheError | None:
+        calls = self._conversations.change(interest)
+        self._session.run(list(calls.values()))
+        return self._conversations.changed(calls)
+
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> KeyEvent | EventsLost:
+    def __next__(self) -> ItemT | EventsLost:
         item = self.get()
         if item is None:
             raise StopIteration

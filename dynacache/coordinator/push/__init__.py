@@ -1,0 +1,1 @@
+"""What a node pushes to clients: published messages, and the changes that invalidate near caches."""
