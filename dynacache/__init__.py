@@ -13,6 +13,7 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from dynacache.client.channels import Message
     from dynacache.client.handles.base import AtOnce, Awaited, Noted
     from dynacache.client.handles.bitmaps import Bitmap, Bits
     from dynacache.client.handles.counters import Counter
@@ -94,6 +95,7 @@ __all__ = [
     "Level",
     "LevelNotAvailable",
     "List",
+    "Message",
     "MissReason",
     "Namespace",
     "NotEnoughReplicas",
@@ -148,6 +150,7 @@ _HOMES = {
     "KeyEvent": "dynacache.client.watching",
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
+    "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
     "Namespace": "dynacache.client.io.blocking.client",
     "Noted": "dynacache.client.handles.base",

@@ -20,6 +20,7 @@ import msgpack
 
 from dynacache.client import results
 from dynacache.client.calls import Call
+from dynacache.client.channels import publication
 from dynacache.client.compression import compress
 from dynacache.client.options import (
     Duration,
@@ -538,6 +539,14 @@ class Requests:
     ) -> Call[bool]:
         """Invalidate every value of this namespace; otherwise as `invalidate_tag`."""
         return self._invalidation(FLUSH, b"", strict, level, timeout)
+
+    def publish(self, channel: Key, message: Any, *, timeout: Duration | None = None) -> Call[int]:
+        """Send a message to the subscribers of a channel, and return how many there are in the cluster.
+
+        The message is any value that `set` accepts, of at most 1 MiB. It is delivered at most once, so an attempt of
+        unknown outcome is not retried and raises an UncertainError.
+        """
+        return publication(self.head, channel, self.codec.encode(message), self.next_id(), optional_timeout_s(timeout))
 
     def scan_page(
         self,

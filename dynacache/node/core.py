@@ -79,6 +79,7 @@ from dynacache.node.members import Members
 from dynacache.node.observed import Observed
 from dynacache.node.peer_messages import Peer, PeerMessages
 from dynacache.node.peer_screen import PeerScreen
+from dynacache.node.push import Push
 from dynacache.node.quarantine import Quarantine
 from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
@@ -156,6 +157,7 @@ class Node:
             self.epoch_log, lambda: self.retirement.catch_up(),
         )  # fmt: skip
         self.observed = Observed(turn, cluster, self.namespaces, config.observability, self.engine, random)
+        self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self._build_repair()
         self._build_housekeeping(now)
@@ -272,7 +274,7 @@ class Node:
         handlers: dict[int, Handler] = {
             SCAN: scanner.serve,
             INVALIDATE: self.invalidator.serve,
-            **self.observed.served(),
+            **self.push.served(),
         }
         self.gate = Gate(
             turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,
@@ -341,7 +343,7 @@ class Node:
             self.asker.flush()
         if forwarder.batches:
             forwarder.flush()
-        if turn.misses.fresh or self.observed.key_events.subscriptions:
+        if turn.misses.fresh:
             self.observed.end_turn()
         if self.members.topology_changed:
             self.members.push_topology()
@@ -404,7 +406,7 @@ class Node:
 
     def _disconnected(self, item: Disconnected) -> None:
         self.members.clients.discard(item.connection)
-        self.observed.key_events.disconnected(item.connection)
+        self.push.disconnected(item.connection)
         self.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         self._peers.pop(item.connection, None)
         if self.links.disconnected(item.connection) is None:
@@ -461,6 +463,7 @@ class Node:
             self.rehoming.tick()
         self.closing.tick(now)
         self.observed.tick()
+        self.push.tick()
         self._next_tick_s = now.monotonic_s + self._pause_s()
 
     def _pause_s(self) -> float:

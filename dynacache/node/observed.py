@@ -11,14 +11,13 @@ from dynacache.config.observability import ObservabilityConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.turn import Turn
-from dynacache.events import ConnectionId, Message
+from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, HotKeys
 from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
-from dynacache.wire.messages import EVENTS, SUBSCRIBE, UNSUBSCRIBE
 
 __all__ = ["REPORTED_PREFIXES_LIMIT", "Observed"]
 
@@ -47,11 +46,6 @@ class Observed:
             self.turn, self.cluster, self.engine, self.random, self._may_subscribe, self._listen
         )
 
-    def served(self) -> dict[int, Callable[[ConnectionId, Message, int], None]]:
-        """Return the gate's handlers for key events."""
-        key_events = self.key_events
-        return {SUBSCRIBE: key_events.subscribe, EVENTS: key_events.poll, UNSUBSCRIBE: key_events.unsubscribe}
-
     def sample(self, messages: list[Message]) -> None:
         """Sample a client's batch for hot keys, if a sample is due."""
         hot_keys = self.hot_keys
@@ -60,15 +54,13 @@ class Observed:
             hot_keys.sample(messages)
 
     def end_turn(self) -> None:
-        """Count the turn's misses and answer subscribers."""
+        """Count the turn's misses."""
         if self.turn.misses.fresh:
             self.miss_counts.count(self.turn.misses.settle())
-        self.key_events.flush()
 
     def tick(self) -> None:
         """Do what is due."""
         self.hot_keys.tick(self.turn.now_s)
-        self.key_events.tick()
 
     def hot(self) -> dict[str, Any]:
         """Return the most read keys as [key, reads per second, largest possible overcount]."""

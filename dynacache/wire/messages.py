@@ -45,6 +45,12 @@ COMMAND               rid, name ("drain", "handoff_limit", "join", "leave", "nam
 SCAN                  rid, cursor, prefix, pattern=nil, count=0, timeout_ms=0, flags=0; the cursor is empty at first
 SUBSCRIBE             rid, prefix, changes=15 (bits of ``KeyChange``), subscription=nil (a number that the client has
                       drawn for it, nil: the node draws one); the same again is as good as once
+LISTEN                rid, subscription, prefix of the namespace, [channel, ...], [pattern, ...], whether only to change
+                      one that exists=false; replaces the subscription's channels and patterns; answered by
+                      SUBSCRIBED, or for a change by DONE
+TRACK                 rid, subscription; subscribes a near cache to the node's changes (version 2)
+PUBLISH               rid, channel (qualified like a key), payload_flags, payload, id=nil (8 bytes for the publisher, 8
+                      for the message's number); answered by NUMBER, the count of subscribers
 EVENTS                rid, subscription, number of the last event taken, wait_ms=0
 UNSUBSCRIBE           rid, subscription; answered by DONE, which says whether the node knew it
 node to client
@@ -61,7 +67,8 @@ PONG                  rid
 SCANNED               rid, cursor to go on with (empty: that was all), [key, ...]
 SUBSCRIBED            rid, subscription
 HAPPENED              rid, number of the last event sent (nil: no such subscription), events lost before the first
-                      sent, [change, key, time (ms), change, ...]
+                      sent, [change, key, time (ms), change, ...]; after LISTEN [id, channel, payload_flags, payload,
+                      id, ...]; after TRACK [codes (u64s, see ``wire.change_codes``)] or []
 TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of itself while it serves no clients}, the
                       node's monotonic clock (ms), {namespace: how clients compress large values of it}={},
                       {namespace: its replication factor, if not the cluster's}={}; pushed after the hello and at each
@@ -152,6 +159,7 @@ __all__ = [
     "CATALOGUE_PAGE",
     "CATALOGUE_PULL",
     "CATALOGUE_TAKEN",
+    "CHANNEL_LIMIT_COUNT",
     "CLIENT_REQUESTS",
     "CLOCK",
     "CLOCKED",
@@ -187,6 +195,7 @@ __all__ = [
     "KEY_LIMIT_BYTES",
     "LAG",
     "LAG_REPLY",
+    "LISTEN",
     "MEMBERSHIP",
     "MESSAGE_LIMIT_COUNT",
     "MISS",
@@ -203,6 +212,8 @@ __all__ = [
     "PROOF",
     "PROTOCOL_VERSION_MAX",
     "PROTOCOL_VERSION_MIN",
+    "PUBLISH",
+    "PUBLISH_LIMIT_BYTES",
     "PULL",
     "READ",
     "READ_REPLY",
@@ -223,6 +234,7 @@ __all__ = [
     "TOPOLOGY",
     "TOUCH",
     "TOUCHED",
+    "TRACK",
     "UNSUBSCRIBE",
     "USER_KEY_LIMIT_BYTES",
     "VALUE",
@@ -249,6 +261,10 @@ MESSAGE_LIMIT_COUNT: Final = 65_535
 """Messages in a frame, and elements of any list that a client sends."""
 ELEMENT_LIMIT_COUNT: Final = 1 << 21
 """Elements of a list that a node sends: all that the largest collection has."""
+PUBLISH_LIMIT_BYTES: Final = 1024 * 1024
+"""The payload of a published message."""
+CHANNEL_LIMIT_COUNT: Final = 4_096
+"""Channels of one subscription, and its patterns."""
 GROUP_LIMIT_KEYS: Final = 4_096
 BATCH_LIMIT_COUNT: Final = 1_024
 """Requests of one batch."""
@@ -312,6 +328,9 @@ REPORT: Final = 48
 PING: Final = 49
 COMMAND: Final = 50
 STAMP: Final = 51
+PUBLISH: Final = 52
+LISTEN: Final = 53
+TRACK: Final = 54
 
 VALUE: Final = 64
 MISS: Final = 65
@@ -331,7 +350,7 @@ RESULT: Final = 79
 CLIENT_REQUESTS: Final = frozenset(
     {
         *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, INVALIDATE, BATCH, REPORT, PING, COMMAND),
-        *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE),
+        *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
     }
 )
 PEER_MESSAGES: Final = frozenset(

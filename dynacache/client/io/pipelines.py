@@ -76,6 +76,7 @@ class _Collector(Typed[Noted]):
     add = _noted(Requests.add)
     replace = _noted(Requests.replace)
     compare_and_set = _noted(Requests.compare_and_set)
+    publish = _noted(Requests.publish)
     get_and_set = _noted(Requests.get_and_set)
     delete = _noted(Requests.delete)
     get_and_delete = _noted(Requests.get_and_delete)

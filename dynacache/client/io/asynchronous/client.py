@@ -6,6 +6,7 @@ from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
 from dynacache.client import many
 from dynacache.client.calls import Call
+from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.io.asynchronous.session import AsyncSession
@@ -20,7 +21,7 @@ from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key
-from dynacache.client.watching import watch
+from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
 from dynacache.types import KeyChange, Level
 
@@ -118,6 +119,7 @@ class AsyncOperations(Typed[Awaited]):
     invalidate_tag = _awaited(Requests.invalidate_tag)
     invalidate_pattern = _awaited(Requests.invalidate_pattern)
     flush = _awaited(Requests.flush)
+    publish = _awaited(Requests.publish)
     owners = _awaited(Requests.owners)
     ping = _awaited(Requests.ping)
     report = _awaited(Requests.report)
@@ -165,7 +167,7 @@ class AsyncOperations(Typed[Awaited]):
         *,
         changes: Sequence[KeyChange | str] | None = None,
         timeout: Duration | None = None,
-    ) -> AsyncSubscription:
+    ) -> AsyncSubscription[KeyEvent]:
         """Subscribe to changes of the keys with a prefix. The namespace must have key events enabled.
 
         Use it as ``async with client.subscribe("user:") as events:`` and iterate. Each item is a `KeyEvent`, or an
@@ -178,6 +180,17 @@ class AsyncOperations(Typed[Awaited]):
             watch(self.requests.head, prefix, changes),
             checked_timeout_s(timeout or self.requests.options.timeout_s),
         )
+
+    def listen(
+        self, *channels: Key, patterns: Iterable[Key] = (), timeout: Duration | None = None
+    ) -> AsyncSubscription[Message]:
+        """Subscribe to the messages of some channels, and of those that match glob ``patterns``.
+
+        Use it as ``async with client.listen("news") as messages:`` and iterate. Each item is a `Message`, or an
+        `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
+        """
+        interest = listening(self.requests.head, self.requests.codec, channels, patterns)
+        return AsyncSubscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
 
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""

@@ -6,6 +6,7 @@ from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
 from dynacache.client import many
 from dynacache.client.calls import Call
+from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.io.batches import Batch
@@ -20,7 +21,7 @@ from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key
-from dynacache.client.watching import watch
+from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
 from dynacache.types import KeyChange, Level
 
@@ -112,6 +113,7 @@ class Operations(Typed[AtOnce]):
     invalidate_tag = _carried_out(Requests.invalidate_tag)
     invalidate_pattern = _carried_out(Requests.invalidate_pattern)
     flush = _carried_out(Requests.flush)
+    publish = _carried_out(Requests.publish)
     owners = _carried_out(Requests.owners)
     ping = _carried_out(Requests.ping)
     report = _carried_out(Requests.report)
@@ -158,7 +160,7 @@ class Operations(Typed[AtOnce]):
         *,
         changes: Sequence[KeyChange | str] | None = None,
         timeout: Duration | None = None,
-    ) -> Subscription:
+    ) -> Subscription[KeyEvent]:
         """Subscribe to changes of the keys with a prefix. The namespace must have key events enabled.
 
         Use it as ``with client.subscribe("user:") as events:`` and iterate. Each item is a `KeyEvent`, or an
@@ -171,6 +173,17 @@ class Operations(Typed[AtOnce]):
             watch(self.requests.head, prefix, changes),
             checked_timeout_s(timeout or self.requests.options.timeout_s),
         )
+
+    def listen(
+        self, *channels: Key, patterns: Iterable[Key] = (), timeout: Duration | None = None
+    ) -> Subscription[Message]:
+        """Subscribe to the messages of some channels, and of those that match glob ``patterns``.
+
+        Use it as ``with client.listen("news") as messages:`` and iterate. Each item is a `Message`, or an
+        `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
+        """
+        interest = listening(self.requests.head, self.requests.codec, channels, patterns)
+        return Subscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
 
     def pipeline(self) -> Pipeline:
         """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""
