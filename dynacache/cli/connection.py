@@ -11,10 +11,14 @@ from cyclopts import Group, Parameter
 
 from dynacache.cli.options import DURATION
 from dynacache.errors import InvalidOption, InvalidRequest
-from dynacache.parsing import format_address, parse_duration, parse_target
+from dynacache.parsing import format_address, parse_bool, parse_duration, parse_target
+from dynacache.server.credential_files import read_secrets
 from dynacache.server.text_files import read_text
+from dynacache.wire.credentials import is_token
 
 if TYPE_CHECKING:
+    import ssl
+
     from dynacache.client.io.blocking.client import Client
 
 __all__ = [
@@ -28,7 +32,6 @@ __all__ = [
 ]
 
 DEFAULT_SERVER = "127.0.0.1:7400"
-_SECRET_LIMIT_BYTES = 4096
 _DEFAULT_TIMEOUT_S = 5.0
 _GROUP = Group("Connection", sort_key=lambda *_: 1)
 
@@ -59,6 +62,22 @@ class Connection:
     """File whose first line is the cluster secret. Default: DYNACACHE_SECRET_FILE, or the secret in
     DYNACACHE_SECRET."""
 
+    token_file: Path | None = None
+    """File whose first line is an access token, instead of the secret. Default: DYNACACHE_TOKEN_FILE, or the token in
+    DYNACACHE_TOKEN."""
+
+    tls: Annotated[bool, Parameter(negative=(), show_default=False, env_var="DYNACACHE_TLS")] = False
+    """Use TLS, and trust the system's certificate authorities unless --tls-ca is given."""
+
+    tls_ca: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CA")] = None
+    """Use TLS, and trust the certificate authorities in this file."""
+
+    tls_cert: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CERT")] = None
+    """Client certificate, for nodes that require one."""
+
+    tls_key: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_KEY")] = None
+    """The private key of --tls-cert."""
+
     timeout: Annotated[float | None, DURATION] = None
     """Timeout of each operation, such as 2 or 250ms. Default: DYNACACHE_TIMEOUT, or 5 seconds."""
 
@@ -84,8 +103,23 @@ class Connection:
         timeout = self.timeout
         if timeout is None and (text := url.options.get("timeout") or os.environ.get("DYNACACHE_TIMEOUT")):
             timeout = parse_duration(text, "timeout")
-        secret = read_secret(self.secret_file) or url.secret or environment_secret()
-        return attrs.evolve(self, secret=secret, timeout=timeout)
+        if self.secret_file and self.token_file:
+            raise InvalidOption("--secret-file and --token-file are mutually exclusive")
+        secret = read_secret(self.secret_file) or _checked_token(read_secret(self.token_file, "--token-file"))
+        secret = secret or url.secret or _environment_token() or environment_secret()
+        tls = self.tls or parse_bool(url.options.get("tls", False), "tls")
+        tls_ca = self.tls_ca or (Path(url.options["tls_ca"]) if "tls_ca" in url.options else None)
+        return attrs.evolve(self, secret=secret, timeout=timeout, tls=tls, tls_ca=tls_ca)
+
+    def tls_context(self) -> "ssl.SSLContext | None":
+        """Return the context that the options ask for. Raises InvalidOption."""
+        if self.tls_key and not self.tls_cert:
+            raise InvalidOption("--tls-key needs --tls-cert")
+        if not (self.tls or self.tls_ca or self.tls_cert):
+            return None
+        from dynacache.security.tls.contexts import client_context
+
+        return client_context(self.tls_ca, self.tls_cert, self.tls_key, InvalidOption)
 
 
 @Parameter(name="*", group=_GROUP)
@@ -111,13 +145,19 @@ class KeyConnection(Connection):
 
 def read_secret(path: Path | None, option: str = "--secret-file") -> str:
     """Return the first non-blank line of a secret file, or "" without a file."""
-    if path is None:
-        return ""
-    content = read_text(path, f"{option}: cannot read {path}").encode()
-    secret = content[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip()
-    if not secret:
-        raise InvalidOption(f"{option}: {path} is empty, expected the cluster secret")
-    return secret.decode(errors="ignore")
+    return "" if path is None else read_secrets(path, option)[0]
+
+
+def _checked_token(token: str) -> str:
+    if token and not is_token(token):
+        raise InvalidOption("token: expected the 56 characters, starting with dct_, from `dynacache tokens create`")
+    return token
+
+
+def _environment_token() -> str:
+    if name := os.environ.get("DYNACACHE_TOKEN_FILE"):
+        return _checked_token(read_secret(Path(name), "DYNACACHE_TOKEN_FILE"))
+    return _checked_token(os.environ.get("DYNACACHE_TOKEN", "").strip())
 
 
 def environment_secret() -> str:
@@ -132,7 +172,7 @@ def open_client(connection: Connection) -> "Client":
     from dynacache.client.io.blocking.client import Client
 
     timeout = _DEFAULT_TIMEOUT_S if connection.timeout is None else connection.timeout
-    return Client(connection.addresses, secret=connection.secret or None, timeout=timeout)
+    return Client(connection.addresses, secret=connection.secret or None, tls=connection.tls_context(), timeout=timeout)
 
 
 @contextlib.contextmanager

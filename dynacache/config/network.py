@@ -28,6 +28,10 @@ def _advertise_host(text: str) -> str:
     return parse_host(text, "network.advertise_host") if text else ""
 
 
+def _not_empty(texts: tuple[str, ...]) -> tuple[str, ...]:
+    return tuple(text for text in texts if text)
+
+
 @attrs.frozen
 class NetworkConfig:
     """Node identity, addresses, authentication and connection limits."""
@@ -55,8 +59,22 @@ class NetworkConfig:
     secret: str = attrs.field(default="", repr=False)
     """Shared secret that authenticates nodes and clients. Required unless ``host`` is a loopback address."""
 
+    secret_file: str = ""
+    """File whose first line replaces ``secret``, and whose lines ``accept SECRET`` add to ``accepted_secrets``. It is
+    reloaded when it changes.
+    """
+
+    accepted_secrets: tuple[str, ...] = attrs.field(default=(), repr=False, converter=_not_empty)
+    """Up to three further secrets that are accepted while the secret is rotated."""
+
+    tokens_file: str = ""
+    """TOML file with the hashes of access tokens. It is reloaded when it changes."""
+
     hello_timeout_s: float = 5.0
     """Time allowed for the handshake of a new connection."""
+
+    handshake_limit: int = 512
+    """Maximum connections that have not authenticated yet. One more closes the oldest from the host that has most."""
 
     idle_timeout_s: float = 300.0
     """Close a client connection after it has been idle this long."""
@@ -82,6 +100,11 @@ class NetworkConfig:
     stop_timeout_s: float = 10.0
     """Time that a stopping node has to finish its requests and hand off its hints."""
 
+    @property
+    def has_secret(self) -> bool:
+        """Whether clients and nodes must authenticate."""
+        return bool(self.secret or self.secret_file)
+
     def __attrs_post_init__(self) -> None:
         """Check ranges and the rule about secrets."""
         if not 0 <= self.port <= 65_535:
@@ -92,7 +115,11 @@ class NetworkConfig:
             raise InvalidOption(f"network.weight: got {self.weight}, expected a number between 1 and 256")
         if not isinstance(self.secret, str | None):
             raise InvalidOption(f"network.secret: got {type(self.secret).__name__}, expected a string")
-        if not self.secret and not is_loopback(self.host):
+        if self.handshake_limit < 1:
+            raise InvalidOption(f"network.handshake_limit: got {self.handshake_limit}, expected at least 1")
+        if not self.has_secret and (self.tokens_file or self.accepted_secrets):
+            raise InvalidOption("tokens and further secrets need a cluster secret; set one with --secret-file")
+        if not self.has_secret and not is_loopback(self.host):
             raise InvalidOption(
                 f"network.host: got {self.host!r}, but only loopback addresses are allowed without a cluster secret;"
                 " set one with --secret-file, DYNACACHE_SECRET or network.secret"

@@ -20,7 +20,9 @@ import attrs
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.config import NetworkConfig
 from dynacache.errors import DynacacheError, ProtocolError
-from dynacache.events import ConnectionId, Message
+from dynacache.events import Address, ConnectionId, Message
+from dynacache.security.grants import Grant
+from dynacache.security.tls.session import TlsSession
 from dynacache.server.poller import READABLE
 from dynacache.types import NodeId, Role
 from dynacache.wire.framing import FrameReader
@@ -52,7 +54,15 @@ class Connection:
     """Who must answer, for an outbound connection to a known peer."""
     ended: Callable[[DynacacheError | None], None] = _ignore
     """Called once when the connection is gone, with the reason if the other end or we refused."""
+    address: Address = ("", 0)
+    """The other end."""
+    tls: TlsSession | None = None
+    """What is received passes through it in `feed`, and `output` holds ciphertext."""
 
+    grant: Grant | None = attrs.field(default=None, init=False)
+    """The credential of an accepted connection, if the cluster has a secret."""
+    stranger_bytes: int = attrs.field(default=0, init=False)
+    """Received before the hello was done."""
     open: bool = attrs.field(default=False, init=False)
     """The hello is done and the connection is not closing: its messages go to the core."""
     role: Role = attrs.field(default=Role.CLIENT, init=False)
@@ -106,6 +116,9 @@ class Connection:
         self.is_client = is_client = self.role is Role.CLIENT
         if not is_client:
             self.reader.element_limit_count = ELEMENT_LIMIT_COUNT
+        if self.tls is not None:
+            decrypt, feed = self.tls.decrypt, self.reader.feed
+            self.feed = lambda data: feed(decrypt(data))
         self.high_water_bytes = network.client_high_water_bytes if is_client else network.peer_high_water_bytes
 
     def held_bytes(self) -> int:

@@ -23,6 +23,7 @@ import trio
 
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.events import Address, Disconnected, Note
+from dynacache.security.tls.session import TlsSession
 from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.exchange import dial
@@ -106,6 +107,8 @@ class PeerLinks:
         """Make one connection and wait for its end; None if it had stood, else why it could not be made."""
         try:
             with trio.fail_after(CONNECT_TIMEOUT_S):
+                context = self.loop.transport.access.outbound
+                tls = None if context is None else TlsSession(context, link.address[0])
                 stream = await dial(link.address)
         except trio.TooSlowError:
             return self._failed(link, ConnectionLost(f"no connection within {CONNECT_TIMEOUT_S:g} s"))
@@ -121,7 +124,7 @@ class PeerLinks:
             reasons.append(error)
             ended.set()
 
-        connection = self.loop.transport.adopt(connected, self.initiator(link.role), link.node_id, note_end)
+        connection = self.loop.transport.adopt(connected, self.initiator(link.role), link.node_id, note_end, tls)
         link.connection = connection
         try:
             await ended.wait()

@@ -23,10 +23,15 @@ import attrs
 
 from dynacache.config import NetworkConfig
 from dynacache.entropy import monotonic_now
-from dynacache.errors import DynacacheError, Overloaded, ProtocolError
-from dynacache.events import Blocked, Connected, ConnectionId, Disconnected, Input, Message, Note, Writable
+from dynacache.errors import AuthenticationFailed, DynacacheError, Overloaded, ProtocolError, TlsFailed
+from dynacache.events import Address, Blocked, Connected, ConnectionId, Disconnected, Input, Message, Note, Writable
+from dynacache.parsing import format_address
+from dynacache.security.tls.session import HANDSHAKE_BYTE, TlsSession
+from dynacache.server.access import Access, secret_grant
 from dynacache.server.connections import Connection, advance_hello, overdue
 from dynacache.server.poller import READABLE, WRITABLE, Poller
+from dynacache.server.strangers import Strangers
+from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Acceptor, Initiator, refusal_of
@@ -39,6 +44,8 @@ STALL_S: Final = 1.0
 PEER_LIMIT_FACTOR: Final = 4
 PEER_RESERVE: Final = 4096
 """Connections accepted beyond the limit of clients: peers, and hellos in progress."""
+_DISCARD_LIMIT_BYTES: Final = 1024 * 1024
+"""What a refused stranger may still send before it is cut off."""
 
 
 @attrs.define(eq=False)
@@ -51,6 +58,7 @@ class Transport:
     note: Callable[[Note], None]
     request_limit_bytes: int = FRAME_LIMIT_BYTES
     """A larger request from a client is skipped instead of buffered."""
+    access: Access = attrs.Factory(lambda self: Access(self.note), takes_self=True)
 
     poller: Poller = attrs.field(factory=Poller, init=False)
     by_descriptor: dict[int, Connection] = attrs.field(factory=dict, init=False)
@@ -67,6 +75,7 @@ class Transport:
     """Unsent output above which a stalled peer is disconnected, so that its writes become hints."""
     _busy_links: set[Connection] = attrs.field(factory=set, init=False)
     """Outbound connections with unsent output."""
+    _strangers: Strangers = attrs.field(factory=Strangers, init=False)
     _last_number: int = attrs.field(default=0, init=False)
 
     def adopt(
@@ -75,13 +84,14 @@ class Transport:
         hello: Acceptor | Initiator,
         expected_node_id: NodeId | None = None,
         ended: Callable[[DynacacheError | None], None] | None = None,
+        tls: TlsSession | None = None,
     ) -> Connection:
         """Take over a connected, non-blocking socket; an initiator's hello is sent at once."""
         self._last_number += 1
-        extra = {} if ended is None else {"ended": ended}
         connection = Connection(
-            self._last_number, socket, socket.fileno(), hello, monotonic_now(), expected_node_id, **extra
+            self._last_number, socket, socket.fileno(), hello, monotonic_now(), expected_node_id, tls=tls
         )
+        connection.address, connection.ended = _peer_address(socket), ended or connection.ended
         self.by_descriptor[connection.descriptor] = connection
         self.by_number[connection.number] = connection
         self.poller.register(connection.descriptor)
@@ -95,23 +105,60 @@ class Transport:
         if len(self.by_number) >= self.network.client_limit + PEER_RESERVE:
             self.refused += 1
             socket.close()
-        else:
-            self.adopt(socket, self.acceptor())
+            return
+        if len(self._strangers) >= self.network.handshake_limit:
+            victim = self._strangers.most_dispensable()
+            self.refuse(victim, Overloaded("too many connections are waiting to authenticate"))
+            self.lose(victim)
+        hello, access = self.acceptor(), self.access
+        hello.further_secrets, hello.find_token = access.secrets[1:], lambda token: access.find(token).verifier
+        connection = self.adopt(socket, hello)
+        self._strangers.add(connection)
 
     def greet(self, connection: Connection, data: bytes) -> list[Message]:
         """Take bytes of a connection that is not open: its hello goes on, or what comes after a close is dropped.
 
         Return the messages behind the hello. Raises an error of the tree when the hello fails.
         """
+        is_first, hello = not connection.stranger_bytes, connection.hello
+        connection.stranger_bytes += len(data)
         if connection.closing_s is not None:
+            if hello is not None and connection.stranger_bytes > _DISCARD_LIMIT_BYTES:
+                self.lose(connection)
             return []
-        replies = advance_hello(connection, data)
-        hello = connection.hello
         assert hello is not None
-        if replies:
-            self.send(connection, frame_of_messages(replies))
-        if not hello.done or connection.number not in self.by_number:
+        if is_first and not connection.outbound:
+            self._choose_encryption(connection, data)
+        tls = connection.tls
+        replies = advance_hello(connection, data if tls is None else tls.decrypt(data))
+        if tls is not None and self.access.tls is not None and not connection.outbound and hello.role != Role.CLIENT:
+            self.access.tls.check_peer(tls)
+        if replies or (tls is not None and tls.has_output):
+            self.send(connection, frame_of_messages(replies) if replies else b"")
+        if connection.number not in self.by_number:
             return []
+        if hello.done:
+            return self._admit(connection, hello)
+        if connection.stranger_bytes > HANDSHAKE_LIMIT_BYTES and connection.reader.limit_bytes < FRAME_LIMIT_BYTES:
+            raise ProtocolError(f"no handshake within {HANDSHAKE_LIMIT_BYTES} bytes")
+        return []
+
+    def _choose_encryption(self, connection: Connection, data: bytes) -> None:
+        tls = self.access.tls
+        if data[0] == HANDSHAKE_BYTE:
+            if tls is None:
+                raise TlsFailed("the other side uses TLS, but this node has no certificate")
+            connection.tls = tls.accept()
+        elif tls is not None and tls.is_required:
+            raise AuthenticationFailed("this node requires TLS; connect with tls= or --tls-ca")
+
+    def _admit(self, connection: Connection, hello: Acceptor | Initiator) -> list[Message]:
+        """Open a connection whose hello is done, and return the messages behind the hello."""
+        if isinstance(hello, Acceptor):
+            if hello.token_id:
+                connection.grant = self.access.find(hello.token_id)
+            elif hello.proven_secret:
+                connection.grant = secret_grant(hello.proven_secret)
         if hello.role is Role.CLIENT and not connection.outbound:
             if self.clients >= self.network.client_limit:
                 raise Overloaded(f"too many clients: network.client_limit is {self.network.client_limit}")
@@ -121,14 +168,27 @@ class Transport:
         self.inputs.append(
             Connected(connection.number, connection.role, connection.node_id, outbound=connection.outbound)
         )
-        return connection.reader.feed(b"")
+        self._strangers.discard(connection)
+        if connection.grant is not None and not connection.grant.is_root:
+            screen, grant, feed = self.access.screen, connection.grant, connection.feed
+            address = format_address(*connection.address)
+            connection.feed = lambda data: screen(grant, feed(data), address)
+        return connection.feed(b"")
 
     def send(self, connection: Connection, data: bytes | memoryview) -> None:
         """Write frames, at once as far as the socket takes them; the rest waits its turn."""
-        size = len(data)
-        rest: bytes | memoryview = data
         if connection.closing_s is not None:
             return
+        if connection.tls is not None:
+            try:
+                data = connection.tls.encrypt(data)
+            except TlsFailed:
+                self.lose(connection)
+                return
+            if not data:
+                return
+        size = len(data)
+        rest: bytes | memoryview = data
         if not connection.output_bytes:
             try:
                 sent = connection.socket.send(data)
@@ -215,8 +275,10 @@ class Transport:
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
         """Tell the other end why, then close."""
         self.refused += 1
-        self.note(Note("connection.refused", {"error": type(error).__name__, "text": str(error)}, "warning"))
+        self.access.refused(error, format_address(*connection.address))
         if isinstance(connection.hello, Initiator):
+            if connection.tls is not None:
+                self.send(connection, b"")  # the alert that says why
             connection.error = error
             self.lose(connection)
             return
@@ -258,13 +320,21 @@ class Transport:
         connection.output_bytes = 0
         connection.open = False
         self._busy_links.discard(connection)
+        self._strangers.discard(connection)
         self.lost(connection)
         if connection.closing_s is None:
             self._report_end(connection)
 
     def sweep(self, now_s: float) -> None:
         """Look at every connection's deadlines; the only timer that connections have."""
+        access, has_cut_link = self.access, False
         for connection in list(self.by_number.values()):
+            grant = connection.grant
+            # Peers' links go one at a time, so that the node stays reachable while they are made again.
+            if grant and connection.open and not access.is_valid(grant) and (connection.is_client or not has_cut_link):
+                has_cut_link = has_cut_link or not connection.is_client
+                self.refuse(connection, access.revocation(grant))
+                continue
             reason = overdue(connection, now_s, self.network)
             if reason is None:
                 continue
@@ -273,8 +343,23 @@ class Transport:
             else:
                 self.refuse(connection, ProtocolError(reason))
 
+    def caller(self, number: ConnectionId) -> dict[str, str]:
+        """Return who is behind a connection, for the log."""
+        connection = self.by_number.get(number)
+        if connection is None:
+            return {}
+        return {"by": connection.grant.name if connection.grant else "", "address": format_address(*connection.address)}
+
     def close_everything(self) -> None:
         """Cut every connection and give the selector back."""
         for connection in list(self.by_number.values()):
             self.lose(connection)
         self.poller.close()
+
+
+def _peer_address(socket: Socket) -> Address:
+    try:
+        host, port = socket.getpeername()[:2]
+    except (OSError, ValueError):
+        return "", 0
+    return host, port

@@ -14,11 +14,17 @@ hashed, so that no two transcripts share their bytes. Proofs are compared in con
 response in the manner of RFC 2195 and of ISO/IEC 9798-4; it authenticates the start of a connection on a network that
 nobody rewrites. Encryption is TLS's task, beneath it.
 
+A client with a token names it in HELLO, and both proofs are keyed with that token's verifier. The client's proof also
+hides the token's key (see ``wire.credentials``), so the stored verifier alone does not log in. During a rotation the
+acceptor offers one proof for each secret that it accepts.
+
 Nonces are arguments: whoever runs a connection draws 32 unpredictable bytes for it.
 """
 
 import hashlib
 import hmac
+import re
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import attrs
@@ -33,6 +39,7 @@ from dynacache.errors import (
 )
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import Message, pack_message
+from dynacache.wire.credentials import is_token, token_id, token_key, verifier_of
 from dynacache.wire.messages import ERROR, HELLO, PROOF, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, WELCOME
 
 __all__ = [
@@ -82,15 +89,26 @@ class _Transcript:
         if not secret:
             return b""
         key = hashlib.blake2b(secret.encode("utf-8", "surrogateescape"), digest_size=PROOF_BYTES).digest()
+        return self.signed(key, side)
+
+    def signed(self, key: bytes, side: str) -> bytes:
         said = pack_message((MAGIC, side, *attrs.astuple(self)))
         return hashlib.blake2b(said, key=key, digest_size=PROOF_BYTES).digest()
+
+
+def _xor(first: bytes, second: bytes) -> bytes:
+    return bytes(one ^ other for one, other in zip(first, second, strict=False))
+
+
+def _no_tokens(_: str) -> bytes:
+    raise AuthenticationFailed("this side does not accept tokens")
 
 
 def _check_proof(given: bytes, expected: bytes) -> None:
     if expected and not given:
         raise AuthenticationFailed("this side requires the cluster secret, and the other side has none")
     if given and not expected:
-        raise AuthenticationFailed("the other side requires the cluster secret, and this side has none")
+        raise AuthenticationFailed("the other side requires the cluster secret or a token, and this side has none")
     if not hmac.compare_digest(given, expected):
         raise AuthenticationFailed("the two sides have different cluster secrets")
 
@@ -127,6 +145,7 @@ class Initiator:
     cluster_id: bytes
     node_id: NodeId
     secret: str | None = attrs.field(repr=False)
+    """The cluster secret or a token."""
     nonce: bytes
     version_min: int = PROTOCOL_VERSION_MIN
     version_max: int = PROTOCOL_VERSION_MAX
@@ -138,7 +157,8 @@ class Initiator:
     def first(self) -> Message:
         """The HELLO that opens the exchange."""
         offer = (self.version_min, self.version_max, int(self.role))
-        return [HELLO, MAGIC, *offer, self.cluster_id, self.node_id, self.nonce]
+        token = [token_id(verifier_of(self.secret))] if self.secret and is_token(self.secret) else []
+        return [HELLO, MAGIC, *offer, self.cluster_id, self.node_id, self.nonce, *token]
 
     def receive(self, message: Message) -> list[Message]:
         """Take the acceptor's answer; return what to send.
@@ -160,9 +180,24 @@ class Initiator:
         _check_clusters(self.cluster_id, cluster_id)
         offer = (version, self.version_min, self.version_max, int(self.role))
         said = _Transcript(*offer, self.cluster_id, self.node_id, self.nonce, cluster_id, node_id, nonce)
-        _check_proof(proof, said.proof(self.secret, "acceptor"))
+        answer = self._prove(said, proof, message[6] if len(message) > 6 else ())
         self.done, self.version, self.peer_node_id, self.peer_cluster_id = True, version, node_id, cluster_id
-        return [[PROOF, said.proof(self.secret, "initiator")]]
+        return [[PROOF, answer]]
+
+    def _prove(self, said: _Transcript, proof: bytes, further: object) -> bytes:
+        """Check the acceptor's proof, and return this side's."""
+        if self.secret and is_token(self.secret):
+            verifier = verifier_of(self.secret)
+            if not hmac.compare_digest(proof, said.signed(verifier, "acceptor")):
+                raise AuthenticationFailed(
+                    "the other side does not know this token; its release may not support tokens"
+                )
+            return _xor(token_key(self.secret), said.signed(verifier, "initiator"))
+        expected = said.proof(self.secret, "acceptor")
+        others = further if expected and isinstance(further, list | tuple) else ()
+        if not any(type(other) is bytes and hmac.compare_digest(other, expected) for other in others):
+            _check_proof(proof, expected)
+        return said.proof(self.secret, "initiator")
 
     def _told(self, message: Message) -> DynacacheError:
         _, code, text = _take(message, ERROR, "ERROR", (int, int, str))
@@ -184,6 +219,14 @@ class Acceptor:
     role: Role = attrs.field(default=Role.CLIENT, init=False)
     peer_node_id: NodeId = attrs.field(default="", init=False)
     peer_cluster_id: bytes = attrs.field(default=b"", init=False)
+    further_secrets: Sequence[str] = attrs.field(default=(), kw_only=True, repr=False)
+    """Accepted like ``secret``."""
+    find_token: Callable[[str], bytes] = attrs.field(default=_no_tokens, kw_only=True)
+    """Returns the verifier of the token with an id, or raises the reason for refusing it."""
+    token_id: str = attrs.field(default="", init=False)
+    """The token that the client has named, if any."""
+    proven_secret: str | None = attrs.field(default=None, init=False, repr=False)
+    _verifier: bytes = attrs.field(default=b"", init=False, repr=False)
     _said: _Transcript | None = attrs.field(default=None, init=False)
 
     def receive(self, message: Message) -> list[Message]:
@@ -195,7 +238,17 @@ class Acceptor:
         if self._said is None:
             return [self._welcome(message)]
         (proof,) = _take(message, PROOF, "PROOF", (bytes,))
-        _check_proof(proof, self._said.proof(self.secret, "initiator"))
+        said = self._said
+        if self.token_id:
+            key = _xor(proof, said.signed(self._verifier, "initiator"))
+            if not hmac.compare_digest(hashlib.sha256(key).digest(), self._verifier):
+                raise AuthenticationFailed(f"wrong proof for token {self.token_id}")
+        else:
+            matching = (
+                each for each in self.further_secrets if hmac.compare_digest(proof, said.proof(each, "initiator"))
+            )
+            self.proven_secret = next(matching, self.secret)
+            _check_proof(proof, said.proof(self.proven_secret, "initiator"))
         self.done = True
         return []
 
@@ -222,4 +275,14 @@ class Acceptor:
         said = _Transcript(*offer, cluster_id, node_id, nonce, self.cluster_id, self.node_id, self.nonce)
         self._said = said
         self.role, self.version, self.peer_node_id, self.peer_cluster_id = Role(role), version, node_id, cluster_id
-        return [WELCOME, version, self.cluster_id, self.node_id, self.nonce, said.proof(self.secret, "acceptor")]
+        proofs = self._proofs(said, message[8] if len(message) > 8 else None)
+        return [WELCOME, version, self.cluster_id, self.node_id, self.nonce, *proofs]
+
+    def _proofs(self, said: _Transcript, token: object) -> list[Any]:
+        if type(token) is not str or not re.fullmatch("[0-9a-f]{16}", token):
+            further = [said.proof(each, "acceptor") for each in self.further_secrets]
+            return [said.proof(self.secret, "acceptor"), *([further] if further else [])]
+        if self.role is not Role.CLIENT:
+            raise AuthenticationFailed("a node needs the cluster secret, and a token is only for clients")
+        self._verifier, self.token_id = self.find_token(token), token
+        return [said.signed(self._verifier, "acceptor")]

@@ -6,6 +6,10 @@
     bytes 12-27  BLAKE2b-128 of everything else, keyed with a key of the keyring
     then         one msgpack array: sender id, stamp, message, message ...
 
+An encrypted packet begins with b"de". Bytes 12-27 are then the tag of AES-SIV (RFC 5297), the rest is ciphertext, and
+bytes 0-11 are associated data. AES-SIV needs no nonce, so the packet has the same size and the codec stays
+deterministic. Equal packets would show, but the stamp makes each one different. Both forms are always accepted.
+
 A stamp is (wall clock in ms << 16 | counter), so it dates the packet and is never used twice by a sender. The checks
 run from cheap to dear: size, mark, version range, cluster, code, shape, clock, replay, then the messages. Whatever
 the bytes, the outcome is a `Packet` or a `Rejection`; nothing is raised. Several keys may be accepted at once while
@@ -23,7 +27,8 @@ import hashlib
 import hmac
 import struct
 from collections.abc import Sequence
-from typing import Final, Protocol
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, Protocol
 
 import attrs
 import msgpack
@@ -32,12 +37,16 @@ from dynacache.cluster.swim.messages import Message, read_messages
 from dynacache.cluster.swim.replay import ReplayWindow
 from dynacache.config.membership import MembershipConfig
 
+if TYPE_CHECKING:
+    from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+
 __all__ = ["MESSAGES_LIMIT", "DatagramCodec", "Packet", "Rejection"]
 
 MESSAGES_LIMIT: Final = 64
 """Messages in one packet."""
 
 _MARK: Final = b"dg"
+_ENCRYPTED_MARK: Final = b"de"
 _CODE_BYTES: Final = 16
 _PREFIX: Final = struct.Struct(">2sBB8s")
 _HEADER_BYTES: Final = _PREFIX.size + _CODE_BYTES
@@ -88,6 +97,8 @@ class DatagramCodec:
     _config: MembershipConfig
     _own_id: str
     _cluster_id: bytes
+    _keyring: list[bytes] = attrs.field(init=False, repr=False)
+    _encrypts: bool = attrs.field(init=False)
     _keys: list[_Hash] = attrs.field(init=False)
     _hashes: list[_Hash] = attrs.field(init=False)
     """The keys, each after our own prefix, which is that of almost every packet."""
@@ -104,8 +115,8 @@ class DatagramCodec:
         self._own_id_packed = msgpack.packb(self._own_id)
         self.set_keyring(())
 
-    def set_keyring(self, keyring: Sequence[bytes]) -> None:
-        """Sign with the first key from now on and accept any of them; none at all means no authentication.
+    def set_keyring(self, keyring: Sequence[bytes], *, encrypt: bool = False) -> None:
+        """Sign or encrypt with the first key from now on and accept any of them; none means no authentication.
 
         Raises ValueError for an empty key or more than 16 keys.
         """
@@ -114,6 +125,7 @@ class DatagramCodec:
         if not all(keyring):
             raise ValueError("keyring contains an empty key")
         keys = list(keyring) or [b"unauthenticated " + self._cluster_id]
+        self._keyring, self._encrypts = keys, encrypt
         self._keys = [_keyed(key) for key in keys]
         self._hashes = [_after(hashed, self._prefix) for hashed in self._keys]
 
@@ -127,7 +139,11 @@ class DatagramCodec:
         assert len(encoded_messages) <= MESSAGES_LIMIT
         head = _array_header(2 + len(encoded_messages)) + self._own_id_packed
         body = b"".join((head, _STAMP.pack(_UINT_64, self._next_stamp(wall_ms)), *encoded_messages))
-        packet = self._prefix + _code(self._hashes[0], body) + body
+        if self._encrypts:
+            prefix = _ENCRYPTED_MARK + self._prefix[2:]
+            packet = prefix + _cipher(self._keyring[0]).encrypt(body, [prefix])
+        else:
+            packet = self._prefix + _code(self._hashes[0], body) + body
         assert len(packet) <= self._config.packet_limit_bytes
         return packet
 
@@ -136,8 +152,8 @@ class DatagramCodec:
         refused = self._check_header(payload)
         if refused is not None:
             return refused
-        packed = payload[_HEADER_BYTES:]
-        if not self._is_signed(payload, packed):
+        packed = self._decrypted(payload) if payload.startswith(_ENCRYPTED_MARK) else self._verified(payload)
+        if packed is None:
             return Rejection.CODE
         body = _unpack(packed)
         if body is None:
@@ -162,7 +178,7 @@ class DatagramCodec:
         if payload.startswith(self._prefix):
             return None
         mark, oldest, newest, tag = _PREFIX.unpack_from(payload)
-        if mark != _MARK:
+        if mark not in (_MARK, _ENCRYPTED_MARK):
             return Rejection.MARK
         if oldest > self._config.protocol_maximum or newest < self._config.protocol_minimum:
             return Rejection.VERSION
@@ -170,12 +186,22 @@ class DatagramCodec:
             return Rejection.CLUSTER
         return None
 
-    def _is_signed(self, payload: bytes, packed: bytes) -> bool:
-        code = payload[_PREFIX.size : _HEADER_BYTES]
+    def _decrypted(self, payload: bytes) -> bytes | None:
+        from cryptography.exceptions import InvalidTag
+
+        for key in self._keyring:
+            try:
+                return _cipher(key).decrypt(payload[_PREFIX.size :], [payload[: _PREFIX.size]])
+            except InvalidTag:
+                continue
+        return None
+
+    def _verified(self, payload: bytes) -> bytes | None:
+        code, packed = payload[_PREFIX.size : _HEADER_BYTES], payload[_HEADER_BYTES:]
         hashes = self._hashes
         if not payload.startswith(self._prefix):  # a peer with another range of versions
             hashes = [_after(hashed, payload[: _PREFIX.size]) for hashed in self._keys]
-        return any(hmac.compare_digest(code, _code(hashed, packed)) for hashed in hashes)
+        return packed if any(hmac.compare_digest(code, _code(hashed, packed)) for hashed in hashes) else None
 
     def _next_stamp(self, wall_ms: int) -> int:
         stamp = wall_ms << _COUNTER_BITS
@@ -184,6 +210,14 @@ class DatagramCodec:
             stamp = self._last_stamp + 1
         self._last_stamp = stamp
         return stamp
+
+
+@lru_cache(maxsize=_KEY_LIMIT)
+def _cipher(key: bytes) -> AESSIV:
+    """The library is loaded on first use, which saves its memory on nodes that do not encrypt."""
+    from cryptography.hazmat.primitives.ciphers.aead import AESSIV
+
+    return AESSIV(hashlib.blake2b(key, digest_size=64, person=b"dynacache cipher").digest())
 
 
 def _keyed(key: bytes) -> _Hash:

@@ -1,36 +1,45 @@
 """Who may use the routes that are not public.
 
-With a secret, whoever sends it. Browsers never add a bearer token on their own, so other origins gain nothing.
+With a secret, whoever sends it or a token. Browsers never add one on their own, so other origins gain nothing.
 
 Without one the node listens on loopback, where a web page in a local browser can still reach it: directly, or by
 pointing its own host name at 127.0.0.1 (DNS rebinding). The headers that browsers add give both away.
 """
 
-import hmac
 import ipaddress
 import re
 
+import attrs
 from starlette.datastructures import Headers
+from starlette.requests import Request
 
+from dynacache.errors import AuthenticationFailed
+from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem
+from dynacache.gateway.security import restricted
+from dynacache.parsing import format_address
 
 __all__ = ["check_access"]
 
 
-def check_access(headers: Headers, secret: str) -> None:
-    """Raise a Problem unless the request is allowed."""
-    if secret:
-        _check_token(headers.get("authorization", ""), secret)
-    else:
-        _check_origin(headers)
-
-
-def _check_token(authorization: str, secret: str) -> None:
-    scheme, _, token = authorization.partition(" ")
-    expected = secret.strip().encode(errors="surrogateescape")
-    if scheme.lower() != "bearer" or not hmac.compare_digest(token.strip(" ").encode("latin-1"), expected):
-        detail = "wrong or missing secret; send it in the header Authorization: Bearer SECRET"
-        raise Problem(401, "AuthenticationFailed", detail, headers={"www-authenticate": 'Bearer realm="dynacache"'})
+def check_access(gateway: Gateway, endpoint: Endpoint, request: Request) -> Gateway:
+    """Return the gateway as the request's credential may use it. Raises a Problem, PermissionDenied or NotReady."""
+    if not gateway.secrets:
+        _check_origin(request.headers)
+        return gateway
+    access, address = gateway.server.access, format_address(*request.client) if request.client else "unknown"
+    scheme, _, credential = request.headers.get("authorization", "").partition(" ")
+    given = credential.strip(" ").encode("latin-1") if scheme.lower() == "bearer" else b""
+    try:
+        grant = access.authenticate(given, address, [secret.strip() for secret in gateway.secrets if secret.strip()])
+    except AuthenticationFailed as error:
+        detail = f"{error}; send a credential in the header Authorization: Bearer TOKEN"
+        challenge = {"www-authenticate": 'Bearer realm="dynacache"'}
+        raise Problem(401, "AuthenticationFailed", detail, headers=challenge) from None
+    if grant.is_root:
+        return gateway
+    access.check_rule(grant, endpoint.rule, f"{endpoint.method} {endpoint.path}", address)
+    return attrs.evolve(gateway, client=restricted(gateway.client, access, grant, address))
 
 
 def _check_origin(headers: Headers) -> None:

@@ -19,7 +19,10 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem, problem_of
 from dynacache.gateway.http.routes import ENDPOINTS
 
-__all__ = ["App"]
+__all__ = ["AUTHENTICATED", "App"]
+
+AUTHENTICATED: Final = "authenticated"
+"""In a connection's state: the function to call when a request has passed the access check."""
 
 _HEADERS: Final = {
     b"cache-control": b"no-store",
@@ -86,13 +89,15 @@ class App:
         try:
             endpoint = self._route(request.scope)
             is_write = is_write and not endpoint.is_read
+            gateway = self.gateway
             if not endpoint.public:
-                check_access(request.headers, self.gateway.secret)
+                gateway = check_access(gateway, endpoint, request)
+                request.scope.get("state", {}).get(AUTHENTICATED, bool)()
             await request.read_body(
                 0 if endpoint.public else config.http.body_limit_bytes, config.http.client_timeout_s
             )
             request.check_body()
-            response = await endpoint.handler(self.gateway, request)
+            response = await endpoint.handler(gateway, request)
             request.hold(len(getattr(response, "body", b"")), may_refuse=not is_write)
             return response
         except Problem as problem:

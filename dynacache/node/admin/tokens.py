@@ -1,0 +1,52 @@
+"""The commands and the report of access tokens. A client draws the token and sends only its hash."""
+
+import re
+from typing import Any
+
+import attrs
+
+from dynacache.coordinator.turn import Turn
+from dynacache.errors import InvalidRequest
+from dynacache.node.admin.namespaces import Later
+from dynacache.node.catalogue_sync import CatalogueSync
+from dynacache.security.grants import parse_grant
+from dynacache.security.tokens import Tokens
+from dynacache.types import Level
+
+__all__ = ["TokenAdmin"]
+
+
+@attrs.define(eq=False)
+class TokenAdmin:
+    """Token administration on one node."""
+
+    turn: Turn
+    tokens: Tokens
+    sync: CatalogueSync
+    has_secret: bool
+
+    @property
+    def is_synced(self) -> bool:
+        """Whether this node has read a peer's catalogue since it started, or has no peer."""
+        peers = self.sync.members.peers
+        return not peers or not all(self.sync.is_behind(peer, 0) for peer in peers)
+
+    def create(self, **fields: Any) -> Later:
+        """Create a token. Raises InvalidRequest or Overloaded."""
+        grant = parse_grant(fields)
+        if not self.has_secret:
+            raise InvalidRequest("tokens need a cluster secret: without one, every client has full access")
+        if self.sync.cluster.version < 2:
+            raise InvalidRequest("tokens need every node to be upgraded from release 0.1.0")
+        entry = self.tokens.creation(grant, self.turn.timestamp())
+        return Later((entry,), Level.QUORUM, lambda: {"id": grant.id, **grant.describe()}, awaits_reachable=True)
+
+    def revoke(self, token_id: str) -> Later:
+        """Revoke a token, even one that this node has not heard of. The answer waits for every member."""
+        if not re.fullmatch("[0-9a-f]{16}", token_id):
+            raise InvalidRequest("token_id: expected 16 hexadecimal digits")
+        return Later((self.tokens.revocation(token_id, self.turn.timestamp()),), Level.ALL, lambda: {"id": token_id})
+
+    def report(self) -> dict[str, Any]:
+        """Return the valid tokens, without their hashes."""
+        return {"tokens": self.tokens.listing()}

@@ -1,0 +1,1 @@
+"""Tokens, the rules that authorize requests, and TLS."""

@@ -1,0 +1,189 @@
+"""The authorization point: what each client message needs. A token is denied whatever has no rule here.
+
+A rule is a role and a scope, which says whether a grant covers the keys that a message can read or change. Messages
+are not validated yet, so a scope must deny what it does not understand. Requests from HTTP and other gateways become
+the same messages and meet the same rules.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+
+from dynacache.datatypes.operations import is_read
+from dynacache.errors import PermissionDenied
+from dynacache.events import Message
+from dynacache.security.grants import Grant, TokenRole
+from dynacache.wire import messages as kinds
+from dynacache.wire.codec import SKIPPED
+from dynacache.wire.epoch_names import PATTERN
+from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
+
+__all__ = [
+    "ADMIN",
+    "COMMANDS",
+    "EVERYTHING",
+    "KINDS",
+    "NO_KEYS",
+    "READ",
+    "REPORTS",
+    "WRITE",
+    "Rule",
+    "Scope",
+    "Subscribed",
+    "authorize",
+    "key_at",
+    "keys_at",
+    "operation_of",
+    "require",
+]
+
+READ: Final = TokenRole.READ
+WRITE: Final = TokenRole.WRITE
+ADMIN: Final = TokenRole.ADMIN
+
+Scope = Callable[[Grant, Message], bool]
+Subscribed = Callable[[int], bytes | None]
+"""Returns the key prefix of a subscription, or None if there is no such subscription."""
+
+
+@attrs.frozen
+class Rule:
+    """What an operation needs."""
+
+    role: TokenRole
+    scope: Scope
+    names_subscription: bool = False
+    """Field 2 is the number of a subscription. The scope sees that subscription's key prefix in its place."""
+
+
+def _no_keys(grant: Grant, message: Message) -> bool:
+    return True
+
+
+def _everything(grant: Grant, message: Message) -> bool:
+    return grant.is_unlimited
+
+
+NO_KEYS: Final[Scope] = _no_keys
+"""It reveals and changes no key."""
+EVERYTHING: Final[Scope] = _everything
+"""It concerns the whole cluster, or can reveal any key."""
+
+
+def key_at(position: int) -> Scope:
+    """Return the scope of a message that has a key or a key prefix at this position."""
+    return lambda grant, message: grant.covers(message[position])
+
+
+def keys_at(position: int) -> Scope:
+    """Return the scope of a message that has a list of keys or key prefixes at this position."""
+    return lambda grant, message: type(message[position]) in (list, tuple) and all(map(grant.covers, message[position]))
+
+
+def _batch(grant: Grant, message: Message) -> bool:
+    return all(grant.covers(item[1]) for item in message[2])
+
+
+def _invalidation(grant: Grant, message: Message) -> bool:
+    """A flush and a tag can reach any key of their namespace."""
+    kind, namespace, pattern = (*message[2:5], None, None)[:3]
+    prefix = literal_prefix(pattern[:PATTERN_LIMIT_BYTES]) if kind == PATTERN and type(pattern) is bytes else b""
+    return grant.allows(namespace or b"", prefix)
+
+
+def _reported_namespace(grant: Grant, message: Message) -> bool:
+    name = message[3] if len(message) > 3 else None
+    return not grant.namespaces or (type(name) is str and name.encode() in grant.namespaces)
+
+
+def _changed_namespace(grant: Grant, message: Message) -> bool:
+    return grant.allows(message[3]["name"].encode(), b"")
+
+
+_READ_KEY: Final = Rule(READ, key_at(2))
+_WRITE_KEY: Final = Rule(WRITE, key_at(2))
+_ANY_TOKEN: Final = Rule(READ, NO_KEYS)
+_OPERATOR: Final = Rule(ADMIN, EVERYTHING)
+
+KINDS: Final[dict[int, Rule]] = {
+    **dict.fromkeys((kinds.PING, kinds.STAMP, SKIPPED), _ANY_TOKEN),
+    kinds.GET: _READ_KEY,
+    **dict.fromkeys((kinds.SET, kinds.DELETE, kinds.TOUCH, kinds.INCREMENT), _WRITE_KEY),
+    kinds.CALL: _WRITE_KEY,  # unless the collection operation only reads
+    kinds.BATCH: Rule(WRITE, _batch),
+    kinds.INVALIDATE: Rule(WRITE, _invalidation),
+    kinds.SCAN: Rule(READ, key_at(3)),
+    kinds.SUBSCRIBE: _READ_KEY,
+    **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE), Rule(READ, key_at(2), names_subscription=True)),
+}
+"""By message kind. REPORT and COMMAND have tables of their own."""
+
+REPORTS: Final[dict[str, Rule]] = {
+    **dict.fromkeys(("alerts", "change", "handoff", "hints", "node", "ready", "repair"), _ANY_TOKEN),
+    **dict.fromkeys(("statistics", "status", "table"), _ANY_TOKEN),
+    **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
+    **dict.fromkeys(("hot", "misses", "summary"), Rule(READ, EVERYTHING)),
+    "namespaces": Rule(READ, _reported_namespace),
+    "tokens": _OPERATOR,
+}
+
+COMMANDS: Final[dict[str, Rule]] = {
+    **dict.fromkeys(("drain", "handoff_limit", "join", "leave", "remove", "repair"), _OPERATOR),
+    **dict.fromkeys(("namespace_drop", "namespace_set"), Rule(ADMIN, _changed_namespace)),
+    **dict.fromkeys(("token_create", "token_revoke"), _OPERATOR),
+}
+
+_BY_NAME: Final = {kinds.REPORT: REPORTS, kinds.COMMAND: COMMANDS}
+_KIND_NAMES: Final = {
+    getattr(kinds, name): name.lower()
+    for name in kinds.__all__
+    if not name.startswith(("FLAG_", "PAYLOAD_"))
+    and type(getattr(kinds, name)) is int
+    and getattr(kinds, name) in kinds.CLIENT_REQUESTS
+}
+_MALFORMED: Final = (AttributeError, LookupError, TypeError, ValueError)
+
+
+def authorize(grant: Grant, message: Message, subscribed: Subscribed) -> None:
+    """Raise PermissionDenied unless a token may send this message."""
+    kind = message[0]
+    try:
+        rule = _BY_NAME[kind].get(message[2]) if kind in _BY_NAME else KINDS.get(kind)
+        if kind == kinds.CALL and is_read(message[3]):
+            rule = _READ_KEY
+        elif kind == kinds.SCAN and len(message) > 7 and (message[7] or 0) & ~kinds.FLAG_ONE_PARTITION:
+            rule = _OPERATOR  # a backup
+        elif rule is not None and rule.names_subscription:
+            prefix = subscribed(message[2])
+            rule, message = (_ANY_TOKEN, message) if prefix is None else (rule, (*message[:2], prefix))
+        if rule is not None and grant.role >= rule.role and rule.scope(grant, message):
+            return
+    except _MALFORMED:
+        rule = None
+    raise _denial(grant, rule, operation_of(message))
+
+
+def require(grant: Grant, rule: Rule | None, operation: str) -> None:
+    """Raise PermissionDenied unless a token meets the rule of an operation that is not a message, such as a route."""
+    if rule is None or grant.role < rule.role or not rule.scope(grant, ()):
+        raise _denial(grant, rule, operation)
+
+
+def operation_of(message: Message) -> str:
+    """Return the name of a message's operation, which contains nothing that the client chose freely."""
+    name = _KIND_NAMES.get(message[0], f"message kind {message[0]}")
+    topic = message[2] if len(message) > 2 else None
+    return f"{name} {topic}" if type(topic) is str and topic in _BY_NAME.get(message[0], ()) else name
+
+
+def _denial(grant: Grant, rule: Rule | None, operation: str) -> PermissionDenied:
+    if rule is None:
+        reason = "the request is unknown or malformed, or needs the cluster secret"
+    elif grant.role < rule.role:
+        reason = f"it has the role {grant.role.name.lower()}, and this needs {rule.role.name.lower()}"
+    else:
+        limits = [f"namespace {each.decode() or '.'}" for each in grant.namespaces]
+        limits += [f"prefix {each.decode()!r}" for each in grant.prefixes]
+        reason = f"the request reaches beyond its limits ({', '.join(limits):.200})"
+    return PermissionDenied(f"{operation}: not allowed for token {grant.name}: {reason}")

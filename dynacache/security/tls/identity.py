@@ -1,0 +1,90 @@
+"""A node's certificate and the authorities that it trusts."""
+
+import ssl
+from functools import lru_cache
+
+import attrs
+from cryptography import x509
+from cryptography.x509.oid import ExtendedKeyUsageOID
+
+from dynacache.config.security import TlsConfig
+from dynacache.errors import InvalidOption, TlsFailed
+from dynacache.security.tls.contexts import client_context, load_identity, load_trust
+from dynacache.security.tls.session import TlsSession
+
+__all__ = ["NodeTls", "is_node_certificate"]
+
+
+@lru_cache(maxsize=256)
+def is_node_certificate(der: bytes | None) -> bool:
+    """Return whether a verified certificate could identify a server, which one issued to a client cannot."""
+    try:
+        extensions = {type(each.value): each.value for each in x509.load_der_x509_certificate(der or b"").extensions}
+    except (ValueError, x509.DuplicateExtension, x509.InvalidVersion, x509.UnsupportedGeneralNameType):
+        return False
+    if (usage := extensions.get(x509.ExtendedKeyUsage)) is not None:
+        return ExtendedKeyUsageOID.SERVER_AUTH in usage
+    names = extensions.get(x509.SubjectAlternativeName, ())
+    return any(isinstance(name, x509.DNSName | x509.IPAddress) for name in names)
+
+
+@attrs.define(eq=False)
+class NodeTls:
+    """The contexts made from the files at one time. A reload replaces the whole object."""
+
+    settings: TlsConfig
+    server: ssl.SSLContext
+    client: ssl.SSLContext
+    expires_s: float = attrs.field(default=0.0, init=False)
+    """When the certificate expires, in Unix seconds."""
+    problem: str = attrs.field(default="", init=False)
+    """Why other nodes would reject the certificate; empty if they would not."""
+
+    @classmethod
+    def load(cls, settings: TlsConfig, host: str) -> "NodeTls":
+        """Read the files, for a node that is reached at ``host``. Raises InvalidOption."""
+        server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        server.minimum_version = ssl.TLSVersion.TLSv1_2
+        server.verify_mode = ssl.CERT_REQUIRED if settings.require_client_cert else ssl.CERT_OPTIONAL
+        server.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+        server.num_tickets = 0
+        load_trust(server, settings.ca, InvalidOption)
+        load_identity(server, settings.cert, settings.key, InvalidOption)
+        loaded = cls(settings, server, client_context(settings.ca, settings.cert, settings.key, InvalidOption))
+        loaded._examine(host)
+        return loaded
+
+    @property
+    def is_required(self) -> bool:
+        """Whether plain connections are refused."""
+        return self.settings.mode == "require"
+
+    def accept(self) -> TlsSession:
+        """Return the server's end of a new connection."""
+        return TlsSession(self.server)
+
+    def check_peer(self, session: TlsSession) -> None:
+        """Raise TlsFailed unless the other side has presented a node's certificate."""
+        if not is_node_certificate(session.peer_certificate()):
+            raise TlsFailed("TLS: a node must present a node certificate, and a client certificate is not one")
+
+    def _examine(self, host: str) -> None:
+        """Connect to this node in memory, as a peer would."""
+        unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        unverified.check_hostname, unverified.verify_mode = False, ssl.CERT_NONE
+        try:
+            reader = TlsSession(unverified, host)
+            reader.decrypt(_reply(self.accept(), reader))
+            certificate = x509.load_der_x509_certificate(reader.peer_certificate() or b"")
+            self.expires_s = certificate.not_valid_after_utc.timestamp()
+            ours, theirs = self.accept(), TlsSession(self.client, host)
+            for _ in range(3):
+                theirs.decrypt(_reply(ours, theirs))
+            self.check_peer(ours)
+        except (TlsFailed, ValueError) as error:
+            self.problem = str(error).removeprefix("TLS: ")
+
+
+def _reply(server: TlsSession, client: TlsSession) -> bytes:
+    server.decrypt(client.outgoing())
+    return server.outgoing()

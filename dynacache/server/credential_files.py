@@ -1,0 +1,45 @@
+"""Reads secret files and token files. Errors never quote their content."""
+
+import re
+import tomllib
+from pathlib import Path
+from typing import Final
+
+from dynacache.errors import InvalidOption, InvalidRequest
+from dynacache.security.grants import Grant, parse_grant
+from dynacache.server.text_files import read_text
+
+__all__ = ["read_secrets", "read_token_file"]
+
+_SECRETS_LIMIT_BYTES: Final = 4096
+_ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
+
+
+def read_secrets(path: Path, option: str) -> tuple[str, ...]:
+    """Return the first non-blank line of a file, followed by the secrets of its ``accept SECRET`` lines."""
+    content = read_text(path, f"{option}: cannot read {path}").encode()[:_SECRETS_LIMIT_BYTES]
+    first, *others = (line.strip().decode(errors="ignore") for line in content.strip().split(b"\n"))
+    if not first:
+        raise InvalidOption(f"{option}: {path} is empty, expected a secret or token on its first line")
+    return first, *(found[1] for line in others if (found := _ACCEPTED.fullmatch(line)))
+
+
+def read_token_file(path: Path) -> list[Grant]:
+    """Return the tokens of a TOML file with one ``[[token]]`` table for each. Raises InvalidOption."""
+    context = f"token file {path}"
+    try:
+        document = tomllib.loads(read_text(path, context))
+    except tomllib.TOMLDecodeError as error:
+        raise InvalidOption(f"{context}: expected TOML: {error}") from None
+    tables = document.pop("token", [])
+    if document or not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
+        raise InvalidOption(f"{context}: expected only [[token]] tables, as `dynacache tokens create --file` writes")
+    grants: dict[str, Grant] = {}
+    for number, table in enumerate(tables, 1):
+        try:
+            grant = parse_grant(table)
+        except InvalidRequest as error:
+            raise InvalidOption(f"{context}: token number {number}: {error}") from None
+        if grants.setdefault(grant.id, grant) != grant:
+            raise InvalidOption(f"{context}: token number {number} has the hash of an earlier one")
+    return list(grants.values())
