@@ -9,6 +9,7 @@
     │   ├── WrongType           the operation does not apply to the stored type
     │   ├── TooManySiblings     too many concurrent versions of a key
     │   ├── ConditionFailed     a condition in an atomic batch failed
+    │   ├── PermissionDenied    the token does not allow the request
     │   └── LevelNotAvailable   the namespace does not support the consistency level
     ├── UnavailableError        the cluster cannot serve it now; nothing was changed, and retrying is safe
     │   ├── NotEnoughReplicas   too few replicas are reachable
@@ -27,7 +28,8 @@
     ├── ProtocolError           the peer violated the wire protocol, or a value cannot be decoded
     │   ├── FrameTooLarge       a frame exceeds the size limit
     │   ├── VersionMismatch     no common protocol version
-    │   ├── AuthenticationFailed  wrong or missing cluster secret
+    │   ├── AuthenticationFailed  wrong or missing secret or token
+    │   │   └── TlsFailed       a certificate was rejected, or only one side uses TLS
     │   └── ClusterMismatch     the peer belongs to another cluster
     └── StartupError            the node cannot start as configured
         ├── InvalidOption       an invalid option or configuration value
@@ -62,6 +64,7 @@ __all__ = [
     "NotReady",
     "OutOfMemory",
     "Overloaded",
+    "PermissionDenied",
     "ProtocolError",
     "ReplicasFull",
     "RequestError",
@@ -69,6 +72,7 @@ __all__ = [
     "SessionAhead",
     "StartupError",
     "TimedOut",
+    "TlsFailed",
     "TooManySiblings",
     "UnavailableError",
     "UncertainError",
@@ -131,6 +135,13 @@ class LevelNotAvailable(RequestError):
     """The operation is not supported at this consistency level."""
 
     code = 15
+
+
+class PermissionDenied(RequestError):
+    """The token's role, namespaces or key prefixes do not allow the request."""
+
+    code = 108
+    exit_code = 14
 
 
 class UnavailableError(DynacacheError):
@@ -252,10 +263,16 @@ class VersionMismatch(ProtocolError):
 
 
 class AuthenticationFailed(ProtocolError):
-    """The cluster secret is wrong or missing."""
+    """The cluster secret or the token is wrong, missing or revoked."""
 
     code = 73
     exit_code = 14
+
+
+class TlsFailed(AuthenticationFailed):
+    """A certificate was rejected, or only one side uses TLS."""
+
+    code = 107
 
 
 class ClusterMismatch(ProtocolError):

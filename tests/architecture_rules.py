@@ -29,6 +29,7 @@ RANKS: dict[str, float] = {
     "wire": 3,
     "events": 4,
     "cluster.metadata": 4.5,
+    "security": 4.6,
     "persistence.tables": 4.5,
     **dict.fromkeys(("storage", "cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
     **dict.fromkeys(("observability", "client"), 5),
@@ -36,6 +37,7 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("node", "cluster"), 6),
     "persistence": 6.5,
     "entropy": 7,
+    "security.tls": 7.1,
     **dict.fromkeys(("server", "client.io"), 7.5),
     "gateway": 7.6,
     "harness": 7.7,
@@ -44,7 +46,7 @@ RANKS: dict[str, float] = {
 }
 """A module has the rank of the longest prefix of its name."""
 SHELLS = ("server", "client.io", "gateway")
-WORLDLY = ("entropy", *SHELLS, "harness", "cli", "bench")
+WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATOR_STAND_IN = "dynacache.simulator"

@@ -59,6 +59,8 @@ _SECTIONS: dict[str, dict[str, Any]] = {
     "Administration": {
         "cluster": (f"{_COMMANDS}.cluster:app", "Inspect the cluster, and add or remove nodes."),
         "namespaces": (f"{_COMMANDS}.namespaces:app", "Inspect and configure namespaces."),
+        "tokens": (f"{_COMMANDS}.tokens:app", "Create, list and revoke access tokens."),
+        "tls": (f"{_COMMANDS}.tls:app", "Create a private certificate authority and certificates."),
         "repair": (f"{_COMMANDS}.repair:repair", "Start or inspect anti-entropy repair."),
         "hints": (f"{_COMMANDS}.repair:hints", "Inspect hinted handoff: writes kept for unreachable nodes."),
         "handoff": (f"{_COMMANDS}.repair:handoff", "Inspect or throttle state transfer between nodes."),

@@ -20,6 +20,7 @@ from dynacache.client.options import seconds_of
 from dynacache.client.ordering import keep_order
 from dynacache.client.results import error_of
 from dynacache.errors import (
+    AuthenticationFailed,
     ClockUnsafe,
     DynacacheError,
     JustInvalidated,
@@ -129,6 +130,8 @@ def _delay_s(
 ) -> float | None:
     if call.once or call.attempts >= policy.attempts_limit or not _may_repeat(call, error):
         return None
+    if isinstance(error, AuthenticationFailed):  # another node may accept it, but waiting does not help
+        return 0.0 if call.attempts <= addresses else None
     if policy.fail_fast and call.reply is None and type(error) is UnavailableError:
         return 0.0 if call.address is None and len({*call.tried, call.endpoint}) < addresses else None
     if call.attempts == 1 and not isinstance(error, NotEnoughReplicas | Overloaded | JustInvalidated):

@@ -13,6 +13,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name
 from dynacache.parsing import Address, parse_bool, parse_duration, parse_level, parse_target
 from dynacache.types import Level
+from dynacache.wire.credentials import is_token
 
 __all__ = ["Settings", "parse_settings"]
 
@@ -25,6 +26,7 @@ class Settings:
 
     addresses: tuple[Address, ...]
     secret: str | None = attrs.field(repr=False)
+    """The cluster secret or a token."""
     namespace: str
     options: Options
     policy: RetryPolicy
@@ -32,6 +34,8 @@ class Settings:
     lazy: bool
     cluster_id: bytes
     codec: Codec
+    tls: Any = None
+    """The ``tls`` argument, or None. A pool replaces it by an ``ssl.SSLContext``."""
 
 
 def parse_settings(addresses: object, connections: int, connections_limit: int, **arguments: Any) -> Settings:
@@ -51,7 +55,7 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
     levels = given.get("read_level"), given.get("write_level")
     return Settings(
         addresses=target.addresses,
-        secret=_secret(given["secret"]),
+        secret=_token(arguments) or _secret(given["secret"]),
         namespace=check_name(given["namespace"]),
         options=Options(*levels, given.get("timeout", _TIMEOUT_S), given.get("max_staleness")),
         policy=attrs.evolve(policy, fail_fast=checked_flag("fail_fast", given.get("fail_fast", policy.fail_fast))),
@@ -59,7 +63,24 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
         lazy=checked_flag("lazy", given.get("lazy", False)),
         cluster_id=_cluster_id(given.get("cluster_id")),
         codec=codec_of(given.get("serializer")),
+        tls=_tls(given),
     )
+
+
+def _token(arguments: Mapping[str, Any]) -> str | None:
+    token = arguments.get("token")
+    if token is None:
+        return None
+    if arguments.get("secret"):
+        raise InvalidRequest("give either secret or token, not both")
+    if not isinstance(token, str) or not is_token(token.strip()):
+        raise InvalidRequest("token: expected the 56 characters, starting with dct_, from `dynacache tokens create`")
+    return token.strip()
+
+
+def _tls(given: Mapping[str, Any]) -> Any:
+    tls = given.get("tls", "tls_ca" in given)
+    return given.get("tls_ca", True) if tls is True else None if tls is False else tls
 
 
 def _secret(secret: object) -> str | None:
@@ -107,6 +128,8 @@ _URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "fail_fast": parse_bool,
     "cluster_id": _text,
     "serializer": _serializer,
+    "tls": parse_bool,
+    "tls_ca": _text,
 }
 
 

@@ -15,6 +15,7 @@ from dynacache.config.network import NetworkConfig
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.repair import RepairConfig
 from dynacache.config.root import Config
+from dynacache.config.security import TlsConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.config.transfer import TransferConfig
 
@@ -31,5 +32,6 @@ __all__ = [
     "ObservabilityConfig",
     "RepairConfig",
     "StorageSettings",
+    "TlsConfig",
     "TransferConfig",
 ]

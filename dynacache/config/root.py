@@ -15,6 +15,7 @@ from dynacache.config.memory import MemoryConfig
 from dynacache.config.network import NetworkConfig, is_loopback
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.repair import RepairConfig
+from dynacache.config.security import TlsConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import InvalidOption
@@ -38,10 +39,11 @@ class Config:
     observability: ObservabilityConfig = attrs.field(factory=ObservabilityConfig)
     alerts: AlertConfig = attrs.field(factory=AlertConfig)
     http: HttpConfig = attrs.field(factory=HttpConfig)
+    tls: TlsConfig = attrs.field(factory=TlsConfig)
 
     def __attrs_post_init__(self) -> None:
         """Check the rules that span sections."""
-        if self.http.host and not (self.http.secret or self.network.secret or is_loopback(self.http.host)):
+        if self.http.host and not (self.http.secret or self.network.has_secret or is_loopback(self.http.host)):
             raise InvalidOption(
                 f"http.host: got {self.http.host!r}, but only loopback addresses are allowed without a secret;"
                 " set http.secret or a cluster secret"

@@ -68,6 +68,7 @@ from dynacache.node.admin.commands import Commands
 from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.reports import Reports
+from dynacache.node.admin.tokens import TokenAdmin
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
 from dynacache.node.clock_watch import ClockWatch
@@ -92,6 +93,7 @@ from dynacache.repair.hints.replay import HintReplay
 from dynacache.repair.hints.store import HintStore
 from dynacache.repair.ports import Core
 from dynacache.repair.transfer.core import Transfer
+from dynacache.security.tokens import Tokens
 from dynacache.storage.engine import Engine
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
@@ -161,7 +163,8 @@ class Node:
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self._build_repair()
         self._build_housekeeping(now)
-        self._build_entry_points(self._build_admin())
+        self.commands = self._build_admin()
+        self._build_entry_points(self.commands)
         if not complete:
             self.transfer.start_empty()
             self.namespaces.is_known = not table.factors
@@ -257,10 +260,11 @@ class Node:
         turn, cluster, members, exchange = self.turn, self.cluster, self.members, self.exchange
         explainer = Explainer(turn, cluster, members, self.engine, self.hints, exchange, self.quarantine.watch)
         sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator, self.retirement
+        self.token_admin = TokenAdmin(turn, Tokens(self.catalogue), self.catalogue_sync, self.config.network.has_secret)
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
-            self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.operations,
-            [source.statistics for source in sources],
+            self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.token_admin,
+            self.operations, [source.statistics for source in sources],
         )  # fmt: skip
         return Commands(
             turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,

@@ -14,6 +14,7 @@ others: so it is fatal only once every seed has refused and none has answered; w
 others are noted.
 """
 
+import ssl
 from collections.abc import Callable, Sequence
 
 import attrs
@@ -93,6 +94,7 @@ class BirthDriver:
     initiator: Callable[[], Initiator]
     """Makes the hello of one question, with a fresh nonce and what is known of the cluster."""
     note: Callable[[Note], None]
+    tls: Callable[[], ssl.SSLContext | None] = lambda: None
     _news: trio.Event = attrs.field(factory=trio.Event, init=False)
     _refused: dict[Address, DynacacheError] = attrs.field(factory=dict, init=False)
     _answered: bool = attrs.field(default=False, init=False)
@@ -141,7 +143,7 @@ class BirthDriver:
         address = question.address
         try:
             with trio.fail_after(ASK_TIMEOUT_S * 0.9):
-                reply = await ask(address, self.initiator(), [BIRTH, question.message], BIRTH)
+                reply = await ask(address, self.initiator(), [BIRTH, question.message], BIRTH, self.tls())
         except trio.TooSlowError:
             self._unreachable(address, "did not respond in time")
         except DynacacheError as error:

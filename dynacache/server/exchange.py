@@ -8,12 +8,15 @@ sets the deadline, with one of Trio's timeouts.
 """
 
 import os
+import ssl
 
 import trio
 
-from dynacache.errors import ConnectionLost, DynacacheError, ProtocolError, error_from_code
+from dynacache.errors import ConnectionLost, DynacacheError, ProtocolError, TlsFailed, error_from_code
 from dynacache.events import Address, Message
 from dynacache.parsing import format_address
+from dynacache.security.tls.session import TlsSession
+from dynacache.server.tls_stream import TlsStream
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Initiator
@@ -33,19 +36,27 @@ async def dial(address: Address) -> trio.SocketStream:
         raise ConnectionLost(f"cannot connect to {format_address(host, port)}: {_reason(error)}") from error
 
 
-async def ask(address: Address, hello: Initiator, question: Message, answer_kind: int) -> Message:
+async def ask(
+    address: Address, hello: Initiator, question: Message, answer_kind: int, tls: ssl.SSLContext | None = None
+) -> Message:
     """Return the first message of ``answer_kind`` that the node at ``address`` sends after ``question``.
 
     Raises the error that the node answers, the error its hello fails with, or ConnectionLost.
     """
     async with await dial(address) as stream:
         try:
-            return await _converse(stream, hello, question, answer_kind)
+            if tls is None:
+                return await _converse(stream, hello, question, answer_kind)
+            secured = TlsStream(stream, TlsSession(tls, address[0]))
+            await secured.shake_hands()
+            return await _converse(secured, hello, question, answer_kind)
         except trio.BrokenResourceError as error:
+            if isinstance(error.__cause__, TlsFailed):
+                raise error.__cause__ from None
             raise ConnectionLost(f"{format_address(*address)} closed the connection") from error
 
 
-async def _converse(stream: trio.SocketStream, hello: Initiator, question: Message, answer_kind: int) -> Message:
+async def _converse(stream: trio.abc.Stream, hello: Initiator, question: Message, answer_kind: int) -> Message:
     await stream.send_all(frame_of_messages([hello.first()]))
     reader = FrameReader()
     while True:

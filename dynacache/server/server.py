@@ -53,6 +53,7 @@ from dynacache.events import (
 from dynacache.node import Node
 from dynacache.node.reply_sizes import ReplySizes
 from dynacache.parsing import parse_address
+from dynacache.server.access import Access
 from dynacache.server.balloon import DEFLATE_INTERVAL_S, Balloon
 from dynacache.server.bootstrap import BirthCore, BirthDriver
 from dynacache.server.collector import CollectorCare, calm
@@ -62,6 +63,7 @@ from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within, request_limit
 from dynacache.server.monitor import Monitor
 from dynacache.server.peer_links import PeerLinks
+from dynacache.server.reloading import Reloader
 from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
@@ -133,6 +135,7 @@ class Server:
     node: Node | None = attrs.field(default=None, init=False)
     services: list[Service] = attrs.field(factory=list, init=False)
     monitor: Monitor = attrs.field(init=False)
+    _reloader: Reloader = attrs.field(init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -155,6 +158,8 @@ class Server:
         if owns_process:
             _allow_many_descriptors()
             calm_allocator()
+        reloader = Reloader(config, log.write)
+        access = reloader.access
         with closing(ResidentMemory()) as memory:
             config = config_within(config, memory.bytes())
         listener, gossip = bind(network.host, network.port)
@@ -165,20 +170,21 @@ class Server:
             listener.close()
             gossip.close()
             raise InvalidOption(str(error)) from error
-        hello = _Hello(birth, network.secret or None)
-        driver = BirthDriver(birth, hello.initiator, log.write)
+        hello = _Hello(birth, access)
+        driver = BirthDriver(birth, hello.initiator, log.write, lambda: access.outbound)
         transport = Transport(
             network,
-            lambda: NodeAcceptor(birth, hello.secret, draw_nonce(), driver.changed),
+            lambda: NodeAcceptor(birth, access.secret, draw_nonce(), driver.changed),
             log.write,
             request_limit(config),
+            access,
         )
         core = BirthCore(birth, driver.changed)
         linger_s = LINGER_S if owns_process else 0.0
         loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
         server = cls(config, log, loop, birth, address, owns_process)
         server.monitor = Monitor(config, birth.node_id, loop, log.write)
-        server._driver = driver
+        server._driver, server._reloader = driver, reloader
         server._trimmer = Trimmer(log.write)
         loop.perform = server._perform
         log.context["logged_by"] = birth.node_id
@@ -189,6 +195,11 @@ class Server:
     def node_id(self) -> NodeId:
         """This node's name."""
         return self.birth.node_id
+
+    @property
+    def access(self) -> Access:
+        """The credentials that this node accepts."""
+        return self._reloader.access
 
     def stop(self) -> None:
         """Begin a stop that keeps the node's place."""
@@ -203,6 +214,7 @@ class Server:
                     await nursery.start(self._watch_signals)
                 nursery.start_soon(self._run_loop)
                 nursery.start_soon(self._stop_when_asked)
+                nursery.start_soon(self._reloader.run)
                 for service in self.services:
                     nursery.start_soon(service.run)
                 await self._begin(nursery)
@@ -256,8 +268,14 @@ class Server:
             self._fail(outcome.error)
             return
         self.node = node = self._make_node(outcome)
-        node.reports.loop_figures = lambda: {**self.loop.figures(), "rejoin_discarded_writes": self._discarded_writes}
-        hello = _Hello(self.birth, self.config.network.secret or None)
+        node.reports.loop_figures = lambda: {
+            **self.loop.figures(),
+            **self.access.figures(),
+            "rejoin_discarded_writes": self._discarded_writes,
+        }
+        node.commands.caller, self.access.node = self.loop.transport.caller, node
+        self.access.apply()
+        hello = _Hello(self.birth, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
         self.loop.replace_core(node)
         self.monitor.watch(node)
@@ -397,10 +415,10 @@ class _Hello:
     """Makes hellos with what is known of the cluster at that moment."""
 
     birth: Birth
-    secret: str | None = attrs.field(repr=False)
+    access: Access
 
     def initiator(self, role: Role = Role.PEER) -> Initiator:
-        return Initiator(role, self.birth.cluster_id, self.birth.node_id, self.secret, draw_nonce())
+        return Initiator(role, self.birth.cluster_id, self.birth.node_id, self.access.secret, draw_nonce())
 
 
 def _allow_many_descriptors() -> None:

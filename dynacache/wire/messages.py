@@ -16,8 +16,8 @@ what, ``rid`` a request id that the asking end chose, unique on its connection):
 ====================  ==================================================================================================
 first of all
 HELLO                 "dynacache", lowest version, highest version, role, cluster id (empty: unknown), node id (empty: a
-                      client), nonce
-WELCOME               version, cluster id, node id, nonce, proof
+                      client), nonce, id of a client's token=nil
+WELCOME               version, cluster id, node id, nonce, proof, proofs under further accepted secrets=[]
 PROOF                 proof
 client to node
 GET                   rid, key, level=0, timeout_ms=0, flags=0, minimum_context=nil, seen=nil, part=nil ([from, to] of a
@@ -38,6 +38,7 @@ INVALIDATE            rid, kind (116 a tag, 112 a pattern, 102 the namespace), n
 REPORT                rid, topic ("alerts", "change", "explain", "handoff", "hints", "hot", "misses", "namespaces",
                       "node", "owners", "ready", "repair", "statistics", "status", "summary", "table"), argument=nil
 PING                  rid
+DENIED                rid, code, text; never sent: it replaces a request that a token does not allow
 STAMP                 0, when the frame was sent, in ms of the clock that TOPOLOGY and TIME tell; whether to tell it
                       again; stands before requests and dates those after it
 COMMAND               rid, name ("drain", "handoff_limit", "join", "leave", "namespace_drop", "namespace_set",
@@ -167,6 +168,7 @@ __all__ = [
     "COMPARE",
     "COMPARED",
     "DELETE",
+    "DENIED",
     "DIFFERENCES",
     "DONE",
     "ELEMENT_LIMIT_COUNT",
@@ -331,6 +333,8 @@ STAMP: Final = 51
 PUBLISH: Final = 52
 LISTEN: Final = 53
 TRACK: Final = 54
+
+DENIED: Final = 60
 
 VALUE: Final = 64
 MISS: Final = 65

@@ -1,17 +1,18 @@
 """`dynacache serve`: turn flags into configuration overrides and run a node."""
 
+import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Literal
 
 import attrs
 from cyclopts import Parameter
 
-from dynacache.cli.connection import environment_secret, read_secret
 from dynacache.cli.options import Flag, Repeated
 from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_size
+from dynacache.server.credential_files import read_secrets
 
 __all__ = ["ServeOptions", "serve"]
 
@@ -47,6 +48,16 @@ class ServeOptions:
     """Cluster secret. It is visible in the process list, so prefer --secret-file or DYNACACHE_SECRET."""
     secret_file: Path | None = None
     """File whose first line is the cluster secret. Default: DYNACACHE_SECRET_FILE."""
+    tokens_file: Path | None = None
+    """File of access tokens from `dynacache tokens create --file`, for a cluster without a data directory."""
+    tls_cert: Path | None = None
+    """This node's certificate. It turns on TLS for clients, HTTP and other nodes. See `dynacache tls init`."""
+    tls_key: Path | None = None
+    """The private key of --tls-cert."""
+    tls_ca: Path | None = None
+    """The certificate authorities that sign the certificates of nodes and clients."""
+    tls_mode: Literal["accept", "prefer", "require"] | None = None
+    """Use accept, then prefer, then require to move a running cluster to TLS. Default: require."""
     config: Path | None = None
     """TOML configuration file."""
     setting: Annotated[Repeated, Parameter(name="--set")] = attrs.field(default=(), repr=False)
@@ -68,13 +79,33 @@ class ServeOptions:
             "network.name": self.name,
             "network.zone": self.zone,
             "network.weight": self.weight,
-            "network.secret": read_secret(self.secret_file) or self.secret,
+            "network.secret": self.secret,
+            "network.tokens_file": self.tokens_file and str(self.tokens_file),
+            "tls.cert": self.tls_cert and str(self.tls_cert),
+            "tls.key": self.tls_key and str(self.tls_key),
+            "tls.ca": self.tls_ca and str(self.tls_ca),
+            "tls.mode": self.tls_mode,
             "memory.limit_bytes": None if self.memory is None else parse_size(self.memory, "--memory"),
         }
         overrides |= {name: value for name, value in named.items() if value is not None}
-        if "network.secret" not in overrides and (secret := environment_secret()):
-            overrides["network.secret"] = secret
-        return overrides
+        return overrides | self._secret_overrides(overrides)
+
+    def _secret_overrides(self, given: dict[str, object]) -> dict[str, object]:
+        """A file is watched for changes. A pipe can be read only once."""
+        path, option = self.secret_file, "--secret-file"
+        if path is None:
+            if "network.secret_file" in given:
+                return {}
+            if "network.secret" in given:
+                return {"network.secret_file": ""}
+            if not (name := os.environ.get(option := "DYNACACHE_SECRET_FILE")):
+                secret = os.environ.get("DYNACACHE_SECRET")
+                return {"network.secret": secret, "network.secret_file": ""} if secret else {}
+            path = Path(name)
+        secret, *accepted = read_secrets(path, option)
+        if path.is_file():
+            return {"network.secret": secret, "network.secret_file": str(path)}
+        return {"network.secret": secret, "network.secret_file": "", "network.accepted_secrets": accepted}
 
 
 _DEFAULTS = ServeOptions()

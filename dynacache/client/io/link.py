@@ -35,8 +35,10 @@ from dynacache.errors import (
     Overloaded,
     ProtocolError,
     TimedOut,
+    TlsFailed,
     UnavailableError,
 )
+from dynacache.security.tls.session import TlsSession
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
 
@@ -60,6 +62,7 @@ class Link:
     """Guards the router and its endpoints."""
     protocol: ClientProtocol = attrs.field(init=False)
     sock: socket.socket | None = attrs.field(default=None, init=False)
+    tls: TlsSession | None = attrs.field(default=None, init=False)
     connecting: bool = attrs.field(default=False, init=False)
     """The TCP connection is being made: wait until the socket is writable, then call `connected`."""
     ready: bool = attrs.field(default=False, init=False)
@@ -127,22 +130,27 @@ class Link:
         assert self.sock is not None
         if code := self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
             self._dial(os.strerror(code))
-        else:
-            self.connecting = False
-            self.send()
+            return
+        self.connecting = False
+        try:
+            self.tls = self.settings.tls and TlsSession(self.settings.tls, self.endpoint.address[0])
+        except TlsFailed as error:
+            self.end(error)
+        self.send()
 
     def send(self) -> None:
         """Send as much as the socket takes now."""
         if self.sock is None or self.connecting or self.failure is not None:
             return
+        next_data = self.protocol.data_to_send if self.tls is None else self._encrypted_data
         try:
-            while data := self.backlog or self.protocol.data_to_send(time.monotonic()):
+            while data := self.backlog or next_data(time.monotonic()):
                 self.backlog = data
                 sent = self.sock.send(data)
                 self.backlog = memoryview(data)[sent:] if sent < len(data) else b""
         except BlockingIOError:
             pass
-        except OSError as error:
+        except (OSError, TlsFailed) as error:
             self.receive()  # the node may have said why
             self._lose(str(error))
 
@@ -152,7 +160,7 @@ class Link:
             return
         try:
             if data := self.sock.recv(_RECEIVE_BYTES):
-                self._take(data)
+                self._take(data if self.tls is None else self._decrypted(self.tls, data))
             else:
                 self._lose("closed by the node")
         except BlockingIOError:
@@ -232,6 +240,17 @@ class Link:
                 return
             problem = os.strerror(code)
         self.end(UnavailableError(f"{self.endpoint}: {problem}"))
+
+    def _encrypted_data(self, now_s: float) -> bytes:
+        assert self.tls is not None
+        return self.tls.encrypt(self.protocol.data_to_send(now_s))
+
+    def _decrypted(self, tls: TlsSession, data: bytes) -> bytes:
+        try:
+            return tls.decrypt(data)
+        finally:
+            if tls.has_output:  # the handshake goes on, or an alert tells the node why it failed
+                self.send()
 
     def _take(self, data: bytes) -> None:
         protocol, now_s = self.protocol, time.monotonic()

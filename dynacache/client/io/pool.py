@@ -19,6 +19,7 @@ from dynacache.client.retries import give_up, settle_all
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import DynacacheError, ProtocolError, UnavailableError
+from dynacache.security.tls.contexts import context_of
 from dynacache.wire.messages import ERROR
 
 __all__ = ["CLOSED", "OperationIds", "Pool", "connect_error", "requests_for"]
@@ -56,11 +57,15 @@ def connect_error(links: Sequence[Link]) -> DynacacheError:
     return UnavailableError("no node can be reached: " + "; ".join(problems))
 
 
+def _with_tls_context(settings: Settings) -> Settings:
+    return settings if settings.tls is None else attrs.evolve(settings, tls=context_of(settings.tls))
+
+
 @attrs.define(eq=False, repr=False)
 class Pool:
     """Routes and retries calls, with the router behind a lock. Each client adds its way of holding links."""
 
-    settings: Settings
+    settings: Settings = attrs.field(converter=_with_tls_context)
     router: Router
     lock: threading.RLock = attrs.field(factory=threading.RLock, init=False)
     closed: bool = attrs.field(default=False, init=False)

@@ -149,10 +149,10 @@ class Swim:
         """These members keep a place in the ring: they are never forgotten, and contacted for ever."""
         self._roster.set_ring(node_ids)
 
-    def set_keyring(self, keyring: Sequence[bytes]) -> None:
-        """Sign datagrams with the first key from now on, and accept any of them. Raises ValueError for a bad
-        keyring."""
-        self._codec.set_keyring(keyring)
+    def set_keyring(self, keyring: Sequence[bytes], *, encrypt: bool = False) -> None:
+        """Sign or encrypt datagrams with the first key from now on, and accept any of them. Raises ValueError for a
+        bad keyring."""
+        self._codec.set_keyring(keyring, encrypt=encrypt)
 
     def note_loop_lag(self, lag_s: float) -> None:
         """Take in that the driver's own loop was late by so many seconds."""

@@ -42,7 +42,7 @@ from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
-from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded
+from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded, error_from_code
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.namespaces.names import with_factor
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
@@ -55,6 +55,7 @@ from dynacache.wire.messages import (
     BATCH,
     CALL,
     COMMAND,
+    DENIED,
     GET,
     INCREMENT,
     PING,
@@ -288,6 +289,8 @@ class Gate:
             return
         if kind == SKIPPED:
             raise self.turn.too_large("the request", int(message[2]))
+        if kind == DENIED:
+            raise error_from_code(message[2], message[3])
         if kind == COMMAND and connection > 0:  # commands are never forwarded
             self.command(connection, message)
             return

@@ -9,9 +9,10 @@ import trio
 from starlette.requests import Request
 from starlette.responses import Response
 
-from dynacache.client.io.asynchronous.client import AsyncClient
+from dynacache.client.io.asynchronous.client import AsyncOperations
 from dynacache.errors import NotReady
 from dynacache.node import Node
+from dynacache.security.rules import Rule
 from dynacache.server.server import Server
 
 __all__ = ["Endpoint", "Gateway", "Handler", "HttpCounts", "json_response"]
@@ -36,15 +37,17 @@ class Gateway:
     """The local node, and a client of its cluster."""
 
     server: Server
-    client: AsyncClient
+    client: AsyncOperations
+    """For a request with a token, it sends only what the token allows."""
     counts: HttpCounts = attrs.field(factory=HttpCounts)
     stopping: trio.Event = attrs.field(factory=trio.Event)
     """Set when the node begins to stop. A streaming response should end then."""
 
     @property
-    def secret(self) -> str:
-        """The bearer token that requests need; empty if they need none."""
-        return self.server.config.http.secret or self.server.config.network.secret
+    def secrets(self) -> tuple[str, ...]:
+        """The secrets that give full access; empty if requests need no credential."""
+        own = self.server.config.http.secret
+        return (own,) if own else self.server.access.secrets
 
     @property
     def node(self) -> Node:
@@ -70,6 +73,8 @@ class Endpoint:
     """Served to anyone, so it must not reveal data."""
     is_read: bool = False
     """It changes nothing, although its method is not GET."""
+    rule: Rule | None = None
+    """What a token needs, besides the rules of the messages that the handler sends. Without it, tokens are denied."""
 
 
 def json_response(document: object, status: int = 200, headers: Mapping[str, str] | None = None) -> Response:

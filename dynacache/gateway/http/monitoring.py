@@ -18,7 +18,9 @@ from dynacache.gateway.http.problems import Problem
 from dynacache.observability.alerts import iso_time, merge_alerts
 from dynacache.observability.exposition import NodeCollector
 from dynacache.observability.summary import combine, hit_ratio, hottest
+from dynacache.security.rules import REPORTS
 from dynacache.server.monitor import METRICS_OFF
+from dynacache.server.server import Server
 
 __all__ = ["ENDPOINTS", "SNAPSHOT_LIFETIME_S"]
 
@@ -37,7 +39,7 @@ class _Snapshot:
     expires_s: float = -math.inf
 
 
-_snapshots: Final[WeakKeyDictionary[Gateway, _Snapshot]] = WeakKeyDictionary()
+_snapshots: Final[WeakKeyDictionary[Server, _Snapshot]] = WeakKeyDictionary()
 
 
 async def _metrics(gateway: Gateway, request: Request) -> Response:
@@ -76,7 +78,7 @@ def _statistics(*reports: _Report) -> dict[str, Any]:
 
 
 async def _cluster(gateway: Gateway, request: Request) -> Response:
-    snapshot = _snapshots.setdefault(gateway, _Snapshot())
+    snapshot = _snapshots.setdefault(gateway.server, _Snapshot())
     async with snapshot.lock:
         if monotonic_now() >= snapshot.expires_s:
             snapshot.document = await _survey(gateway)
@@ -161,7 +163,25 @@ _CLUSTER_SCHEMA: Final = _object(
 )
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/metrics", _metrics, _operation("Get this node's Prometheus metrics", _TEXT, "text/plain")),
-    Endpoint("GET", "/api/v1/cache/stats", _stats, _operation("Get cache statistics", _STATS_SCHEMA)),
-    Endpoint("GET", "/api/v1/cluster", _cluster, _operation("Get the members, load and alerts", _CLUSTER_SCHEMA)),
+    Endpoint(
+        "GET",
+        "/metrics",
+        _metrics,
+        _operation("Get this node's Prometheus metrics", _TEXT, "text/plain"),
+        rule=REPORTS["statistics"],
+    ),
+    Endpoint(
+        "GET",
+        "/api/v1/cache/stats",
+        _stats,
+        _operation("Get cache statistics", _STATS_SCHEMA),
+        rule=REPORTS["statistics"],
+    ),
+    Endpoint(
+        "GET",
+        "/api/v1/cluster",
+        _cluster,
+        _operation("Get the members, load and alerts", _CLUSTER_SCHEMA),
+        rule=REPORTS["summary"],
+    ),
 )

@@ -10,6 +10,7 @@ from starlette.responses import Response
 
 from dynacache.gateway.http import problems
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.security.rules import NO_KEYS, READ, Rule
 
 __all__ = ["describing"]
 
@@ -27,9 +28,9 @@ def describing(endpoints: Sequence[Endpoint]) -> Endpoint:
         return bytes(json_response(_document(endpoints, has_secret)).body)
 
     async def handle(gateway: Gateway, request: Request) -> Response:
-        return Response(body(bool(gateway.secret)), media_type="application/json")
+        return Response(body(bool(gateway.secrets)), media_type="application/json")
 
-    return Endpoint("GET", "/openapi.json", handle)
+    return Endpoint("GET", "/openapi.json", handle, rule=Rule(READ, NO_KEYS))
 
 
 def _document(endpoints: Sequence[Endpoint], has_secret: bool) -> dict[str, Any]:

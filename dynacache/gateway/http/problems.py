@@ -29,6 +29,7 @@ _STATUSES: Final[dict[type, int]] = {
     errors.TooManySiblings: 409,
     errors.ConditionFailed: 412,
     errors.FrameTooLarge: 413,
+    errors.PermissionDenied: 403,
     errors.RequestError: 400,
     errors.UnavailableError: 503,
     errors.UncertainError: 504,

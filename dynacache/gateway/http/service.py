@@ -7,6 +7,7 @@ stops reading would keep the node from stopping. Owning the sockets solves both.
 import contextlib
 import sys
 import traceback
+from collections.abc import Callable
 from typing import Any, Final, cast
 
 import attrs
@@ -18,16 +19,18 @@ from hypercorn.trio.tcp_server import TCPServer
 from hypercorn.trio.worker_context import WorkerContext
 from hypercorn.typing import ConnectionState
 
-from dynacache.client.io.asynchronous.client import connect
 from dynacache.config import HttpConfig
+from dynacache.errors import TlsFailed
 from dynacache.events import Note
 from dynacache.gateway.http.api.values import CODEC
-from dynacache.gateway.http.app import App
+from dynacache.gateway.http.app import AUTHENTICATED, App
 from dynacache.gateway.http.endpoints import Gateway
-from dynacache.gateway.http.problems import MEDIA_TYPE, Problem
+from dynacache.gateway.http.problems import Problem
+from dynacache.gateway.security import accept_stream, local_client
 from dynacache.parsing import format_address
 from dynacache.server.listener import bind_stream
 from dynacache.server.server import Server
+from dynacache.server.tls_stream import TlsStream
 
 __all__ = ["DRAIN_S", "HEADERS_LIMIT_BYTES", "HttpService"]
 
@@ -35,6 +38,15 @@ DRAIN_S: Final = 1.0
 """Time for requests in flight to finish when the node stops."""
 HEADERS_LIMIT_BYTES: Final = 64 * 1024
 _REFUSAL_S: Final = 0.25
+
+
+def _last_response(problem: Problem) -> bytes:
+    response = problem.response()
+    headers = b"".join(b"%b: %b\r\n" % header for header in response.raw_headers)
+    return b"HTTP/1.1 %d \r\n%bconnection: close\r\n\r\n%b" % (problem.status, headers, bytes(response.body))
+
+
+_NEEDS_TLS: Final = _last_response(Problem(400, "TlsFailed", "this node requires TLS; use https://"))
 
 
 def _hypercorn_config(settings: HttpConfig) -> HypercornConfig:
@@ -57,21 +69,23 @@ class HttpService:
         self._settings = config.http
         self._socket = bind_stream(config.http.host or config.network.host, config.http.port or 0)
         self.address: tuple[str, int] = self._socket.getsockname()[:2]
-        client = connect(format_address(*server.address), secret=config.network.secret or None, lazy=True)
+        self._client = client = local_client(server)
         client.requests.codec = CODEC
         self.gateway = Gateway(server, client)
         self._app = ASGIWrapper(cast(Any, App(self.gateway)))
         self._config = _hypercorn_config(config.http)
         self._context = WorkerContext(None)
         self._streams: set[trio.SocketStream] = set()
+        self._strangers: dict[trio.SocketStream, trio.CancelScope] = {}
         self._accepting = trio.CancelScope()
         self._drained = trio.Event()
-        server.log.write(Note("http.listening", {"url": f"http://{format_address(*self.address)}/"}))
+        scheme = "http" if server.access.tls is None else "https"
+        server.log.write(Note("http.listening", {"url": f"{scheme}://{format_address(*self.address)}/"}))
 
     async def run(self) -> None:
         """Serve until drained or cancelled."""
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._socket))
-        async with listener, self.gateway.client, trio.open_nursery() as connections:
+        async with listener, self._client, trio.open_nursery() as connections:
             try:
                 with self._accepting:
                     await trio.serve_listeners(self._serve, [listener], handler_nursery=connections)
@@ -100,7 +114,7 @@ class HttpService:
 
     async def _serve(self, stream: trio.SocketStream) -> None:
         counts = self.gateway.counts
-        if len(self._streams) >= self._settings.connection_limit:
+        if len(self._streams) >= self._settings.connection_limit and not self._close_stranger():
             counts.refused += 1
             await self._refuse(stream)
             return
@@ -109,21 +123,36 @@ class HttpService:
         counts.connections += 1
         try:
             with trio.CancelScope() as scope:
-                watched = cast(Any, _Stream(stream, self.gateway, scope))
-                await _Http1Server(self._app, self._config, self._context, ConnectionState({}), watched).run()
+                if self.gateway.secrets:
+                    self._strangers[stream] = scope
+                state = ConnectionState({AUTHENTICATED: lambda: self._strangers.pop(stream, None)})
+                secured = await accept_stream(self.gateway.server, stream, _NEEDS_TLS)
+                watched = cast(Any, _Stream(secured, self.gateway, scope, lambda: stream in self._strangers))
+                await _Http1Server(self._app, self._config, self._context, state, watched).run()
+        except* TlsFailed:
+            pass
         except* Exception:
             self.gateway.server.log.write(Note("http.failed", {"traceback": traceback.format_exc()}, "error"))
         finally:
             self._streams.remove(stream)
+            self._strangers.pop(stream, None)
             counts.connections -= 1
+
+    def _close_stranger(self) -> bool:
+        """Close the oldest connection that has not authenticated, so that such connections cannot lock others out."""
+        stream = next(iter(self._strangers), None)
+        if stream is not None:
+            stream.socket.close()
+            self._strangers.pop(stream).cancel()
+            self.gateway.counts.refused += 1
+        return stream is not None
 
     async def _refuse(self, stream: trio.SocketStream) -> None:
         detail = f"this node has reached its limit of {self._settings.connection_limit} HTTP connections"
-        body = bytes(Problem(503, "Overloaded", detail).response().body)
-        head = f"HTTP/1.1 503 \r\ncontent-type: {MEDIA_TYPE}\r\ncontent-length: {len(body)}\r\n"
-        with trio.move_on_after(_REFUSAL_S), contextlib.suppress(trio.BrokenResourceError):
-            await stream.send_all(f"{head}retry-after: 1\r\nconnection: close\r\n\r\n".encode() + body)
-            await stream.send_eof()
+        with trio.move_on_after(_REFUSAL_S), contextlib.suppress(trio.BrokenResourceError, TlsFailed):
+            secured = await accept_stream(self.gateway.server, stream, _NEEDS_TLS)
+            await secured.send_all(_last_response(Problem(503, "Overloaded", detail)))
+            await secured.send_eof()
             async for _ in stream:  # closing on unread data would reset the connection
                 pass
 
@@ -165,9 +194,11 @@ class _Http1Server(TCPServer):
 class _Stream:
     """A connection as Hypercorn uses it, with byte counts and a deadline for writes."""
 
-    _stream: trio.SocketStream
+    _stream: trio.SocketStream | TlsStream
     _gateway: Gateway
     _scope: trio.CancelScope
+    _is_stranger: Callable[[], bool]
+    _received_bytes: int = 0
 
     @property
     def socket(self) -> trio.socket.SocketType:
@@ -177,6 +208,12 @@ class _Stream:
         data = await self._stream.receive_some(limit_bytes)
         self._gateway.server.loop.share()
         self._gateway.counts.received_bytes += len(data)
+        self._received_bytes += len(data)
+        if (
+            self._received_bytes > self._gateway.server.config.http.body_limit_bytes + 2 * HEADERS_LIMIT_BYTES
+            and self._is_stranger()
+        ):
+            return b""
         return data
 
     async def send_all(self, data: bytes) -> None:

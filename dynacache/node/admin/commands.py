@@ -2,7 +2,7 @@
 
 To add a command, write a method and list it with its argument types in ``Commands.__attrs_post_init__``.
 
-Commands are idempotent, logged with their arguments, and open to any client that knows the cluster secret. One that
+Commands are idempotent, logged with their arguments, and open to the cluster secret and to admin tokens. One that
 takes time returns at once, and reports show its progress. A namespace change is answered when it reaches its
 consistency level. A command for another node is refused with that node's address.
 """
@@ -65,9 +65,12 @@ class Commands:
     catalogue_sync: CatalogueSync
     invalidator: Invalidator
     reports: Reports
+    caller: Callable[[ConnectionId], Mapping[str, str]] = attrs.field(default=lambda _: {}, init=False)
+    """Says who is behind a connection, for the log. The server sets it."""
     _commands: Mapping[str, _Command] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        tokens = self.reports.tokens
         self._commands = {
             "drain": _Command(self._drain, _NODE, {"undo": bool}),
             "handoff_limit": _Command(self._handoff_limit, {"bytes_per_s": int}),
@@ -79,6 +82,10 @@ class Commands:
             ),
             "remove": _Command(self._remove, _NODE),
             "repair": _Command(self._repair, {}, {"partitions": list}),
+            "token_create": _Command(
+                tokens.create, {"name": str, "role": str, "hash": str}, {"namespaces": list, "prefixes": list}
+            ),
+            "token_revoke": _Command(tokens.revoke, {"token_id": str}),
         }
 
     def run(self, connection: ConnectionId, message: Message) -> None:
@@ -97,9 +104,9 @@ class Commands:
         else:
             self.turn.effects.send(connection, (REPORTED, message[1], result))
         fields: dict[str, Any] = {
-            key: len(value) if isinstance(value, list) else value for key, value in arguments.items()
+            key: len(value) if isinstance(value, list) else value for key, value in arguments.items() if key != "hash"
         }
-        self.turn.note("operator.command", "info", **{"command": name, **fields})
+        self.turn.note("operator.command", "info", **{"command": name, **fields, **self.caller(connection)})
 
     def _later(self, connection: ConnectionId, rid: int, later: Later) -> None:
         """Change the catalogue, and answer when that has reached its level."""
@@ -111,7 +118,9 @@ class Commands:
                 self.turn.fail(connection, rid, error)
 
         timeout_ms = self.settings.write_timeout_ms
-        if later.flushed is None:
+        if later.awaits_reachable:
+            self.catalogue_sync.announce(later.entries, later.level, timeout_ms, (), lambda error, _: finished(error))
+        elif later.flushed is None:
             self.catalogue_sync.change(later.entries, later.level, timeout_ms, finished)
         else:
             flush = Invalidation(FLUSH, later.flushed, b"", later.level, timeout_ms, entries=later.entries)

@@ -40,6 +40,8 @@ class Later:
     answer: Callable[[], dict[str, Any]]
     flushed: bytes | None = None
     """A namespace to flush along with the entries."""
+    awaits_reachable: bool = False
+    """Also wait briefly for the reachable peers that the level does not need."""
 
 
 @attrs.define(eq=False)

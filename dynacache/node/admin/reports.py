@@ -21,6 +21,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import split
 from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
+from dynacache.node.admin.tokens import TokenAdmin
 from dynacache.node.closing import Closing
 from dynacache.node.members import Members
 from dynacache.node.observed import Observed
@@ -54,6 +55,7 @@ class Reports:
     observed: Observed
     namespaces: NamespaceAdmin
     explainer: Explainer
+    tokens: TokenAdmin
     operations: OperationIds
     sources: Sequence[Callable[[], Mapping[str, object]]]
     """The ``statistics`` methods of the other parts."""
@@ -77,6 +79,7 @@ class Reports:
             "statistics": self.statistics,
             "status": self.status,
             "table": self.table,
+            "tokens": self.tokens.report,
             **self.server_topics,
         }
         rid, topic = (message[1], message[2]) if len(message) > 2 else (0, None)

@@ -45,7 +45,7 @@ def test_named_flags_beat_assignments():
 def test_the_secret_comes_from_one_place(tmp_path):
     path = tmp_path / "secret"
     path.write_text("hidden\n")
-    assert ServeOptions(secret_file=path).overrides() == {"network.secret": "hidden"}
+    assert ServeOptions(secret_file=path).overrides() == {"network.secret": "hidden", "network.secret_file": str(path)}
     with pytest.raises(InvalidOption):
         ServeOptions(secret="a", secret_file=path).overrides()
 

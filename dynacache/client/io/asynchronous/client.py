@@ -1,6 +1,8 @@
 """The asynchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
 
 import functools
+import os
+import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
@@ -293,6 +295,8 @@ def connect(
     addresses: str | Iterable[str],
     *,
     secret: str | None = None,
+    token: str | None = None,
+    tls: bool | str | os.PathLike[str] | ssl.SSLContext | None = None,
     read_level: LevelName | None = None,
     write_level: LevelName | None = None,
     timeout: Duration | None = None,
@@ -310,7 +314,10 @@ def connect(
     :param addresses: One or more nodes as ``host:port``, or a URL of the form
         ``dynacache://:secret@host1,host2/namespace?timeout=2s``. The client discovers the other nodes. Keyword
         arguments override the URL.
-    :param secret: The cluster secret, if there is one.
+    :param secret: The cluster secret, if there is one. It gives full access.
+    :param token: An access token from ``dynacache tokens create``, instead of the secret.
+    :param tls: True to use TLS and trust the system's certificate authorities, the path of a CA file to trust that, or
+        an `ssl.SSLContext`, which can also hold a client certificate. Each node's host name is verified.
     :param read_level: The consistency level of reads: a `Level` or its name ("one", "quorum", "strict_quorum", "all",
         "strong"). By default, the namespace's.
     :param write_level: The same for writes.
@@ -328,7 +335,7 @@ def connect(
         code, so use it only if everyone who can write to the cache is trusted.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
-    AuthenticationFailed for a wrong secret.
+    AuthenticationFailed for a wrong secret, token or certificate.
     """
     return AsyncClient(
         parse_settings(
@@ -336,6 +343,8 @@ def connect(
             _CONNECTIONS,
             _CONNECTIONS_LIMIT,
             secret=secret,
+            token=token,
+            tls=tls,
             read_level=read_level,
             write_level=write_level,
             timeout=timeout,

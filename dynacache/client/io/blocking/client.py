@@ -1,6 +1,8 @@
 """The synchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
 
 import functools
+import os
+import ssl
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
 
@@ -289,6 +291,8 @@ class Client(BlockingSession, Operations):
         addresses: str | Iterable[str],
         *,
         secret: str | None = None,
+        token: str | None = None,
+        tls: bool | str | os.PathLike[str] | ssl.SSLContext | None = None,
         read_level: LevelName | None = None,
         write_level: LevelName | None = None,
         timeout: Duration | None = None,
@@ -307,7 +311,7 @@ class Client(BlockingSession, Operations):
         of threads that can use one node at a time.
 
         Raises InvalidRequest for a bad argument, UnavailableError if no address can be reached, and
-        AuthenticationFailed for a wrong secret.
+        AuthenticationFailed for a wrong secret, token or certificate.
         """
         super().__init__(
             parse_settings(
@@ -315,6 +319,8 @@ class Client(BlockingSession, Operations):
                 _CONNECTIONS,
                 _CONNECTIONS_LIMIT,
                 secret=secret,
+                token=token,
+                tls=tls,
                 read_level=read_level,
                 write_level=write_level,
                 timeout=timeout,

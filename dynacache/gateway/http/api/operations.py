@@ -11,6 +11,7 @@ from dynacache.client.io.asynchronous.client import AsyncNamespace
 from dynacache.gateway.http.api.arguments import COMMON, ENCODING, Field, read_arguments
 from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.security.rules import NO_KEYS, READ, Rule
 
 __all__ = ["PREFIX", "Invocation", "endpoint", "json_content", "object_schema", "success", "success_schema"]
 
@@ -98,7 +99,7 @@ def endpoint(
         ]
     if is_conditional:
         operation["parameters"] += [{"name": name, "in": "header", "schema": {"type": "string"}} for name in CONDITIONS]
-    return Endpoint(method, PREFIX + path, handle, operation, is_read=is_read)
+    return Endpoint(method, PREFIX + path, handle, operation, is_read=is_read, rule=Rule(READ, NO_KEYS))
 
 
 def _as_text(schema: Mapping[str, Any]) -> Mapping[str, Any]:

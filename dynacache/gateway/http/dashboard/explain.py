@@ -12,6 +12,7 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
 from dynacache.gateway.http.members import ask_members, present_members
 from dynacache.namespaces.names import qualify
 from dynacache.observability.explanation import COLUMNS, explain_key
+from dynacache.security.rules import NO_KEYS, READ, Rule
 
 __all__ = ["ENDPOINTS"]
 
@@ -57,4 +58,4 @@ _OPERATION: Final = {
     "responses": {"200": {"description": "Text for people.", "content": json_content(_SCHEMA)}},
 }
 
-ENDPOINTS: Final = (Endpoint("GET", "/api/v1/explain", _explain, _OPERATION),)
+ENDPOINTS: Final = (Endpoint("GET", "/api/v1/explain", _explain, _OPERATION, rule=Rule(READ, NO_KEYS)),)

@@ -47,11 +47,11 @@ function showOutage(error) {
     updated && html("small", {}, `showing data from ${clock(updated)}`));
 }
 
-function askForSecret() {
+function askForSecret(reason) {
   outage.hidden = board.hidden = true;
   signIn.hidden = false;
   showHealth({ tone: "info", label: "Locked" });
-  render(byId("sign-in-error"), forgetSecret() && "The node did not accept the secret.");
+  render(byId("sign-in-error"), forgetSecret() && reason);
   secret.focus();
 }
 
@@ -63,7 +63,8 @@ async function poll() {
     showCluster(await get("cluster"));
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
-    if (error.status === 401) askForSecret();
+    if (error.status === 401) askForSecret("The node did not accept the secret.");
+    else if (error.problem.error === "PermissionDenied") askForSecret("This token cannot read all keys.");
     else showOutage(error);
   } finally {
     isPolling = false;
