@@ -7,10 +7,13 @@ a use for eviction.
 A page stops before the first partition whose local replica is incomplete; a request that starts there is forwarded.
 While a large partition is being sorted the request waits, for at most half its timeout, and then gets an empty page
 with the same cursor. The client merges pages of several replicas above level ``one`` (``client.scanning``).
+
+An export page, for backups, has the keys of all namespaces in one partition as nodes name them, and their records.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import chain
 from typing import Any
 
 import attrs
@@ -26,18 +29,24 @@ from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 from dynacache.events import ConnectionId, Effects, Message
 from dynacache.namespaces.names import check_prefix, namespace_of, with_factor, without_factor
-from dynacache.versioning.packed import HEADER, VALUE
+from dynacache.versioning.packed import HEADER, VALUE, wire
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
-from dynacache.wire.messages import FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
+from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
 from dynacache.wire.patterns import compile_pattern, match_cost
 
-__all__ = ["LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner"]
+__all__ = ["EXPORT_LIMIT_BYTES", "LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner"]
 
 PAGE_COUNT = 1_000
 """The default number of keys in a page."""
 
 PAGE_LIMIT_BYTES = 1024 * 1024
 """A page is full at this many bytes of keys."""
+
+EXPORT_LIMIT_BYTES = 128 * 1024
+"""An export page is full at this many bytes. A larger record is left out, to be read by itself."""
+
+_LAST_QUALIFIED = b"\0\xff"
+"""Sorts after every key that begins with byte 0."""
 
 _COMPILE_COST = 4
 """Keys that compiling one byte of a pattern counts as."""
@@ -70,7 +79,7 @@ class _Page:
 
         Returns ``after`` while the keys are being sorted, and None at the end of the partition.
         """
-        ordered = self.store.keys_behind(partition, self.prefix, after, self.now_ms)
+        ordered = self._ordered(partition, after)
         if ordered is None:
             return after
         keys, looked = ordered
@@ -78,11 +87,17 @@ class _Page:
         for key in keys:
             self.looked += 1 + self.cost_per_byte * len(key)
             if self._is_wanted(partition, key):
-                self.keys.append(key)
-                self.size_bytes += len(key)
+                self._add(partition, key)
             if self.is_full:
                 return key
         return None
+
+    def _ordered(self, partition: int, after: bytes) -> tuple[Iterator[bytes], int] | None:
+        return self.store.keys_behind(partition, self.prefix, after, self.now_ms)
+
+    def _add(self, partition: int, key: bytes) -> None:
+        self.keys.append(key)
+        self.size_bytes += len(key)
 
     def _is_wanted(self, partition: int, key: bytes) -> bool:
         if self.match is not None and not self.match(key if key[0] else key[2 + key[1] :]):
@@ -93,6 +108,32 @@ class _Page:
             return left is not None and read(left, self.now_ms).found
         expire_ms: int = HEADER.unpack_from(left)[6]
         return not 0 < expire_ms <= self.now_ms
+
+
+@attrs.define(eq=False)
+class _ExportPage(_Page):
+    """A page of all namespaces, with records."""
+
+    records: list[bytes | None] = attrs.field(factory=list)
+
+    @property
+    def is_full(self) -> bool:
+        return self.size_bytes >= EXPORT_LIMIT_BYTES or super().is_full
+
+    def _ordered(self, partition: int, after: bytes) -> tuple[Iterator[bytes], int] | None:
+        qualified = self.store.keys_behind(partition, b"\0", after, self.now_ms)
+        plain = qualified and self.store.keys_behind(partition, b"", max(after, _LAST_QUALIFIED), self.now_ms)
+        if qualified is None or plain is None:
+            return None
+        return chain(qualified[0], plain[0]), qualified[1] + plain[1]
+
+    def _add(self, partition: int, key: bytes) -> None:
+        held = self.store.peek(partition, key)
+        record = held and self.store.left(key, held)
+        record = wire(record) if record and len(record) <= EXPORT_LIMIT_BYTES else None
+        self.keys.append(key)
+        self.records.append(record)
+        self.size_bytes += len(key) + len(record or b"")
 
 
 @attrs.define(eq=False)
@@ -118,7 +159,9 @@ class Scanner:
         turn = self.turn
         rid, cursor, prefix, pattern, count, timeout_ms, flags = _fields(message)
         partition, after = unpack_cursor(cursor)
-        numbers = self._numbers(prefix, partition, cursor, hops)
+        if exports := flags & FLAG_EXPORT:
+            flags |= FLAG_ONE_PARTITION
+        numbers = self._export_numbers(partition) if exports else self._numbers(prefix, partition, cursor, hops)
         if not cursor:
             partition, message = numbers.start, (*message[:2], pack_cursor(numbers.start), *message[3:])
         if timeout_ms > self.settings.longest_timeout_ms:
@@ -128,10 +171,10 @@ class Scanner:
                 raise NotEnoughReplicas(f"scan: this node's replica of partition {partition} is incomplete")
             self.forwarder.forward(connection, message, timeout_ms or self.settings.read_timeout_ms, hops)
             return
-        factor = partition // self.cluster.routes.placement.partition_count
+        factor = 0 if exports else partition // self.cluster.routes.placement.partition_count
         if factor:
             prefix, after = with_factor(prefix, factor), with_factor(after, factor) if after else after
-        page = _Page(prefix, None, count or PAGE_COUNT, turn.now_ms, self.store)
+        page = (_ExportPage if exports else _Page)(prefix, None, count or PAGE_COUNT, turn.now_ms, self.store)
         following = message[2]
         if self._counted_effects is not turn.effects:
             self._counted_effects, self._looked_in_turn = turn.effects, 0
@@ -148,7 +191,13 @@ class Scanner:
             return
         turn.counters.scans += 1
         keys = [without_factor(key) for key in page.keys] if factor else page.keys
-        turn.effects.send(connection, (SCANNED, rid, following, keys))
+        reply = SCANNED, rid, following, keys
+        turn.effects.send(connection, (*reply, page.records) if isinstance(page, _ExportPage) else reply)
+
+    def _export_numbers(self, partition: int) -> range:
+        if not self.cluster.routes.placement.has(partition):
+            raise NotEnoughReplicas(f"scan: partition {partition} is not known to this node")
+        return range(partition, partition + 1)
 
     def _numbers(self, prefix: bytes, partition: int, cursor: bytes, hops: int) -> range:
         """Return the partitions for the replication factor of a prefix's namespace; a forwarding peer has chosen
@@ -177,7 +226,7 @@ class Scanner:
         while True:
             reached = page.take(partition, after)
             if reached is not None:
-                return pack_cursor(partition, without_factor(reached) if reached else b"")
+                return pack_cursor(partition, reached if isinstance(page, _ExportPage) else without_factor(reached))
             partition, after = partition + 1, b""
             if partition == stop:
                 return b""

@@ -1,0 +1,157 @@
+"""The backups in one target: writing, listing, reading and deleting them.
+
+The manifest is written last and deleted first, so a backup that has one is complete.
+"""
+
+import contextlib
+import re
+import secrets
+from collections.abc import Callable, Iterable, Iterator
+from datetime import UTC, datetime
+from typing import Final
+
+import attrs
+
+from dynacache.backup.core.entries import unpack_entry
+from dynacache.backup.format import (
+    CHUNK_BYTES,
+    MANIFEST,
+    MANIFEST_LIMIT_BYTES,
+    Chunk,
+    DamagedBackup,
+    Item,
+    Manifest,
+    chunk_name,
+    pack_chunk,
+    pack_manifest,
+    unpack_chunk,
+    unpack_manifest,
+)
+from dynacache.backup.targets import Target
+from dynacache.errors import InvalidRequest
+
+__all__ = ["ABANDONED_MS", "ID", "Archive", "Listed", "new_id"]
+
+ID: Final = re.compile(r"\d{8}T\d{9}Z-[0-9a-f]{6}")
+ABANDONED_MS: Final = 24 * 3600 * 1000
+"""An incomplete backup that began this long ago is no longer being written."""
+
+_OWN_FILE: Final = re.compile(r"(chunk-\d+\.gz|manifest\.json)(\.tmp)?")
+_ITEM_BYTES: Final = 12
+"""About what an item takes besides its fields."""
+
+
+def new_id(time_ms: int) -> str:
+    """Return a unique backup id. Ids sort by time."""
+    moment = datetime.fromtimestamp(time_ms // 1000, UTC)
+    return f"{moment:%Y%m%dT%H%M%S}{time_ms % 1000:03}Z-{secrets.token_hex(3)}"
+
+
+@attrs.frozen
+class Listed:
+    """A backup directory. Without a manifest it is incomplete, or has a ``problem``."""
+
+    id: str
+    manifest: Manifest | None
+    problem: str = ""
+
+    @property
+    def state(self) -> str:
+        """``complete``, ``incomplete`` or ``unreadable``."""
+        return "complete" if self.manifest else "unreadable" if self.problem else "incomplete"
+
+
+@attrs.frozen
+class Archive:
+    """The backups in a target. Other files there are left alone."""
+
+    target: Target
+
+    def ids(self) -> list[str]:
+        """Return the ids of all backups, complete or not, oldest first."""
+        return sorted(filter(ID.fullmatch, self.target.directories()))
+
+    def look(self, backup_id: str) -> Listed:
+        """Read a backup's manifest."""
+        content = self.target.get(backup_id, MANIFEST, MANIFEST_LIMIT_BYTES)
+        try:
+            return Listed(backup_id, None if content is None else unpack_manifest(content))
+        except DamagedBackup as error:
+            return Listed(backup_id, None, f"{MANIFEST}: {error}")
+
+    def latest(self) -> Listed | None:
+        """Return the newest backup that has a manifest, even an unreadable one."""
+        return next((each for each in map(self.look, reversed(self.ids())) if each.state != "incomplete"), None)
+
+    def write(
+        self, backup_id: str, items: Iterable[Item], describe: Callable[[tuple[Chunk, ...]], Manifest]
+    ) -> Manifest:
+        """Write a backup. If that fails or is interrupted, remove what was written."""
+        try:
+            chunks = []
+            for index, batch in enumerate(_batches(items)):
+                chunk, content = pack_chunk(batch)
+                self.target.put(backup_id, chunk_name(index), content)
+                chunks.append(chunk)
+            manifest = describe(tuple(chunks))
+            self.target.put(backup_id, MANIFEST, pack_manifest(manifest))
+        except BaseException:
+            with contextlib.suppress(OSError):
+                self.delete(backup_id)
+            raise
+        return manifest
+
+    def read(self, backup_id: str, index: int, chunk: Chunk) -> list[Item]:
+        """Return the items of a chunk. Raises ``DamagedBackup``."""
+        content = self.target.get(backup_id, chunk_name(index), chunk.size_bytes + 1)
+        try:
+            if content is None:
+                raise DamagedBackup("the file is missing")
+            return unpack_chunk(chunk, content)
+        except DamagedBackup as error:
+            raise DamagedBackup(f"{chunk_name(index)}: {error}") from error
+
+    def verify(self, backup_id: str, manifest: Manifest, advance: Callable[[int], None]) -> list[str]:
+        """Check every checksum and entry, and return the problems. ``advance`` is called with each chunk's keys."""
+        problems = []
+        for index, chunk in enumerate(manifest.chunks):
+            try:
+                for item in self.read(backup_id, index, chunk):
+                    unpack_entry(item.entry)
+            except DamagedBackup as error:
+                problems.append(str(error))
+            except InvalidRequest as error:
+                problems.append(f"{chunk_name(index)}: {error}")
+            advance(chunk.keys)
+        return problems
+
+    def prune(self, keep: int, newest_id: str, now_ms: int) -> list[str]:
+        """Keep a new backup and the ``keep - 1`` newest other complete ones; return the ids that were deleted.
+
+        Abandoned incomplete backups go too. Unreadable ones stay: a later release may have written them.
+        """
+        others = [self.look(each) for each in reversed(self.ids()) if each != newest_id]
+        old = [each.id for each in others if each.state == "complete"][keep - 1 :]
+        cutoff = new_id(now_ms - ABANDONED_MS)
+        abandoned = [each.id for each in others if each.state == "incomplete" and each.id < cutoff]
+        return [each for each in sorted(old + abandoned) if self.delete(each)]
+
+    def delete(self, backup_id: str) -> bool:
+        """Delete a backup's files, and return whether there were any."""
+        names = list(filter(_OWN_FILE.fullmatch, self.target.files(backup_id)))
+        for name in sorted(names, key=lambda each: each != MANIFEST):
+            self.target.delete(backup_id, name)
+        return bool(names)
+
+
+def _batches(items: Iterable[Item]) -> Iterator[list[Item]]:
+    batch: list[Item] = []
+    size_bytes = 0
+    for item in items:
+        batch.append(item)
+        size_bytes += sum(map(len, item)) + _ITEM_BYTES
+        if size_bytes >= CHUNK_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+    if batch:
+        yield batch

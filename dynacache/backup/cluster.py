@@ -1,0 +1,88 @@
+"""The tools' access to a cluster. They run for minutes, so they wait out a node that restarts or is overloaded."""
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, Final, TypeVar
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.io.blocking.client import Client
+from dynacache.client.results import Reply
+from dynacache.errors import DynacacheError, OutOfMemory, ReplicasFull, UnavailableError, UncertainError
+
+__all__ = ["PATIENCE_S", "STRONG", "Cluster", "is_transient", "raw_call"]
+
+T = TypeVar("T")
+
+PATIENCE_S: Final = 30.0
+"""How long requests may keep failing."""
+STRONG: Final = "strong"
+"""The mode of namespaces whose keys are not in the replicas' stores, and are copied through the public operations."""
+
+_PAUSE_S: Final = 0.25
+
+
+def raw_call(message: list[Any], timeout_position: int, key: bytes | None, *, changes: bool = False) -> Call[Reply]:
+    """Return a call whose result is its reply. Each attempt gets the whole timeout; `Cluster` repeats it."""
+    return Call(message, timeout_position, key, lambda reply, _, __: reply, False, changes, once=True)
+
+
+def is_transient(error: DynacacheError) -> bool:
+    """Return whether a request may succeed when it is repeated."""
+    return isinstance(error, UnavailableError | UncertainError) and not isinstance(error, OutOfMemory | ReplicasFull)
+
+
+@attrs.define(eq=False)
+class Cluster:
+    """A client, and how long to keep trying."""
+
+    client: Client
+    patience_s: float = PATIENCE_S
+    _failing_since_s: float | None = None
+
+    def succeeded(self) -> None:
+        """Note progress."""
+        self._failing_since_s = None
+
+    def failed(self, error: DynacacheError) -> None:
+        """Pause before the next attempt, or raise the error if there is to be none."""
+        now_s = time.monotonic()
+        if self._failing_since_s is None:
+            self._failing_since_s = now_s
+        if not is_transient(error) or now_s - self._failing_since_s >= self.patience_s:
+            raise error
+        time.sleep(_PAUSE_S)
+
+    def run(self, subjects: Sequence[T], build: Callable[[T], Call[Reply]]) -> list[Reply | DynacacheError]:
+        """Make one request for each subject. Return the replies, and the errors that repeating would not fix."""
+        results: dict[int, Reply | DynacacheError] = {}
+        while todo := {index: build(each) for index, each in enumerate(subjects) if index not in results}:
+            self.client.run(list(todo.values()))
+            errors = []
+            for index, call in todo.items():
+                if call.error is not None and is_transient(call.error):
+                    errors.append(call.error)
+                else:
+                    results[index] = call.error or call.result(0)
+            if len(errors) < len(todo):
+                self.succeeded()
+            if errors:
+                self.failed(errors[0])
+        return [results[index] for index in range(len(subjects))]
+
+    def facts(self) -> dict[str, Any]:
+        """Return the report ``backup``: the cluster's identity, partitions and clock."""
+        report: dict[str, Any] = self.client.report("backup")
+        return report
+
+    def namespaces(self) -> dict[str, dict[str, Any]]:
+        """Return the settings of each namespace that has any, in the newest version that a member knows."""
+        calls = [self.client.requests.report("namespaces", address=str(each)) for each in self.client.pool.nodes()]
+        for call in calls:
+            call.once = True
+        self.client.run(calls)
+        reports = [call.result(0) for call in calls if call.error is None] or [self.client.report("namespaces")]
+        rows = sorted((row for report in reports for row in report["namespaces"]), key=lambda row: row["version"])
+        newest = {row["name"]: row for row in rows}
+        return {name: row["settings"] for name, row in sorted(newest.items()) if row["is_set"]}

@@ -1,0 +1,168 @@
+"""Converts a record to an entry, and an entry to a new record."""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, Final
+
+from dynacache.backup.core.entries import PLAIN, VALUES_LIMIT, Entry, Member, Value
+from dynacache.datatypes import hashes, registers, sorted_sets
+from dynacache.datatypes.bit_chunks import combined
+from dynacache.datatypes.collections import inspect
+from dynacache.datatypes.members import Call, Members, Outcome
+from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SORTED_SET
+from dynacache.datatypes.orders import Orders
+from dynacache.datatypes.positions import pushed
+from dynacache.datatypes.reading import read
+from dynacache.versioning import kernel
+from dynacache.versioning.actors import Actor, ActorIssuer, Dot
+from dynacache.versioning.attachments import attach_life, join_tags, sliding_ms_of, tags_of, united, value_start
+from dynacache.versioning.cells import Cells, cell_origin, cell_payload, listed, make_cell, newest_payload
+from dynacache.versioning.collected import Collection, sealed
+from dynacache.versioning.collection_writes import begun_tags
+from dynacache.versioning.encoding import pack
+from dynacache.versioning.kernel import COLLECTION, COMPRESSED, RAW, REGISTER, SLIDING, TAGGED, UNEVEN, State, Version
+from dynacache.versioning.layout import closed, decode
+from dynacache.versioning.pages import NO_PAGES, Pages, pages_of
+
+__all__ = ["entry_of", "record_of"]
+
+_POSITIONS_AT_ONCE: Final = 128
+_READING: Final = Random(0)
+"""Never drawn from."""
+
+
+def entry_of(record: bytes, now_ms: int) -> Entry | None:
+    """Return what a record holds at a time, or None if a read would miss.
+
+    Of concurrent versions with different types, only the type that readers see is kept.
+    """
+    view = read(record, now_ms)
+    if not view.found:
+        return None
+    value = _value(view.flags, view.attached + view.payload, view.expire_ms)
+    if not view.collection and not view.siblings:
+        return Entry(PLAIN, view.time, [value])
+    dots = decode(record).dots
+    seen = kernel.resolve(dots, now_ms)
+    if not view.collection:
+        losers = [dots[dot] for dot in seen.losers[: VALUES_LIMIT - 1]]
+        return Entry(PLAIN, view.time, [value, *(_value(each.flags, each.payload, each.expire_ms) for each in losers)])
+    begun = united(begun_tags(dots[dot]) for dot in seen.collections)
+    call = Call(view.time, now_ms, 0, None, _READING)
+    members = inspect(record, b"", view.collection, _list_members, (view.collection, begun), call, Orders())
+    return Entry(view.collection, view.time, [value._replace(tags=_tags(begun))], members) if members else None
+
+
+def _value(flags: int, payload: bytes, expire_ms: int) -> Value:
+    bare = payload[value_start(flags, payload, 0) :]
+    return Value(flags & (RAW | COMPRESSED), bare, expire_ms, sliding_ms_of(flags, payload), tags_of(flags, payload))
+
+
+def _tags(block: bytes) -> tuple[bytes, ...]:
+    return tags_of(TAGGED, block) if block else ()
+
+
+def _list_members(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    type_code, begun = arguments
+    resolve = _RESOLVERS.get(type_code)
+    found: list[Member] = []
+    for name, cells in sorted(members.part(None, len(members))[0].items()):
+        value = newest_payload(cells) if resolve is None else resolve(members, name, cells, call)
+        tags = cell_origin(cells)[1] if type(cells) is bytes else united(cell_origin(each)[1] for each in listed(cells))
+        member = b"" if type_code == LIST else name, value
+        found.append(member if tags == begun else (*member, _tags(tags)))
+    return Outcome(found)
+
+
+def _field(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
+    flags, payload = hashes.get(members, [[name]], call).result
+    return b"%c%b" % (flags, payload)
+
+
+def _score(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
+    if type(cells) is bytes and (payload := cell_payload(cells))[0] != sorted_sets.INCREMENT:
+        return payload
+    return pack(sorted_sets.scores(members, [[name]], call).result[0])
+
+
+def _chunk(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
+    chunk: bytes = combined("or", [(0, cell_payload(cell)) for cell in listed(cells)])[1]
+    return chunk
+
+
+def _block(members: Members, name: bytes, cells: Cells, call: Call) -> bytes:
+    return registers.union([cell_payload(cell) for cell in listed(cells)])
+
+
+_RESOLVERS: Final[dict[int, Callable[[Members, bytes, Cells, Call], bytes]]] = {
+    HASH: _field,
+    SORTED_SET: _score,
+    BITMAP: _chunk,
+    HYPERLOGLOG: _block,
+}
+"""What a member's cells amount to. In a set or a list, the newest cell wins."""
+
+
+def record_of(entry: Entry, old: bytes | None, issuer: ActorIssuer, now: int, time: int, flags: int) -> bytes:
+    """Return a record that holds an entry and supersedes all of ``old``. Its versions get ``time`` and ``flags``.
+
+    It is written by new actors, born at the hybrid time ``now``, which never write again.
+    """
+    context = {} if old is None else dict(closed(decode(old)).context)
+
+    def new_actor(writer: int, count: int) -> Actor:
+        actor = issuer.new_actor(writer, now, context)
+        context[actor] = count
+        return actor
+
+    dots: dict[Dot, Version] = {}
+    if entry.type_code == PLAIN:
+        pages = NO_PAGES
+        for value in reversed(entry.values):  # at equal times, the youngest actor wins
+            dots[new_actor(issuer.writer, 1), 1] = _version(REGISTER, value, flags, time)
+    else:
+        pages = _pages(entry, new_actor(issuer.member_writer, len(entry.members)), time)
+        dots[new_actor(issuer.writer, 1), 1] = _version(COLLECTION, _head(entry), flags, time)
+    return sealed(Collection(State(context, frozenset(), dots), pages), 0)
+
+
+def _block_of(tags: Sequence[bytes]) -> bytes:
+    return join_tags(tags) if tags else b""
+
+
+def _version(kind: int, value: Value, extra_flags: int, time: int) -> Version:
+    flags, payload = value.flags | (TAGGED if value.tags else 0), _block_of(value.tags) + value.payload
+    if value.expire_ms or value.tags:
+        flags |= extra_flags
+    if value.expire_ms:
+        flags, payload = attach_life(flags | SLIDING, payload, value.sliding_ms)
+    return Version(kind, flags, time, value.expire_ms, time >> 16, payload)
+
+
+def _head(entry: Entry) -> Value:
+    """Return a collection's own version, which has the tags of all members."""
+    value, code = entry.values[0], bytes((entry.type_code,))
+    begun, others = _block_of(value.tags), [_block_of(member[2]) for member in entry.members if len(member) > 2]
+    tags = _tags(united([begun, *others]))
+    if tags and others:
+        return value._replace(flags=UNEVEN, payload=begun + code, tags=tags)
+    return value._replace(flags=0, payload=code)
+
+
+def _pages(entry: Entry, actor: Actor, time: int) -> Pages:
+    code, begun = bytes((entry.type_code,)), _block_of(entry.values[0].tags)
+    names = _positions(len(entry.members)) if entry.type_code == LIST else [member[0] for member in entry.members]
+    cells: dict[bytes, Cells] = {
+        code + name: make_cell((actor, n), time, member[1], _block_of(member[2]) if len(member) > 2 else begun)
+        for n, (name, member) in enumerate(zip(names, entry.members, strict=True), 1)
+    }
+    return pages_of(cells)
+
+
+def _positions(count: int) -> list[bytes]:
+    """Return list positions that depend on the index alone, so that two concurrent restores merge into one list.
+
+    They lie between those of all later pushes to the left and to the right.
+    """
+    batches = range(-(-count // _POSITIONS_AT_ONCE))
+    return [name for batch in batches for name in pushed(batch, 0, _POSITIONS_AT_ONCE, False)][:count]

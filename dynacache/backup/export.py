@@ -1,0 +1,177 @@
+"""Reads every key of a running cluster once, as a quorum read would return it.
+
+The owners of a partition are scanned page by page for their records. A key on which they all agree is taken from the
+pages, which costs the nodes little and does not count as a use for eviction. Any other key gets a quorum read, which
+knows about tombstones, evictions and watermarks.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import Any, Final
+
+import attrs
+
+from dynacache.backup.archive import Archive, new_id
+from dynacache.backup.cluster import STRONG, Cluster, raw_call
+from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Value
+from dynacache.backup.core.records import entry_of
+from dynacache.backup.format import Chunk, Item, Manifest
+from dynacache.client.calls import Call
+from dynacache.client.results import Reply
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, ProtocolError
+from dynacache.namespaces.names import qualify, split, without_factor
+from dynacache.types import Level
+from dynacache.versioning import packed
+from dynacache.wire.cursors import pack_cursor, unpack_cursor
+from dynacache.wire.messages import FLAG_EXPORT, FLAG_METADATA, FLAG_RECORD, GET, RESULT, SCAN, VALUE
+
+__all__ = ["Exporter", "create"]
+
+_WINDOW: Final = 8
+"""Partitions that are scanned at once. A node keeps the key order of 16."""
+_READS_AT_ONCE: Final = 256
+_LARGE_READS_AT_ONCE: Final = 4
+
+_Page = tuple[bytes, dict[bytes, bytes | None]]
+"""The next cursor, and the records by key; None for a large one."""
+
+
+def create(
+    cluster: Cluster, archive: Archive, level: Level, progress: Callable[[int, int], None]
+) -> tuple[str, Manifest]:
+    """Write a backup and return its id and manifest. ``progress`` is called with the partitions done and in all."""
+    facts, namespaces = cluster.facts(), cluster.namespaces()
+    clock, started_ms = facts["clock"], facts["clock"] >> 16
+    exporter = Exporter(cluster, level, clock, [name for name, each in namespaces.items() if each["mode"] == STRONG])
+    partitions = [number for start, stop in facts["partitions"] for number in range(start, stop)]
+
+    def describe(chunks: tuple[Chunk, ...]) -> Manifest:
+        after = cluster.facts()
+        if after["cluster"] != facts["cluster"]:
+            raise NotEnoughReplicas("the cluster was restarted without its data during the backup")
+        since = clock - (facts["skew_ms"] << 16)
+        return Manifest(facts["cluster"], started_ms, after["clock"] >> 16, since, namespaces, chunks)
+
+    backup_id = new_id(started_ms)
+    return backup_id, archive.write(backup_id, exporter.items(partitions, progress), describe)
+
+
+@attrs.frozen
+class Exporter:
+    """Reads a cluster at level one, strict quorum or all. ``clock`` is the hybrid time at the start."""
+
+    cluster: Cluster
+    level: Level
+    clock: int
+    strong: Sequence[str]
+
+    def items(self, partitions: Sequence[int], progress: Callable[[int, int], None]) -> Iterator[Item]:
+        """Yield every key of the partitions and of the strong namespaces."""
+        waiting, done = iter(partitions), 0
+        cursors: dict[int, bytes] = {}
+        while True:
+            cursors.update((each, pack_cursor(each)) for each in islice(waiting, _WINDOW - len(cursors)))
+            progress(done, len(partitions))
+            if not cursors:
+                break
+            for partition, pages in self._pages(cursors).items():
+                ends = [cursor for cursor, _ in pages if cursor]
+                yield from self._merged(pages, min(unpack_cursor(each)[1] for each in ends) if ends else None)
+                if ends:
+                    cursors[partition] = min(ends)
+                else:
+                    del cursors[partition]
+                    done += 1
+        for name in self.strong:
+            yield from self._strong(name)
+
+    def _pages(self, cursors: dict[int, bytes]) -> dict[int, list[_Page]]:
+        """Return the next page of each owner that answers, for the partitions of which enough owners do."""
+        while True:
+            asked = {partition: self._ask(partition, cursor) for partition, cursor in cursors.items()}
+            self.cluster.client.run([call for calls, _ in asked.values() for call in calls])
+            found, failure = {}, None
+            for partition, (calls, needed) in asked.items():
+                pages = [_page(call.result(0)) for call in calls if call.error is None]
+                if len(pages) >= needed:
+                    found[partition] = pages
+                else:
+                    failure = _shortage(partition, calls, needed)
+            if found or failure is None:
+                self.cluster.succeeded()
+                return found
+            self.cluster.failed(failure)
+
+    def _ask(self, partition: int, cursor: bytes) -> tuple[list[Call[Reply]], int]:
+        """Return the calls to a partition's owners, and how many must answer."""
+        owners = self.cluster.client.pool.owners_of(partition)
+        needed = max(1, {Level.ONE: 1, Level.ALL: len(owners)}.get(self.level, len(owners) // 2 + 1))
+        usable = [endpoint for endpoint, is_usable in owners if is_usable]
+        calls = []
+        for endpoint in usable if len(usable) >= needed else [endpoint for endpoint, _ in owners]:
+            calls.append(raw_call([SCAN, 0, cursor, b"", None, 0, 0, FLAG_EXPORT], 6, None))
+            calls[-1].address = endpoint.address
+        return calls, needed
+
+    def _merged(self, pages: Sequence[_Page], last: bytes | None) -> Iterator[Item]:
+        """Yield the keys of one partition's pages up to ``last``, where the shortest ends."""
+        disputed, large = [], []
+        for key in sorted({key for _, records in pages for key in records if last is None or key <= last}):
+            first, *others = found = [records.get(key, b"") for _, records in pages]
+            if None in found:
+                large.append(key)
+            elif first and all(other == first or (other and packed.same(first, other)) for other in others):
+                yield from self._item(key, first)
+            else:
+                disputed.append(key)
+        for keys, count in ((disputed, _READS_AT_ONCE), (large, _LARGE_READS_AT_ONCE)):
+            for start in range(0, len(keys), count):
+                for key, reply in self._read(keys[start : start + count], FLAG_RECORD):
+                    if reply[0] != RESULT:
+                        raise ProtocolError("a node does not support backups; finish the upgrade first")
+                    yield from self._item(key, reply[2]) if reply[2] else ()
+
+    def _read(self, keys: Sequence[bytes], flags: int) -> Iterator[tuple[bytes, Reply]]:
+        def build(key: bytes) -> Call[Reply]:
+            return raw_call([GET, 0, without_factor(key), int(self.level), 0, flags], 4, without_factor(key))
+
+        for key, reply in zip(keys, self.cluster.run(keys, build), strict=True):
+            if isinstance(reply, DynacacheError):
+                raise reply
+            yield key, reply
+
+    def _item(self, key: bytes, record: bytes) -> Iterator[Item]:
+        try:
+            namespace, name = split(without_factor(key))
+        except InvalidRequest:  # written by a client that does not escape keys; no other client can name it
+            return
+        entry = None if namespace in self.strong else entry_of(record, self.clock >> 16)
+        if entry is not None:
+            content = entry.packed()
+            if len(content) > ENTRY_LIMIT_BYTES:
+                raise InvalidRequest(f"key {name!r:.80} has {len(content)} bytes, the limit is {ENTRY_LIMIT_BYTES}")
+            yield Item(namespace, name, content)
+
+    def _strong(self, namespace: str) -> Iterator[Item]:
+        names = self.cluster.client.namespace(namespace).scan()
+        while keys := [qualify(namespace, name) for name in islice(names, _READS_AT_ONCE)]:
+            for key, reply in self._read(keys, FLAG_METADATA):
+                if reply[0] == VALUE:
+                    entry = Entry(PLAIN, self.clock, [Value(reply[2], reply[3], reply[4]["e"])])
+                    yield Item(*split(key), entry.packed())
+
+
+def _page(reply: Reply) -> _Page:
+    if len(reply) < 5:
+        raise ProtocolError("a node does not support backups; finish the upgrade first")
+    return reply[2], dict(zip(reply[3], reply[4], strict=True))
+
+
+def _shortage(partition: int, calls: Sequence[Call[Any]], needed: int) -> DynacacheError:
+    errors = [call.error for call in calls if call.error is not None]
+    if errors and errors[0].fault not in ("cluster", "network"):
+        return errors[0]
+    reason = errors[0] if errors else "its owners are not known yet"
+    return NotEnoughReplicas(
+        f"partition {partition}: {len(calls) - len(errors)} of {needed} replicas answered: {reason}"
+    )

@@ -1,0 +1,210 @@
+"""Reads the keys of a Redis server as entries, in the form in which the Redis listener would store them.
+
+It only reads: SCAN, then each page's types and sizes, then values and TTLs. Redis keeps serving meanwhile.
+"""
+
+import contextlib
+import os
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+from urllib.parse import parse_qs, urlsplit
+
+import attrs
+
+from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
+from dynacache.backup.format import Item
+from dynacache.client.members import encode_member
+from dynacache.datatypes.arguments import MEMBER_LIMIT_BYTES, PAYLOAD_LIMIT_BYTES
+from dynacache.datatypes.operations import HASH, LIST, SET, SORTED_SET
+from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
+from dynacache.versioning.encoding import pack
+from dynacache.versioning.kernel import RAW
+from dynacache.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
+
+__all__ = ["GONE", "RedisSource"]
+
+GONE: Final = "expired or changed during the import"
+
+_TOO_LARGE: Final = "too large"
+_SCHEMES: Final = ("redis", "rediss", "unix")
+_PAGE_COUNT: Final = 500
+_READ_BYTES: Final = 8 * 1024 * 1024
+_UNREAD_BYTES: Final = 8 * VALUE_LIMIT_BYTES
+"""A key that takes more of Redis's memory than this cannot fit, and reading it would block Redis."""
+
+
+def _member(name: bytes) -> bytes:
+    try:
+        return encode_member(name.decode())
+    except UnicodeDecodeError:
+        return encode_member(name)
+
+
+@attrs.frozen
+class _Type:
+    code: int
+    read: Callable[[Any, bytes], object]
+    members: Callable[[Any], list[Member]] = lambda _: []
+
+
+_TYPES: Final = {
+    b"string": _Type(PLAIN, lambda pipeline, key: pipeline.get(key)),
+    b"set": _Type(SET, lambda pipeline, key: pipeline.smembers(key), lambda found: [(_member(m), b"") for m in found]),
+    b"list": _Type(LIST, lambda pipeline, key: pipeline.lrange(key, 0, -1), lambda found: [(b"", v) for v in found]),
+    b"hash": _Type(
+        HASH,
+        lambda pipeline, key: pipeline.hgetall(key),
+        lambda found: [(_member(field), b"%c%b" % (RAW, value)) for field, value in found.items()],
+    ),
+    b"zset": _Type(
+        SORTED_SET,
+        lambda pipeline, key: pipeline.zrange(key, 0, -1, withscores=True),
+        lambda found: [(_member(member), pack(score + 0.0)) for member, score in found],
+    ),
+}
+
+
+@attrs.define(eq=False)
+class RedisSource:
+    """A Redis server. Its methods raise ``InvalidOption``, ``AuthenticationFailed`` or ``UnavailableError``."""
+
+    url: str = attrs.field(repr=False)
+    pattern: bytes | None = None
+    skipped: Counter[str] = attrs.field(factory=Counter, init=False)
+    """The number of keys by reason."""
+    examples: dict[str, bytes] = attrs.field(factory=dict, init=False)
+    """One key for each reason."""
+    is_cluster_node: bool = attrs.field(default=False, init=False)
+    database: int | None = attrs.field(init=False)
+    """The database that the URL names."""
+    _address: str = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        if "://" not in self.url:
+            self.url = f"redis://{self.url}"
+        try:
+            parts = urlsplit(self.url)
+            is_socket = parts.scheme == "unix"
+            self._address = parts.path if is_socket else f"{parts.hostname}:{parts.port or 6379}"
+            number = parse_qs(parts.query).get("db", ["" if is_socket else parts.path.strip("/")])[0]
+            self.database = int(number) if number else None
+            if parts.scheme not in _SCHEMES or not (parts.hostname or is_socket) or (self.database or 0) < 0:
+                raise ValueError
+        except ValueError:  # the text is not shown: it may contain a password
+            raise InvalidOption("source: expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]") from None
+
+    def sizes(self) -> dict[int, int]:
+        """Return the number of keys of each database to import: the URL's, or else all that have keys."""
+        with self._connected(self.database or 0) as server:
+            from redis import ResponseError
+
+            if self.database is None:
+                with contextlib.suppress(ResponseError):  # INFO may be disabled
+                    info = server.info()
+                    self.is_cluster_node = bool(info.get("cluster_enabled"))
+                    databases = (name for name in info if name[:2] == "db" and name[2:].isdigit())
+                    return {int(name[2:]): info[name]["keys"] for name in databases}
+            return {self.database or 0: server.dbsize()}
+
+    def items(
+        self, database: int, namespace: str, now_ms: Callable[[], int], advance: Callable[[int], None]
+    ) -> Iterator[Item]:
+        """Yield the keys of a database. ``advance`` is called for each key that is skipped instead."""
+        with self._connected(database) as server:
+            cursor = None
+            while cursor != 0:
+                cursor, keys = server.scan(cursor or 0, match=self.pattern, count=_PAGE_COUNT)
+                before = self.skipped.total()
+                for group in self._groups(server, keys):
+                    yield from self._read(server, group, namespace, now_ms)
+                advance(self.skipped.total() - before)
+
+    def _groups(self, server: Any, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, _Type]]]:
+        """Yield the keys that can be imported, with their types, in groups that are small enough to read at once."""
+        pipeline = server.pipeline(transaction=False)
+        for key in keys:
+            pipeline.type(key).memory_usage(key)
+        replies = pipeline.execute(raise_on_error=False)
+        group: list[tuple[bytes, _Type]] = []
+        group_bytes = 0
+        for key, name, usage in zip(keys, replies[::2], replies[1::2], strict=True):
+            size_bytes = usage if type(usage) is int else 0  # MEMORY may be disabled
+            if isinstance(name, Exception):
+                raise name
+            if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+                self._skip(key, f"key is empty or longer than {USER_KEY_LIMIT_BYTES} bytes")
+            elif name not in _TYPES:
+                self._skip(key, GONE if name == b"none" else f"unsupported type {ascii(name)[2:-1][:40]}")
+            elif size_bytes > _UNREAD_BYTES:
+                self._skip(key, _TOO_LARGE)
+            else:
+                group.append((key, _TYPES[name]))
+                group_bytes += size_bytes
+                if group_bytes >= _READ_BYTES:
+                    yield group
+                    group, group_bytes = [], 0
+        yield group
+
+    def _read(
+        self, server: Any, group: Sequence[tuple[bytes, _Type]], namespace: str, now_ms: Callable[[], int]
+    ) -> Iterator[Item]:
+        pipeline = server.pipeline(transaction=False)
+        for key, kind in group:
+            kind.read(pipeline, key)
+            pipeline.pttl(key)
+        asked_ms = now_ms()  # before the read, so that no key outlives its TTL
+        replies = pipeline.execute(raise_on_error=False)
+        for (key, kind), found, ttl_ms in zip(group, replies[::2], replies[1::2], strict=True):
+            for reply in (found, ttl_ms):
+                if isinstance(reply, Exception) and "WRONGTYPE" not in str(reply):
+                    raise reply
+            if isinstance(found, Exception) or ttl_ms == -2 or not (found or found == b""):
+                self._skip(key, GONE)
+            elif kind.code == PLAIN and _is_hyperloglog(found):
+                self._skip(key, "unsupported type HyperLogLog")
+            elif entry := _packed(kind, found, min(asked_ms + ttl_ms, 2**47) if ttl_ms >= 0 else 0):
+                yield Item(namespace, key, entry)
+            else:
+                self._skip(key, _TOO_LARGE)
+
+    def _skip(self, key: bytes, reason: str) -> None:
+        self.skipped[reason] += 1
+        self.examples.setdefault(reason, key)
+
+    @contextlib.contextmanager
+    def _connected(self, database: int) -> Iterator[Any]:
+        try:
+            import redis
+        except ImportError as error:
+            raise InvalidOption("importing needs the package redis: pip install 'dynacache[redis]'") from error
+        defaults = {"password": os.environ.get("REDISCLI_AUTH"), "socket_connect_timeout": 5, "socket_timeout": 60}
+        try:
+            server = redis.Redis.from_url(self.url, db=database, protocol=2, **defaults)
+            server.connection_pool.make_connection()  # rejects unknown options without connecting
+        except (TypeError, ValueError) as error:
+            raise InvalidOption(f"source: {error}") from error
+        try:
+            with server:
+                yield server
+        except redis.AuthenticationError as error:
+            hint = "put the password in the URL or in REDISCLI_AUTH"
+            raise AuthenticationFailed(f"Redis at {self._address} refused the login; {hint}") from error
+        except redis.RedisError as error:
+            raise UnavailableError(f"Redis at {self._address}: {ascii(str(error))[1:-1][:200]}") from error
+
+
+def _is_hyperloglog(value: bytes) -> bool:
+    """Redis stores one as a string with a 16-byte header. It hashes items differently, so it cannot be converted."""
+    return len(value) >= 16 and value[:8] in (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
+
+
+def _packed(kind: _Type, found: Any, expire_ms: int) -> bytes | None:
+    """Return the entry for a reply, or None if it exceeds a limit."""
+    if kind.code == PLAIN:
+        return Entry(PLAIN, 0, [Value(RAW, found, expire_ms)]).packed() if len(found) <= VALUE_LIMIT_BYTES else None
+    members, value_limit = kind.members(found), PAYLOAD_LIMIT_BYTES + (kind.code == HASH)
+    if any(len(name) > MEMBER_LIMIT_BYTES or len(value) > value_limit for name, value in members):
+        return None
+    entry = Entry(kind.code, 0, [Value(expire_ms=expire_ms)], members).packed()
+    return entry if len(entry) <= ENTRY_LIMIT_BYTES else None

@@ -1,0 +1,93 @@
+"""Restores a backup: the namespace settings first, because they decide where and how keys are stored."""
+
+from collections.abc import Callable, Collection
+from typing import Any
+
+import attrs
+
+from dynacache.backup.archive import Archive
+from dynacache.backup.cluster import Cluster
+from dynacache.backup.format import Manifest
+from dynacache.backup.loader import Loader
+from dynacache.errors import InvalidRequest, RequestError
+from dynacache.formatting import format_timestamp
+from dynacache.namespaces.settings import DEFAULTS
+
+__all__ = ["Restore"]
+
+
+@attrs.define(eq=False)
+class Restore:
+    """One restore. ``only`` limits it to some namespaces; empty means all."""
+
+    cluster: Cluster
+    archive: Archive
+    backup_id: str
+    manifest: Manifest
+    overwrite: bool = False
+    undelete: bool = False
+    only: Collection[str] = ()
+    configured: list[str] = attrs.field(factory=list, init=False)
+    """Namespaces whose settings were written."""
+    notes: list[str] = attrs.field(factory=list, init=False)
+
+    @property
+    def _respects_deletes(self) -> bool:
+        return not (self.overwrite or self.undelete)
+
+    def check(self) -> None:
+        """Raise if the cluster may have collected the tombstones of deletes that followed the backup."""
+        forgotten_ms = self.cluster.facts()["forgotten_ms"]
+        if self._respects_deletes and forgotten_ms >= self.manifest.since >> 16:
+            raise InvalidRequest(
+                f"the backup is from {format_timestamp(self.manifest.started_ms)} UTC, but the cluster remembers"
+                f" deletes only since {format_timestamp(forgotten_ms)}, so a restore could bring deleted keys back;"
+                " use --undelete to restore all missing keys anyway, or --overwrite"
+            )
+
+    def prepare(self) -> Loader:
+        """Restore the settings, and return the loader for the keys."""
+        created = [
+            name
+            for name, settings in self.manifest.namespaces.items()
+            if self._is_wanted(name) and self._configure(name, settings)
+        ]
+        since = self.manifest.since if self._respects_deletes else None
+        return Loader(self.cluster, self.overwrite, since, frozenset(created))
+
+    def load(self, loader: Loader, advance: Callable[[int], None]) -> None:
+        """Restore the keys."""
+        for index, chunk in enumerate(self.manifest.chunks):
+            self.check()
+            items = [
+                item for item in self.archive.read(self.backup_id, index, chunk) if self._is_wanted(item.namespace)
+            ]
+            advance(chunk.keys - len(items))
+            loader.load(items, advance)
+
+    def _is_wanted(self, namespace: str) -> bool:
+        return not self.only or namespace in self.only
+
+    def _configure(self, name: str, settings: dict[str, Any]) -> bool:
+        """Restore one namespace's settings where the mode allows it. Return whether that created the namespace."""
+        namespace, shown = self.cluster.client.namespace(name), f"namespace {name or '.'}"
+        current, known = namespace.settings(), DEFAULTS.to_map()
+        wanted = {option: value for option, value in settings.items() if option in known}
+        if unknown := sorted(settings.keys() - known.keys()):
+            self.notes.append(f"{shown}: ignored settings of a later release: {ascii(unknown)[:200]}")
+        if current["is_set"] and wanted.items() <= current["settings"].items():
+            return False
+        if current["version"] and not self.overwrite and (current["is_set"] or not self.undelete):
+            self.notes.append(
+                f"{shown}: " + ("kept its current settings" if current["is_set"] else "was dropped since")
+            )
+            return False
+        factor = current["settings"]["replication_factor"]
+        if current["is_set"] and wanted.pop("replication_factor", factor) != factor:
+            self.notes.append(f"{shown}: kept its replication factor, which cannot be changed")
+        try:
+            namespace.configure(wanted, version=current["version"])
+        except RequestError as error:
+            raise InvalidRequest(f"{shown}: cannot restore its settings, so no key was restored: {error}") from error
+        self.configured.append(name)
+        return not current["is_set"]

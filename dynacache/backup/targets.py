@@ -1,0 +1,203 @@
+"""Where backups are kept: a folder, or a prefix in an S3 bucket. Each backup is a directory of files there.
+
+A file appears whole or not at all, and is durable when ``put`` returns. Failures raise ``OSError``.
+"""
+
+import contextlib
+import os
+import re
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any, Protocol
+from urllib.parse import unquote, urlsplit
+
+import attrs
+
+from dynacache.errors import InvalidOption
+
+__all__ = ["Bucket", "Folder", "Target", "open_target"]
+
+_CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
+_ROLES = (
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+)
+
+
+class Target(Protocol):
+    """A place for backups."""
+
+    def directories(self) -> list[str]:
+        """Return the names of the directories."""
+        ...
+
+    def files(self, directory: str) -> list[str]:
+        """Return the names of a directory's files."""
+        ...
+
+    def get(self, directory: str, name: str, limit_bytes: int) -> bytes | None:
+        """Return at most the first ``limit_bytes`` of a file, or None if it does not exist."""
+        ...
+
+    def put(self, directory: str, name: str, content: bytes) -> None:
+        """Write a file."""
+        ...
+
+    def delete(self, directory: str, name: str) -> None:
+        """Delete a file, and the directory with its last file."""
+        ...
+
+
+@attrs.frozen
+class Folder:
+    """A local folder. Backups hold the cached data, so only their owner may read them."""
+
+    path: Path
+
+    def directories(self) -> list[str]:
+        """Return the names of the directories."""
+        return [each.name for each in self.path.iterdir() if each.is_dir()] if self.path.exists() else []
+
+    def files(self, directory: str) -> list[str]:
+        """Return the names of a directory's files."""
+        folder = self.path / directory
+        return [each.name for each in folder.iterdir()] if folder.is_dir() else []
+
+    def get(self, directory: str, name: str, limit_bytes: int) -> bytes | None:
+        """Return at most the first ``limit_bytes`` of a file, or None if it does not exist."""
+        try:
+            with (self.path / directory / name).open("rb") as file:
+                return file.read(limit_bytes)
+        except FileNotFoundError:
+            return None
+
+    def put(self, directory: str, name: str, content: bytes) -> None:
+        """Write a file under a temporary name, sync it and rename it."""
+        folder = self.path / directory
+        if not folder.is_dir():
+            folder.mkdir(0o700, parents=True)
+            _sync(self.path)
+        temporary = folder / f"{name}.tmp"
+        with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(folder / name)
+        _sync(folder)
+
+    def delete(self, directory: str, name: str) -> None:
+        """Delete a file, and the directory with its last file."""
+        (self.path / directory / name).unlink(missing_ok=True)
+        with contextlib.suppress(OSError):
+            (self.path / directory).rmdir()
+
+
+def _sync(folder: Path) -> None:
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+@attrs.frozen
+class Bucket:
+    """A prefix in an S3 bucket, through an obstore ``store``."""
+
+    url: str
+    store: Any
+
+    def directories(self) -> list[str]:
+        """Return the names of the directories."""
+        with self._translated():
+            return [each.rpartition("/")[2] for each in self.store.list_with_delimiter()["common_prefixes"]]
+
+    def files(self, directory: str) -> list[str]:
+        """Return the names of a directory's files."""
+        with self._translated():
+            return [each["path"].rpartition("/")[2] for each in self.store.list_with_delimiter(directory)["objects"]]
+
+    def get(self, directory: str, name: str, limit_bytes: int) -> bytes | None:
+        """Return at most the first ``limit_bytes`` of a file, or None if it does not exist."""
+        content = bytearray()
+        with self._translated():
+            try:
+                for part in self.store.get(f"{directory}/{name}").stream():
+                    content += part
+                    if len(content) >= limit_bytes:
+                        break
+            except FileNotFoundError:
+                return None
+        return bytes(content[:limit_bytes])
+
+    def put(self, directory: str, name: str, content: bytes) -> None:
+        """Write a file."""
+        with self._translated():
+            self.store.put(f"{directory}/{name}", content, use_multipart=False)
+
+    def delete(self, directory: str, name: str) -> None:
+        """Delete a file."""
+        with self._translated():
+            self.store.delete(f"{directory}/{name}")
+
+    @contextlib.contextmanager
+    def _translated(self) -> Iterator[None]:
+        """Reduce obstore's errors, which fill a screen, to the server's message or the first line."""
+        from obstore.exceptions import BaseError
+
+        try:
+            yield
+        except (BaseError, OSError) as error:
+            answer = re.search(r"<Code>(.*?)</Code>\s*<Message>(.*?)</Message>", str(error), re.DOTALL)
+            reason = ": ".join(answer.groups()) if answer else str(error).partition("\n")[0]
+            raise OSError(f"{self.url}: {ascii(reason)[1:-1][:400]}") from error
+
+
+def open_target(text: str, endpoint: str | None = None) -> Target:
+    """Return the target for a path, a ``file://`` URL or an ``s3://`` URL. Raises ``InvalidOption``."""
+    scheme = text.partition("://")[0].lower() if "://" in text else ""
+    if scheme == "s3":
+        return _open_bucket(text, endpoint)
+    if scheme not in ("", "file") or not text.strip():
+        raise InvalidOption(f"target: got {(scheme + '://') if scheme else text!r}, expected a folder or an s3:// URL")
+    if endpoint:
+        raise InvalidOption(f"--endpoint applies only to an s3:// URL, but the target is the folder {text!r}")
+    path = Path(unquote(urlsplit(text).path) if scheme else text).expanduser()
+    if path.exists() and not path.is_dir():
+        raise InvalidOption(f"target: {str(path)!r} is a file, expected a folder")
+    return Folder(path)
+
+
+def _open_bucket(url: str, endpoint: str | None) -> Bucket:
+    bucket, _, prefix = url.partition("://")[2].partition("/")
+    if not re.fullmatch(r"[\w.-]+", bucket, re.ASCII):
+        raise InvalidOption("target: expected s3://BUCKET/PREFIX; give the server with --endpoint")
+    endpoint = endpoint or next(filter(None, map(os.environ.get, _ENDPOINTS)), None)
+    settings: dict[str, Any] = {}
+    if endpoint:
+        if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
+            raise InvalidOption("--endpoint: expected a URL such as https://s3.example.com:9000")
+        # Without credentials, obstore would ask the cloud's instance metadata service and pass them to this server.
+        if not all(map(os.environ.get, _CREDENTIALS)) and not any(map(os.environ.get, _ROLES)):
+            raise InvalidOption(f"no credentials for {endpoint}: set {' and '.join(_CREDENTIALS)}")
+        settings["endpoint"] = endpoint.rstrip("/")
+    try:
+        from obstore.exceptions import BaseError
+        from obstore.store import S3Store
+    except ImportError as error:
+        raise InvalidOption("s3:// targets need the package obstore: pip install 'dynacache[s3]'") from error
+    try:
+        store = S3Store(
+            bucket,
+            prefix=prefix.strip("/") or None,
+            client_options={"allow_http": bool(endpoint), "timeout": timedelta(minutes=5)},
+            retry_config={"max_retries": 6, "retry_timeout": timedelta(minutes=1)},
+            **settings,
+        )
+    except (BaseError, ValueError) as error:
+        reason = str(error).partition("\n")[0]
+        raise InvalidOption(f"target: cannot use {url!r}: {reason}") from error
+    return Bucket(url, store)

@@ -1,0 +1,304 @@
+"""`dynacache backup` and `dynacache import`."""
+
+import contextlib
+import signal
+from collections.abc import Iterator, Mapping
+from typing import Annotated, Any, Literal
+
+from cyclopts import App, Parameter
+
+from dynacache.backup import export
+from dynacache.backup.archive import ID, Archive, Listed
+from dynacache.backup.cluster import Cluster
+from dynacache.backup.core.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
+from dynacache.backup.format import DamagedBackup, Manifest
+from dynacache.backup.loader import REFUSED, Loader
+from dynacache.backup.redis_source import RedisSource
+from dynacache.backup.restore import Restore
+from dynacache.backup.targets import open_target
+from dynacache.cli.command import Context, cluster_command
+from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
+from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_bytes, format_key, plural, show
+from dynacache.cli.progress import progress_bar
+from dynacache.errors import DynacacheError, InvalidOption
+from dynacache.formatting import format_duration, format_timestamp
+from dynacache.namespaces.names import check_name
+from dynacache.types import Level
+
+__all__ = ["app", "create", "import_redis", "list_all", "restore", "verify"]
+
+_Target = Annotated[str, Parameter(help="The folder or `s3://BUCKET/PREFIX` that holds the backups.")]
+_Id = Annotated[str | None, Parameter(name="--id", help="The backup, as `backup list` shows it. Default: the latest.")]
+_Endpoint = Annotated[
+    str | None, Parameter(help="URL of an S3-compatible server. Default: AWS_ENDPOINT_URL, or Amazon S3.")
+]
+_LEVELS = {"one": Level.ONE, "quorum": Level.STRICT_QUORUM, "all": Level.ALL}
+_SKIPPED = {
+    KEPT: "already exist",
+    EXPIRED: "have expired",
+    DELETED: "were deleted since",
+    INVALIDATED: "were invalidated since",
+    UNSURE: "may have been changed or deleted since",
+    REFUSED: "were refused",
+}
+
+app = App(name="backup")
+
+
+@app.command(sort_key=0)
+@cluster_command
+def create(
+    context: Context,
+    target: _Target,
+    *,
+    keep: int | None = None,
+    level: Annotated[Literal["one", "quorum", "all"], LEVEL] = "quorum",
+    endpoint: _Endpoint = None,
+) -> Result:
+    """Back up all keys and namespace settings while the cluster serves requests.
+
+    Parameters
+    ----------
+    keep
+        Afterwards, delete all but this many of the newest backups in the target.
+    level
+        How many replicas of each key must answer. Use one to save what is left of a damaged cluster.
+    """
+    if keep is not None:
+        check_minimum("--keep", keep, 1)
+    archive = Archive(open_target(target, endpoint))
+    archive.ids()  # an unreachable target fails before the cluster is read
+    cluster = Cluster(context.client)
+    with _interrupted_by_sigterm(), progress_bar("Backing up", "partitions") as bar:
+        backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set)
+    notes, deleted = [], []
+    try:
+        cluster.client.command("backup_done", {"keys": manifest.keys, "size_bytes": manifest.size_bytes})
+    except DynacacheError as error:
+        notes.append(f"the backup is complete, but the cluster's metrics may not show it: {error}")
+    if keep is not None and not manifest.keys:
+        notes.append("the cluster is empty, so no older backup was deleted")
+    elif keep is not None:
+        deleted = archive.prune(keep, backup_id, manifest.finished_ms)
+    took = format_duration(manifest.finished_ms - manifest.started_ms)
+    return Result(
+        {**_describe(Listed(backup_id, manifest)), "deleted": deleted, "notes": notes},
+        text=f"created backup {backup_id}: {_size(manifest)}, in {took}",
+        notes=(*notes, *(f"deleted backup {each}" for each in deleted)),
+    )
+
+
+@app.command(name="list", sort_key=1)
+def list_all(target: _Target, *, endpoint: _Endpoint = None, output: OutputOption = "table") -> int:
+    """List the backups in a target, oldest first. Exits with 3 if there are none."""
+    archive = Archive(open_target(target, endpoint))
+    found = [archive.look(each) for each in archive.ids()]
+    record = {"backups": [_describe(each) for each in found]}
+    if not found:
+        return show(Result(record, error=f"no backups in {target}", exit_code=EXIT_NOT_FOUND), output)
+    table = Table("", ("id", "state", "started (UTC)", "keys", "size", "cluster"), tuple(map(_row, found)))
+    problems = tuple(f"{each.id}: {each.problem}" for each in found if each.problem)
+    return show(Result(record, tables=(table,), notes=problems), output)
+
+
+@app.command(sort_key=2)
+def verify(
+    target: _Target, *, backup_id: _Id = None, endpoint: _Endpoint = None, output: OutputOption = "table"
+) -> int:
+    """Read a whole backup and check its checksums and entries. Needs no cluster.
+
+    Exits with 1 if it is damaged or incomplete, and with 3 if there is none.
+    """
+    archive, chosen = _choose(target, backup_id, endpoint)
+    if isinstance(chosen, Result):
+        return show(chosen, output)
+    problems = _problems(archive, chosen)
+    record = {**_describe(chosen), "valid": not problems, "problems": problems}
+    if problems or chosen.manifest is None:
+        return show(Result(record, error="\n".join(f"{chosen.id}: {each}" for each in problems), exit_code=1), output)
+    return show(Result(record, text=f"backup {chosen.id} is valid: {_size(chosen.manifest)}"), output)
+
+
+@app.command(sort_key=3)
+@cluster_command
+def restore(
+    context: Context,
+    target: _Target,
+    *,
+    backup_id: _Id = None,
+    namespace: Annotated[tuple[str, ...], Parameter(name=["--namespace", "-n"], negative=(), show_default=False)] = (),
+    undelete: Flag = False,
+    overwrite: Flag = False,
+    endpoint: _Endpoint = None,
+) -> Result:
+    """Restore a backup into a running cluster of any size.
+
+    By default, keys and settings that exist are kept, and what was deleted or invalidated since the backup stays so.
+    The backup is verified first. It is safe to run a restore again.
+
+    Parameters
+    ----------
+    namespace
+        Restore only this namespace, . for the default one; repeatable.
+    undelete
+        Also restore what was deleted or invalidated since. Keys that exist are still kept.
+    overwrite
+        Restore everything, replacing current values and settings. Keys that are not in the backup stay.
+    """
+    only = frozenset(map(_namespace, namespace))
+    archive, chosen = _choose(target, backup_id, endpoint)
+    if isinstance(chosen, Result):
+        return chosen
+    if chosen.manifest is None:
+        raise _damaged(chosen, _problems(archive, chosen))
+    job = Restore(Cluster(context.client), archive, chosen.id, chosen.manifest, overwrite, undelete, only)
+    job.check()
+    if problems := _problems(archive, chosen):
+        raise _damaged(chosen, problems)
+    loader = job.prepare()
+    with _counted_on_failure(loader), progress_bar("Restoring", "keys", chosen.manifest.keys) as bar:
+        job.load(loader, bar.advance)
+    outcomes, notes = loader.outcomes, [*_skip_notes(loader.outcomes), *job.notes]
+    if outcomes[DELETED] or outcomes[INVALIDATED] or outcomes[UNSURE]:
+        notes.append("use --undelete to restore deleted and invalidated keys too")
+    if only and not outcomes:
+        notes.append(f"the backup has no keys in {', '.join(namespace)}")
+    skipped = {reason: outcomes[reason] for reason in _SKIPPED}
+    settings = f" and the settings of {plural(len(job.configured), 'namespace')}" if job.configured else ""
+    return Result(
+        {"id": chosen.id, "restored": outcomes[RESTORED], "skipped": skipped, "namespaces": job.configured}
+        | {"notes": job.notes},
+        text=f"restored {outcomes[RESTORED]} of {plural(outcomes.total(), 'key')}{settings} from backup {chosen.id}",
+        notes=tuple(notes),
+        **_refusals(loader),
+    )
+
+
+@cluster_command
+def import_redis(
+    context: Context,
+    source: str,
+    *,
+    namespace: Annotated[str | None, Parameter(name=["--namespace", "-n"])] = None,
+    pattern: str | None = None,
+    overwrite: Flag = False,
+) -> Result:
+    """Copy the keys of a Redis server into the cluster, with their types and TTLs.
+
+    Database 0 goes to the default namespace, and database N to the namespace N. Redis is only read. Streams,
+    HyperLogLogs, module types and oversized keys are skipped and counted.
+
+    Parameters
+    ----------
+    source
+        A redis://, rediss:// or unix:// URL. Without a database number, all databases are copied. The password may
+        also be in REDISCLI_AUTH.
+    namespace
+        Copy one database into this namespace instead, . for the default one.
+    pattern
+        Copy only keys that match this glob pattern.
+    overwrite
+        Replace keys that already exist in the cluster.
+    """
+    into = None if namespace is None else _namespace(namespace)
+    redis = RedisSource(source, None if pattern is None else encode_key(pattern))
+    sizes = redis.sizes()
+    if into is not None and len(sizes) > 1:
+        raise InvalidOption(f"--namespace: Redis has keys in the databases {sorted(sizes)}; name one in the URL")
+    loader = Loader(Cluster(context.client), overwrite)
+    total = None if pattern else sum(sizes.values())
+    with _counted_on_failure(loader), progress_bar("Importing", "keys", total) as bar:
+        for database in sorted(sizes):
+            name = into if into is not None else str(database) if database else ""
+            loader.load(redis.items(database, name, loader.now_ms, bar.advance), bar.advance)
+    outcomes = loader.outcomes
+    skipped = {reason: count for reason, count in (outcomes + redis.skipped).items() if reason != RESTORED}
+    notes = _skip_notes(outcomes)
+    for reason, count in redis.skipped.most_common():
+        notes.append(f"skipped {count}: {reason}, such as '{format_key(redis.examples[reason][:60])}'")
+    if redis.is_cluster_node:
+        notes.append("this is one node of a Redis Cluster; import each of its primaries")
+    return Result(
+        {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(sizes)},
+        text=f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}",
+        notes=tuple(notes),
+        **_refusals(loader),
+    )
+
+
+def _namespace(text: str) -> str:
+    return "" if text == "." else check_name(text)
+
+
+def _choose(target: str, backup_id: str | None, endpoint: str | None) -> tuple[Archive, Listed | Result]:
+    """Find a backup, or return the result that says there is none. The target may be the backup's own directory."""
+    parent, slash, last = target.rstrip("/").removesuffix("/manifest.json").rpartition("/")
+    if ID.fullmatch(last) and backup_id in (None, last):
+        target, backup_id = parent + slash or ".", last
+    archive = Archive(open_target(target, endpoint))
+    if backup_id in (None, "latest"):
+        chosen, missing = archive.latest(), "no complete backup"
+    else:
+        chosen, missing = (
+            archive.look(backup_id) if backup_id in archive.ids() else None,
+            f"no backup {backup_id!r:.80}",
+        )
+    return archive, chosen or Result({"id": None}, error=f"{missing} in {target}", exit_code=EXIT_NOT_FOUND)
+
+
+def _problems(archive: Archive, chosen: Listed) -> list[str]:
+    if chosen.manifest is None:
+        return [chosen.problem or "it has no manifest: it is still being written, or was interrupted"]
+    with progress_bar("Verifying", "keys", chosen.manifest.keys) as bar:
+        return archive.verify(chosen.id, chosen.manifest, bar.advance)
+
+
+def _damaged(chosen: Listed, problems: list[str]) -> DamagedBackup:
+    return DamagedBackup(f"backup {chosen.id} cannot be used, and nothing was restored: {problems[0]}")
+
+
+def _describe(listed: Listed) -> dict[str, Any]:
+    record: dict[str, Any] = {"id": listed.id, "state": listed.state}
+    for name in ("cluster", "started_ms", "finished_ms", "keys", "size_bytes"):
+        record[name] = getattr(listed.manifest, name, None)
+    return record
+
+
+def _row(listed: Listed) -> tuple[object, ...]:
+    manifest = listed.manifest
+    if manifest is None:
+        return listed.id, listed.state, "-", "-", "-", "-"
+    started = format_timestamp(manifest.started_ms)[:-4]
+    return listed.id, listed.state, started, manifest.keys, format_bytes(manifest.size_bytes), manifest.cluster[:8]
+
+
+def _size(manifest: Manifest) -> str:
+    return f"{plural(manifest.keys, 'key')}, {format_bytes(manifest.size_bytes)}"
+
+
+def _skip_notes(outcomes: Mapping[str, int]) -> list[str]:
+    return [f"skipped {outcomes[reason]}: they {text}" for reason, text in _SKIPPED.items() if outcomes[reason]]
+
+
+def _refusals(loader: Loader) -> dict[str, Any]:
+    lines = [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
+    return {"error": "\n".join(lines), "exit_code": int(bool(lines))}
+
+
+@contextlib.contextmanager
+def _counted_on_failure(loader: Loader) -> Iterator[None]:
+    try:
+        yield
+    except DynacacheError as error:
+        done = plural(loader.outcomes[RESTORED], "key")
+        raise type(error)(f"stopped after writing {done}; it is safe to run the command again: {error}") from error
+
+
+@contextlib.contextmanager
+def _interrupted_by_sigterm() -> Iterator[None]:
+    """Treat SIGTERM as Ctrl-C, so that a scheduler's timeout leaves no partial backup."""
+    previous = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, previous)

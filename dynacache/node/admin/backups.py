@@ -1,0 +1,67 @@
+"""What a node knows about backups: the last complete one, and how far back the cluster remembers deletes."""
+
+from typing import Any, Final
+
+import attrs
+import msgpack
+
+from dynacache.cluster.bootstrap.core import Born, Joined
+from dynacache.cluster.metadata.catalogue import Catalogue
+from dynacache.coordinator.turn import Turn
+from dynacache.errors import InvalidRequest, NotReady
+from dynacache.node.admin.namespaces import Later
+from dynacache.node.members import Members
+from dynacache.types import Level
+from dynacache.versioning.encoding import pack
+
+__all__ = ["Backups"]
+
+_NAME: Final = b"B"
+"""The catalogue entry of the last backup. Its timestamp is when that finished."""
+
+
+@attrs.define(eq=False)
+class Backups:
+    """Serves the report ``backup`` and the command ``backup_done``. ``grace_ms`` is how long tombstones are kept."""
+
+    turn: Turn
+    members: Members
+    catalogue: Catalogue
+    grace_ms: int
+
+    def report(self) -> dict[str, Any]:
+        """Return what a backup or restore needs to begin. Deletes up to ``forgotten_ms`` may have left no trace."""
+        members, clock = self.members, self.turn.clock
+        if members.cluster.version < 2:
+            raise NotReady("backup, restore and import need this release on every node; finish the upgrade first")
+        members.namespaces.require_known()
+        horizon_ms = self.turn.now_ms - self.grace_ms + clock.max_skew_ms
+        return {
+            "cluster": members.table.cluster_id.hex(),
+            "partitions": [[numbers.start, numbers.stop] for numbers in members.placement.partitions],
+            "clock": clock.last,
+            "skew_ms": clock.max_skew_ms,
+            "forgotten_ms": horizon_ms if horizon_ms > self._founded_ms() else 0,
+            **self.statistics(),
+        }
+
+    def done(self, keys: int, size_bytes: int) -> Later:
+        """Tell every node that a backup is complete."""
+        if min(keys, size_bytes) < 0:
+            raise InvalidRequest(f"backup_done: got {keys} keys and {size_bytes} bytes, expected 0 or more")
+        return Later(((_NAME, self.turn.timestamp(), pack([keys, size_bytes])),), Level.ONE, self.statistics)
+
+    def statistics(self) -> dict[str, int]:
+        """Return the Unix time, keys and size of the last backup; zeros if there was none."""
+        stamp, value = self.catalogue.get(_NAME) or (0, b"")
+        try:
+            keys, size_bytes = map(int, msgpack.unpackb(value)[:2])
+        except (ValueError, TypeError, KeyError, OverflowError, msgpack.UnpackException):
+            keys = size_bytes = 0
+        return {"last_backup_s": (stamp >> 16) // 1000, "last_backup_keys": keys, "last_backup_bytes": size_bytes}
+
+    def _founded_ms(self) -> int:
+        """Return when the last founder started. The cluster served no request before."""
+        outcome = self.members.birth.outcome
+        founders = outcome.record.founders if isinstance(outcome, Born | Joined) else ()
+        return max((incarnation >> 16 for _, incarnation in founders), default=0)

@@ -1,0 +1,214 @@
+"""`dynacache backup` and `dynacache import` with real nodes, a real S3 server and a real Redis."""
+
+import contextlib
+import json
+import os
+import shutil
+import socket
+import subprocess
+import threading
+from types import SimpleNamespace
+
+import pytest
+import redis
+
+import dynacache
+from dynacache.cli.app import run
+from tests.backup.fakes import CONTENTS, KEY_COUNT, contents, fill
+from tests.fuzz.backups import SAMPLES
+from tests.processes.nodes import HOST, free_ports, nodes_in, until
+
+pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.xdist_group("backup")]
+
+PATIENT = ("--timeout", "30")
+
+
+@pytest.fixture(scope="module")
+def clusters(tmp_path_factory):
+    """Running clusters of one, three and five nodes. The one of three has data."""
+    with nodes_in(tmp_path_factory.mktemp("nodes")) as nodes, contextlib.ExitStack() as stack:
+        found = {}
+        for size in (1, 3, 5):
+            ports = free_ports(size)
+            nodes.found(ports)
+            address = f"{HOST}:{ports[0]}"
+            cache = stack.enter_context(dynacache.Client(address, timeout=30))
+            found[size] = SimpleNamespace(cache=cache, options=("--server", address, *PATIENT))
+        fill(found[3].cache)
+        yield found
+
+
+@pytest.fixture
+def command(capsys):
+    def call(*arguments, code=0):
+        assert run([*map(str, arguments), "--output", "json"]) == code, capsys.readouterr()
+        out, error = capsys.readouterr()
+        return json.loads(out) | {"stderr": error} if out else {"stderr": error}
+
+    return call
+
+
+@contextlib.contextmanager
+def running(command, log_path, **options):
+    with log_path.open("wb") as log, subprocess.Popen(command, stdout=log, stderr=log, **options) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
+def listens(port):
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0
+
+
+@pytest.fixture
+def bucket(missing, tmp_path, monkeypatch):
+    """SeaweedFS on loopback, with the environment set to its endpoint and credentials and to nothing else."""
+    weed = shutil.which("weed") or missing("s3", "SeaweedFS is not installed (conda-forge: seaweedfs)")
+    identity = {"name": "test", "credentials": [{"accessKey": "test", "secretKey": "secret"}], "actions": ["Admin"]}
+    (tmp_path / "s3.json").write_text(json.dumps({"identities": [identity]}))
+    names = [f"{part}.port{kind}" for part in ("s3", "master", "volume", "filer") for kind in ("", ".grpc")]
+    ports = dict(zip(names, free_ports(len(names)), strict=True))
+    options = [f"-{name}={port}" for name, port in ports.items()]
+    options += [f"-ip={HOST}", f"-ip.bind={HOST}", "-master.telemetry=false", "-s3.port.iceberg=0", "-dir=."]
+    options += ["-s3", "-s3.config=s3.json", "-master.volumeSizeLimitMB=16", "-volume.max=64", "-volume.minFreeSpace=0"]
+    options += ["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]
+    for name in list(os.environ):
+        if name.startswith("AWS_") or name.lower().endswith("_proxy"):
+            monkeypatch.delenv(name)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "test")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://{HOST}:{ports['s3.port']}")
+    with running([weed, "server", *options], tmp_path / "weed.log", cwd=tmp_path):
+        until(lambda: listens(ports["s3.port"]), 90, "the S3 server listens")
+        shell = [weed, "shell", f"-master={HOST}:{ports['master.port']}.{ports['master.port.grpc']}"]
+        subprocess.run(shell, input=b"s3.bucket.create -name backups\n", capture_output=True, timeout=90, check=True)
+        yield "s3://backups/cache/nightly"
+
+
+def empty(cluster):
+    for name in ("", "plain", "sessions", "3", "other"):
+        cluster.cache.command("namespace_drop", {"name": name})
+
+
+def restores_into_one_and_five(command, clusters, target):
+    ids = [command("backup", "create", target, "--keep", 2, *clusters[3].options)["id"] for _ in range(3)]
+    listed = command("backup", "list", target)["backups"]
+    assert [(each["id"], each["keys"]) for each in listed] == [(ids[1], KEY_COUNT), (ids[2], KEY_COUNT)]
+    assert command("backup", "verify", f"{target}/{ids[1]}/")["id"] == ids[1]
+    for size in (1, 5):
+        empty(clusters[size])
+        result = command("backup", "restore", target, "--undelete", *clusters[size].options)
+        assert (result["id"], result["restored"], result["namespaces"]) == (ids[2], KEY_COUNT, ["sessions"])
+        assert contents(clusters[size].cache) == CONTENTS
+
+
+def test_three_nodes_restore_into_one_and_five_from_a_folder(command, clusters, tmp_path):
+    restores_into_one_and_five(command, clusters, tmp_path / "new" / "folder")
+    assert until(lambda: clusters[3].cache.report("statistics")["last_backup_keys"], 30, "a metric") == KEY_COUNT
+
+
+@pytest.mark.timeout(300)
+def test_three_nodes_restore_into_one_and_five_from_s3(command, clusters, bucket, monkeypatch):
+    command("backup", "list", bucket, code=3)
+    restores_into_one_and_five(command, clusters, bucket)
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+    assert "SignatureDoesNotMatch" in command("backup", "list", bucket, code=1)["stderr"]
+
+
+def test_a_new_cluster_takes_an_old_backup_of_another_cluster_without_a_flag(command, tmp_path):
+    with nodes_in(tmp_path) as nodes:
+        (node,) = nodes.found(free_ports(1))
+        options = ("--server", f"{HOST}:{node.port}", *PATIENT)
+        result = command("backup", "restore", SAMPLES / "format-1", *options)
+        assert result["restored"] + result["skipped"]["expired"] == KEY_COUNT
+        assert command("get", "counter", *options)["value"] == 7
+
+
+def test_a_backup_under_writes_has_every_earlier_write(command, clusters, tmp_path):
+    busy, stop = clusters[5].cache.namespace("other"), threading.Event()
+    busy.set_many({f"key:{index}": 0 for index in range(500)})
+
+    def write():
+        while not stop.is_set():
+            busy.set_many({f"key:{index}": 1 for index in range(0, 500, 5)})
+
+    writer = threading.Thread(target=write)
+    writer.start()
+    try:
+        command("backup", "create", tmp_path, *clusters[5].options)
+    finally:
+        stop.set()
+        writer.join()
+    assert command("backup", "restore", tmp_path, "-n", "other", "--overwrite", *clusters[1].options)["restored"] == 500
+
+
+def test_a_damaged_backup_restores_nothing_and_an_empty_one_replaces_nothing(command, clusters, tmp_path):
+    command("backup", "restore", tmp_path, *clusters[1].options, code=3)
+    good = command("backup", "create", tmp_path, *clusters[3].options)["id"]
+    empty(clusters[1])
+    assert command("backup", "create", tmp_path, "--keep", 1, *clusters[1].options)["deleted"] == []
+    chunk = tmp_path / good / "chunk-000000.gz"
+    chunk.write_bytes(chunk.read_bytes()[:-1])
+    assert "chunk-000000.gz: expected" in command("backup", "verify", tmp_path, "--id", good, code=1)["problems"][0]
+    refused = command("backup", "restore", tmp_path, "--id", good, "--overwrite", *clusters[1].options, code=1)
+    assert "nothing was restored" in refused["stderr"]
+    assert not clusters[1].cache.namespace("sessions").settings()["is_set"]
+
+
+@pytest.fixture
+def redis_port(redis_server_path, tmp_path):
+    (port,) = free_ports(1)
+    options = ["--bind", HOST, "--port", str(port), "--save", "", "--requirepass", "p@ss"]
+    with running([redis_server_path, *options], tmp_path / "redis.log", cwd=tmp_path):
+        until(lambda: listens(port), 30, "Redis listens")
+        yield port
+
+
+def fill_redis(source):
+    source.mset({f"key:{index}": index for index in range(1_200)} | {b"\0{\xff": b"", "": "empty key", "k" * 1025: 1})
+    source.set("expiring", "v", ex=1_000)
+    source.hset("hash", mapping={"name": "Ada", b"\xff": "7"})
+    source.sadd("set", "a", b"\xfe")
+    source.zadd("scores", {"a": 1.5, "b": float("inf"), "c": -0.0})
+    source.rpush("list", *range(40_000))
+    source.expire("list", 2_000)
+    source.pfadd("visitors", "a")
+    source.xadd("stream", {"a": 1})
+    source.rpush("large", bytes(1024 * 1024 + 1))
+    source.set("moved", "three")
+    source.move("moved", 3)
+
+
+def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters, redis_port, monkeypatch):
+    cache, options, url = clusters[1].cache, clusters[1].options, f"redis://:p%40ss@{HOST}:{redis_port}"
+    with redis.Redis.from_url(url) as source:
+        fill_redis(source)
+    empty(clusters[1])
+    cache.set("key:0", "ours")
+    result = command("import", url, *options)
+    assert (result["imported"], result["databases"]) == (1_206, [0, 3])
+    assert result["skipped"] == {
+        "kept": 1,
+        "key is empty or longer than 1024 bytes": 2,
+        "too large": 1,
+        "unsupported type HyperLogLog": 1,
+        "unsupported type stream": 1,
+    }
+    assert (cache.get("key:0"), cache.get(b"\0{\xff"), cache.increment("key:41")) == ("ours", b"", 42)
+    assert cache.hash("hash").get_all() == {"name": b"Ada", b"\xff": b"7"}
+    assert cache.set_of("set").members() == {"a", b"\xfe"}
+    assert cache.sorted_set("scores").scores(["a", "b", "c"]) == [1.5, float("inf"), 0]
+    assert cache.list("list").range() == [b"%d" % index for index in range(40_000)]
+    assert 0 < cache.ttl("expiring") <= 1_001 < cache.ttl("list") <= 2_001
+    assert cache.namespace("3").get("moved") == b"three"
+
+    monkeypatch.setenv("REDISCLI_AUTH", "p@ss")
+    assert command("import", f"{HOST}:{redis_port}/0", "--pattern", "key:?", "--overwrite", *options)["imported"] == 10
+    assert cache.get("key:0") == b"0"
+    assert command("import", f"{url}/3", "-n", "other", *options)["imported"] == 1
+    assert cache.namespace("other").get("moved") == b"three"
+    assert "name one in the URL" in command("import", url, "-n", "other", *options, code=2)["stderr"]
+    for bad, code in ((url.replace("p%40ss", "hunter2"), 14), (f"http://:hunter2@{HOST}", 2), (f"{url}?colour=1", 2)):
+        assert "hunter2" not in command("import", bad, *options, code=code)["stderr"]
