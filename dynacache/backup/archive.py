@@ -79,6 +79,10 @@ class Archive:
         except DamagedBackup as error:
             return Listed(backup_id, None, f"{MANIFEST}: {error}")
 
+    def listing(self) -> list[Listed]:
+        """Return all backups, oldest first. Some S3 servers go on listing an emptied directory."""
+        return [each for each in map(self.look, self.ids()) if each.state != "incomplete" or self.target.files(each.id)]
+
     def latest(self) -> Listed | None:
         """Return the newest backup that has a manifest, even an unreadable one."""
         return next((each for each in map(self.look, reversed(self.ids())) if each.state != "incomplete"), None)

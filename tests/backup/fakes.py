@@ -143,11 +143,11 @@ def contents(cache):
 KEY_COUNT = 13
 CONTENTS = {
     "values": ["grüße", {"a": [1, 2.5, None]}, b"\x00\x01", b""],
-    "tags": ["blue", "red"],
+    "tags": [b"blue", b"red"],
     "counter": 7,
     "hash": {"name": "Ada", "visits": 5},
     "set": {"a", b"b", 3},
-    "scores": [3.5, float("-inf")],
+    "scores": {"x": 3.5, "y": float("-inf")},
     "list": ["first", *range(300)],
     "bits": [7, 2**40],
     "visitors": 50,

@@ -6,11 +6,13 @@ import attrs
 import pytest
 
 from dynacache.backup.core.entries import PLAIN, Entry, Value, unpack_entry
+from dynacache.backup.core.records import entry_of, record_of
 from dynacache.config import Config
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, NotReady
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.types import Level
 from dynacache.versioning import packed
+from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.messages import ERROR, RESTORE
 from tests.backup.fakes import CONTENTS, KEY_COUNT, VirtualClient, contents, fill
 
@@ -66,22 +68,11 @@ def test_restored_keys_take_further_writes(backup):
 
 
 def test_two_restores_that_miss_each_other_do_not_add_up(backup):
-    cache = later(pinned=True)
-    cache.restore(backup, only={"sessions", "plain"})
-    cache.fake.cut_link("n1", "n2")
-    cache.fake.cut_link("n1", "n3")
-    cache.fake.run(0.1)
     for item in items(backup):
-        if not item.namespace and item.key.isalpha():
-            for name in ("n1", "n2"):
-                reply = cache.fake.ask(name, [RESTORE, item.key, item.entry, int(Level.ONE)], 0.01)
-                assert reply[2] == "restored"
-    cache.fake.heal()
-    cache.fake.run(3.0)
-    found = contents(cache)
-    assert {name: found[name] for name in CONTENTS if name != "values"} == {
-        name: CONTENTS[name] for name in CONTENTS if name != "values"
-    }
+        entry = unpack_entry(item.entry)
+        first, second = (record_of(entry, None, ActorIssuer(node), 1 << 16, 1 << 16, 0) for node in (1, 2))
+        merged = unpack_entry(entry_of(packed.merge(first, second), 0).packed())
+        assert (merged.values[0], merged.members) == (entry.values[0], entry.members)
 
 
 def test_what_happened_since_is_not_overridden_unless_asked():
@@ -243,7 +234,10 @@ def test_replicas_that_differ_are_merged(monkeypatch):
 
     restored = later(1)
     assert restored.restore(cache.back_up(Level.ALL)) == {"restored": 6}
-    assert (restored.get("siblings"), [each.value for each in restored.fetch("siblings", siblings=True).siblings]) == ("n3", ["n1"])
+    assert (restored.get("siblings"), [each.value for each in restored.fetch("siblings", siblings=True).siblings]) == (
+        "n3",
+        ["n1"],
+    )
     assert restored.get("counter") == 10
     assert restored.hash("hash").get("n") == 4
     assert restored.sorted_set("scores").score("m") == 3

@@ -92,7 +92,7 @@ def create(
 def list_all(target: _Target, *, endpoint: _Endpoint = None, output: OutputOption = "table") -> int:
     """List the backups in a target, oldest first. Exits with 3 if there are none."""
     archive = Archive(open_target(target, endpoint))
-    found = [archive.look(each) for each in archive.ids()]
+    found = archive.listing()
     record = {"backups": [_describe(each) for each in found]}
     if not found:
         return show(Result(record, error=f"no backups in {target}", exit_code=EXIT_NOT_FOUND), output)

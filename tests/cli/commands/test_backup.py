@@ -199,7 +199,7 @@ def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters
     assert (cache.get("key:0"), cache.get(b"\0{\xff"), cache.increment("key:41")) == ("ours", b"", 42)
     assert cache.hash("hash").get_all() == {"name": b"Ada", b"\xff": b"7"}
     assert cache.set_of("set").members() == {"a", b"\xfe"}
-    assert cache.sorted_set("scores").scores(["a", "b", "c"]) == [1.5, float("inf"), 0]
+    assert cache.sorted_set("scores").scores(["a", "b", "c"]) == {"a": 1.5, "b": float("inf"), "c": 0}
     assert cache.list("list").range() == [b"%d" % index for index in range(40_000)]
     assert 0 < cache.ttl("expiring") <= 1_001 < cache.ttl("list") <= 2_001
     assert cache.namespace("3").get("moved") == b"three"
