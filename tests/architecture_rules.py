@@ -26,6 +26,7 @@ RANKS: dict[str, float] = {
     "config": 0.2,
     **dict.fromkeys(("versioning", "cluster.placement", "namespaces"), 1),
     "datatypes": 2,
+    "backup.core": 2.5,
     "wire": 3,
     "events": 4,
     "cluster.metadata": 4.5,
@@ -41,12 +42,13 @@ RANKS: dict[str, float] = {
     **dict.fromkeys(("server", "client.io"), 7.5),
     "gateway": 7.6,
     "harness": 7.7,
+    "backup": 7.8,
     "cli": 8,
     "bench": 9,
 }
 """A module has the rank of the longest prefix of its name."""
 SHELLS = ("server", "client.io", "gateway")
-WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "cli", "bench")
+WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "backup", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATOR_STAND_IN = "dynacache.simulator"

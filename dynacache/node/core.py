@@ -64,6 +64,7 @@ from dynacache.events import (
     TablesSynced,
     Writable,
 )
+from dynacache.node.admin.backups import Backups
 from dynacache.node.admin.commands import Commands
 from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
@@ -261,10 +262,11 @@ class Node:
         explainer = Explainer(turn, cluster, members, self.engine, self.hints, exchange, self.quarantine.watch)
         sources = self.upkeep, self.cleaning, self.catalogue_sync, self.rehoming, self.invalidator, self.retirement
         self.token_admin = TokenAdmin(turn, Tokens(self.catalogue), self.catalogue_sync, self.config.network.has_secret)
+        backups = Backups(turn, members, self.catalogue, self.config.storage.gc_grace_max_ms)
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
             self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.token_admin,
-            self.operations, [source.statistics for source in sources],
+            self.operations, backups, [source.statistics for source in sources],
         )  # fmt: skip
         return Commands(
             turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,

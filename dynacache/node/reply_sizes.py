@@ -24,6 +24,7 @@ from dynacache.wire.messages import (
     FLAG_PREVIOUS,
     GET,
     REPORT,
+    RESTORE,
     SCAN,
     SET,
 )
@@ -76,7 +77,7 @@ class ReplySizes:
                     if reply is None:
                         guessed.append(len(sizes))
                     size = guess_bytes if reply is None else reply
-                    if kind in (SET, CALL, BATCH):
+                    if kind in (SET, CALL, BATCH, RESTORE):
                         size += request_bytes
                         written += request_bytes
             except (DynacacheError, LookupError, TypeError, ValueError, AttributeError):

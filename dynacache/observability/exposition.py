@@ -49,6 +49,9 @@ _PLAIN: Final = (
     ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
     ("anti_entropy_records_total", "exchange_records_received", "Records received through anti-entropy."),
     ("transfer_received_bytes_total", "transfer_bytes_in", "Bytes received through state transfer."),
+    ("last_backup_timestamp_seconds", "last_backup_s", "Unix time at which the last backup finished, or 0."),
+    ("last_backup_keys", "last_backup_keys", "Keys in the last backup."),
+    ("last_backup_bytes", "last_backup_bytes", "Compressed size of the last backup."),
 )
 """Name, the value of the reading, and help."""
 

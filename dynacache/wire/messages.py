@@ -33,6 +33,9 @@ CALL                  rid, key, operation (a number of ``datatypes.operations``)
 BATCH                 rid, [[kind, key, ...], ...] (1 to 1,024 of SET, DELETE, TOUCH, INCREMENT and of CALLs that write,
                       with all fields but the rid, on different keys of one partition), level=0, timeout_ms=0, seen=nil;
                       done as one or not at all
+RESTORE               rid, key, entry (``backup.core.entries``), level=0, timeout_ms=0, condition=0, since=nil (the
+                      hybrid time at which the backup began); answered by RESULT with the outcome, or by DONE if the
+                      condition does not hold (version 2)
 INVALIDATE            rid, kind (116 a tag, 112 a pattern, 102 the namespace), namespace, tag or pattern (empty for the
                       namespace), level=0, timeout_ms=0, strict=true; answered by DONE
 REPORT                rid, topic ("alerts", "change", "explain", "handoff", "hints", "hot", "misses", "namespaces",
@@ -65,7 +68,7 @@ RESULT                rid, what the operation returns, metadata=nil; answers a C
 ERROR                 rid, code, text; under the rid 0 it says why the connection is about to be closed
 REPORTED              rid, map
 PONG                  rid
-SCANNED               rid, cursor to go on with (empty: that was all), [key, ...]
+SCANNED               rid, cursor to go on with (empty: that was all), [key, ...], with FLAG_EXPORT [record or nil, ...]
 SUBSCRIBED            rid, subscription
 HAPPENED              rid, number of the last event sent (nil: no such subscription), events lost before the first
                       sent, [change, key, time (ms), change, ...]; after LISTEN [id, channel, payload_flags, payload,
@@ -178,12 +181,14 @@ __all__ = [
     "FENCE",
     "FENCED",
     "FLAG_APPEND",
+    "FLAG_EXPORT",
     "FLAG_LENGTH",
     "FLAG_METADATA",
     "FLAG_NO_PAYLOAD",
     "FLAG_ONE_PARTITION",
     "FLAG_PREVIOUS",
     "FLAG_RECEIPT",
+    "FLAG_RECORD",
     "FLAG_SIBLINGS",
     "FORWARD",
     "FORWARD_REPLY",
@@ -222,6 +227,7 @@ __all__ = [
     "RECORDS",
     "REPORT",
     "REPORTED",
+    "RESTORE",
     "RESULT",
     "SCAN",
     "SCANNED",
@@ -333,6 +339,7 @@ STAMP: Final = 51
 PUBLISH: Final = 52
 LISTEN: Final = 53
 TRACK: Final = 54
+RESTORE: Final = 84
 
 DENIED: Final = 60
 
@@ -353,7 +360,7 @@ RESULT: Final = 79
 
 CLIENT_REQUESTS: Final = frozenset(
     {
-        *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, INVALIDATE, BATCH, REPORT, PING, COMMAND),
+        *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, RESTORE, INVALIDATE, BATCH, REPORT, PING, COMMAND),
         *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
     }
 )
@@ -378,6 +385,10 @@ FLAG_PREVIOUS: Final = 16
 
 FLAG_ONE_PARTITION: Final = 32
 """Scan the cursor's own partition only, and whatever this copy may lack."""
+FLAG_RECORD: Final = 32
+"""Of a GET: answer by RESULT with the merged record, or nil (version 2)."""
+FLAG_EXPORT: Final = 64
+"""Of a SCAN: the keys of all namespaces in the cursor's partition, with their records unless large (version 2)."""
 FLAG_APPEND: Final = 64
 """Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""
 FLAG_LENGTH: Final = 128

@@ -28,6 +28,7 @@ from dynacache.wire import messages as wire
 from dynacache.wire.codec import frame_of_messages, pack_message
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor, Initiator
+from tests.fuzz.backups import backup_files, backup_seeds
 
 __all__ = ["TARGETS", "Choices", "World", "run_one", "seeds"]
 
@@ -123,6 +124,7 @@ class World:
             [wire.DELETE, 1, b"key", 1, 0, 1, 0, None, None],
             [wire.TOUCH, 1, b"key", 1000, 1, 0],
             [wire.INCREMENT, 1, b"count", 3, 1, 0, 0, None],
+            [wire.RESTORE, 1, b"key", backup_seeds()[-1][1:], 1, 0, 1, clock],
             [wire.REPORT, 1, "status"],
             [wire.REPORT, 1, "owners", b"key"],
             [wire.REPORT, 1, "explain", b"key"],
@@ -273,6 +275,7 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     birth_messages,
     signed_datagrams,
     membership_streams,
+    backup_files,
 )
 
 
@@ -290,4 +293,5 @@ def seeds() -> list[bytes]:
     found += [bytes((2, connection)) + frame_of_messages([message]) for connection in range(4) for message in samples]
     found += [bytes((target, *range(40))) for target in (1, 3, 5, 6, 7)]
     found += [bytes((4,)) + b"dg\x01\x01" + bytes(40)]
+    found += [bytes((TARGETS.index(backup_files),)) + seed for seed in backup_seeds()]
     return found

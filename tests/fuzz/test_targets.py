@@ -9,7 +9,7 @@ from dynacache.wire import messages as wire
 from tests.fuzz.targets import PEER, TARGETS, World, run_one, seeds
 
 
-@pytest.mark.parametrize("seed", seeds(), ids=bytes.hex)
+@pytest.mark.parametrize("seed", seeds(), ids=lambda seed: seed[:64].hex())
 def test_seeds(seed: bytes) -> None:
     run_one(seed)
 

@@ -46,6 +46,7 @@ KINDS = {
     "PING": 49,
     "COMMAND": 50,
     "STAMP": 51,
+    "RESTORE": 84,
     "VALUE": 64,
     "MISS": 65,
     "DONE": 66,
@@ -89,5 +90,7 @@ def test_the_largest_values_fit_a_frame_in_pairs() -> None:
 
 
 def test_flags_are_single_bits() -> None:
-    flags = [value for name, value in vars(messages).items() if name.startswith("FLAG_")]
-    assert sorted(flags) == [1 << position for position in range(len(flags))]
+    flags = {name: value for name, value in vars(messages).items() if name.startswith("FLAG_")}
+    # All eight bits are taken, so a flag of GET shares one with a flag of SCAN, and one of SCAN with one of SET.
+    assert (flags.pop("FLAG_RECORD"), flags.pop("FLAG_EXPORT")) == (flags["FLAG_ONE_PARTITION"], flags["FLAG_APPEND"])
+    assert sorted(flags.values()) == [1 << position for position in range(len(flags))]

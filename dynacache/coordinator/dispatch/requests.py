@@ -9,6 +9,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.events import Message
@@ -28,6 +29,7 @@ from dynacache.wire.messages import (
     PAYLOAD_COMPRESSED,
     PAYLOAD_RAW,
     PAYLOAD_SLIDING,
+    RESTORE,
     SET,
     TOUCH,
     USER_KEY_LIMIT_BYTES,
@@ -77,6 +79,7 @@ _FIELDS: dict[int, tuple[str, ...]] = {
     TOUCH: ("ttl_ms", "level", "timeout_ms", "seen"),
     INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create"),
     CALL: ("call", "arguments", "level", "timeout_ms", "ttl_ms", "tags", "seen"),
+    RESTORE: ("entry", "level", "timeout_ms", "condition", "since"),
 }
 KEYED = tuple(_FIELDS)
 """The kinds of request that name one key."""
@@ -117,6 +120,9 @@ class Request:
     """An increment sets the TTL only if it creates the key."""
     names_ttl: bool = False
     """The client gave the TTL. Otherwise ``ttl_ms`` comes from the namespace."""
+    entry: bytes = b""
+    since: int | None = None
+    """A restore yields to everything after this hybrid time."""
 
     @property
     def wants_part(self) -> bool:
@@ -261,4 +267,6 @@ _CHECKS: dict[str, Any] = {
     "seen": lambda _, value: parse_mark(value),
     "part": _part,
     "ttl_on_create": _boolean,
+    "entry": _bytes(ENTRY_LIMIT_BYTES),
+    "since": _whole(0, 2**63),
 }

@@ -11,20 +11,23 @@ from dynacache.coordinator.read.sessions import FLAG_MARK, mark_of
 from dynacache.coordinator.update.fills import fill_token
 from dynacache.datatypes.operations import TYPE_NAMES
 from dynacache.datatypes.reading import View, read
-from dynacache.errors import WrongType
+from dynacache.errors import NotEnoughReplicas, WrongType
 from dynacache.events import Message
 from dynacache.types import MissReason, NodeId
-from dynacache.versioning.collected import member_count
+from dynacache.versioning.collected import is_partial, member_count
 from dynacache.versioning.context import make_context
 from dynacache.versioning.hybrid_clock import milliseconds
 from dynacache.versioning.kernel import EXPIRED, SLIDING
+from dynacache.versioning.packed import wire
 from dynacache.wire.messages import (
     FLAG_METADATA,
     FLAG_NO_PAYLOAD,
     FLAG_RECEIPT,
+    FLAG_RECORD,
     FLAG_SIBLINGS,
     MISS,
     PAYLOAD_FLAGS,
+    RESULT,
     VALUE,
 )
 
@@ -36,6 +39,9 @@ def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
     turn = operation.turn
     if outcome.error is not None:
         turn.fail(operation.connection, operation.rid, outcome.error)
+        return
+    if operation.flags & FLAG_RECORD:
+        _reply_with_record(operation, outcome)
         return
     view = read(outcome.record, turn.now_ms) if outcome.record is not None else None
     metadata = _metadata(operation, outcome, view)
@@ -56,6 +62,16 @@ def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
     else:
         message = (MISS, operation.rid, note_miss(operation, outcome, view))
     turn.effects.send(operation.connection, message if metadata is None else (*message, metadata))
+
+
+def _reply_with_record(operation: ReadOperation, outcome: Concluded) -> None:
+    """Answer a backup, which must not take "unknown" for "absent". It counts as neither a hit nor a miss."""
+    turn, record = operation.turn, outcome.record and wire(outcome.record)
+    if outcome.degraded or (record is not None and is_partial(record)):
+        turn.fail(operation.connection, operation.rid, NotEnoughReplicas("too few complete replicas answered"))
+        return
+    turn.reply_bytes += len(record or b"")
+    turn.effects.send(operation.connection, (RESULT, operation.rid, record))
 
 
 def note_miss(operation: ReadOperation, outcome: Concluded, view: View | None) -> MissReason:

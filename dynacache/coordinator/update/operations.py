@@ -12,6 +12,9 @@ from typing import Any
 
 import attrs
 
+from dynacache.backup.core.entries import unpack_entry
+from dynacache.backup.core.records import record_of
+from dynacache.backup.core.restoring import EXPIRED, RESTORED, Absence, alive, obstacle
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import fingerprint, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
@@ -48,6 +51,7 @@ from dynacache.wire.messages import (
     INCREMENT,
     NUMBER,
     PAYLOAD_FLAGS,
+    RESTORE,
     RESULT,
     SET,
     TOUCH,
@@ -278,6 +282,27 @@ class Operations:
         flags, payload = view.flags & _VALUE_FLAGS, view.attached + view.payload
         return self._write(update, route, flags, payload, expire_ms, context, view.time)
 
+    def _restore(self, update: Update, route: Route) -> Change:
+        """Write an entry of a backup over the whole key (``backup.core.restoring``)."""
+        request, turn, store = update.request, self.turn, self.local.store
+        partition, key, old = update.partition, request.key, update.record
+        entry = alive(unpack_entry(request.entry), turn.now_ms, self.namespaces.of(key).maximum_ttl_ms)
+        if entry is None:
+            return Change(None, None, (RESULT, request.rid, EXPIRED))
+        time = now = update.time or turn.timestamp()
+        if request.since is not None:
+            time = min(max(request.since, entry.written), now)
+            ghost = store.superseded_before(partition, key) if store.missing(partition, key) is None else 0
+            forgotten = max(update.evicted, store.may_have_held_until(partition, key))
+            absence = Absence(update.view, ghost or 0, forgotten, partial(store.ended_until, key))
+            if reason := obstacle(entry, time, absence):
+                return Change(None, None, (RESULT, request.rid, reason))
+        has_history = old is not None or update.evicted or self._history_unknown(update, route, old)
+        record = record_of(entry, old, self.local.issuer, now, time, packed.MAY_BE_OUTLIVED if has_history else 0)
+        if entry.members and len(record) > turn.value_limit_bytes:
+            raise turn.too_large("the collection", len(record))
+        return Change(record, packed.wire(record), (RESULT, request.rid, RESTORED))
+
     def _write(
         self,
         update: Update,
@@ -376,4 +401,5 @@ _OPERATIONS: dict[int, Callable[[Operations, Update, Route], Change]] = {
     TOUCH: Operations._touch,
     INCREMENT: Operations._increment,
     CALL: Operations._call,
+    RESTORE: Operations._restore,
 }

@@ -90,6 +90,7 @@ async def _survey(gateway: Gateway) -> _Report:
     status = gateway.node.reports.status()
     members = present_members(status)
     reports, errors = await ask_members(gateway, members, "summary")
+    backup_s = gateway.node.reports.backups.statistics()["last_backup_s"]
     replicas = sum(member["partitions"] for member in members) or 1
     return {
         "timestamp": iso_time(wall_ms_now(), "milliseconds"),
@@ -109,7 +110,10 @@ async def _survey(gateway: Gateway) -> _Report:
             }
             for member in members
         ],
-        "totals": combine([report["figures"] for report in reports.values()]),
+        "totals": {
+            **combine([report["figures"] for report in reports.values()]),
+            "last_backup_age_s": max(0, wall_ms_now() // 1000 - backup_s) if backup_s else None,
+        },
         "hot_keys": hottest(pair for report in reports.values() for pair in report["hot_keys"]),
         "alerts": merge_alerts({node: report["alerts"] for node, report in reports.items()}),
     }

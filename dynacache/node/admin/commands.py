@@ -72,6 +72,7 @@ class Commands:
     def __attrs_post_init__(self) -> None:
         tokens = self.reports.tokens
         self._commands = {
+            "backup_done": _Command(self.reports.backups.done, {"keys": int, "size_bytes": int}),
             "drain": _Command(self._drain, _NODE, {"undo": bool}),
             "handoff_limit": _Command(self._handoff_limit, {"bytes_per_s": int}),
             "join": _Command(self._join, _NODE),

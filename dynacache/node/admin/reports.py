@@ -19,6 +19,7 @@ from dynacache.coordinator.write.operation_ids import OperationIds
 from dynacache.errors import InvalidRequest, NotReady
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import split
+from dynacache.node.admin.backups import Backups
 from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.tokens import TokenAdmin
@@ -57,6 +58,7 @@ class Reports:
     explainer: Explainer
     tokens: TokenAdmin
     operations: OperationIds
+    backups: Backups
     sources: Sequence[Callable[[], Mapping[str, object]]]
     """The ``statistics`` methods of the other parts."""
     loop_figures: Callable[[], Mapping[str, float]] = dict
@@ -68,6 +70,7 @@ class Reports:
         """Send the report a message asks for, or an error naming the topics there are."""
         about_keys = {"owners": self.owners, "explain": self.explain}
         topics = {
+            "backup": self.backups.report,
             "change": self.change,
             "handoff": self.handoff,
             "hints": self.hints,
@@ -218,6 +221,7 @@ class Reports:
             **self.turn.counters.snapshot(),
             **storage,
             **{name: value for source in self.sources for name, value in source().items()},
+            **self.backups.statistics(),
             **self.loop_figures(),
             "hints": self.replay.hints.counts(),
             "hint_bytes": self.replay.hints.total_bytes,

@@ -2,7 +2,7 @@
 
 import { Chart, binaryTicks, decimalTicks } from "./chart.js";
 import { byId, facts, html, render } from "./dom.js";
-import { bytes, compact, count, milliseconds, perSecond, percent, rate } from "./format.js";
+import { bytes, compact, count, duration, milliseconds, perSecond, percent, rate } from "./format.js";
 
 const HISTORY_MS = 15 * 60 * 1000;
 
@@ -86,6 +86,7 @@ export function showTotals(totals) {
     Connections: count(totals.connections),
     "Network in": `${bytes(totals.received_bytes_per_s)}/s`,
     "Network out": `${bytes(totals.sent_bytes_per_s)}/s`,
+    "Last backup": totals.last_backup_age_s === null ? "never" : `${duration(totals.last_backup_age_s)} ago`,
   }));
 }
 
