@@ -114,6 +114,7 @@ KINDS: Final[dict[int, Rule]] = {
     kinds.BATCH: Rule(WRITE, _batch),
     kinds.INVALIDATE: Rule(WRITE, _invalidation),
     kinds.SCAN: Rule(READ, key_at(3)),
+    kinds.RESTORE: Rule(ADMIN, key_at(2)),
     kinds.SUBSCRIBE: _READ_KEY,
     **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE), Rule(READ, key_at(2), names_subscription=True)),
 }
@@ -121,7 +122,7 @@ KINDS: Final[dict[int, Rule]] = {
 
 REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("alerts", "change", "handoff", "hints", "node", "ready", "repair"), _ANY_TOKEN),
-    **dict.fromkeys(("statistics", "status", "table"), _ANY_TOKEN),
+    **dict.fromkeys(("backup", "statistics", "status", "table"), _ANY_TOKEN),
     **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
     **dict.fromkeys(("hot", "misses", "summary"), Rule(READ, EVERYTHING)),
     "namespaces": Rule(READ, _reported_namespace),
@@ -131,7 +132,7 @@ REPORTS: Final[dict[str, Rule]] = {
 COMMANDS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("drain", "handoff_limit", "join", "leave", "remove", "repair"), _OPERATOR),
     **dict.fromkeys(("namespace_drop", "namespace_set"), Rule(ADMIN, _changed_namespace)),
-    **dict.fromkeys(("token_create", "token_revoke"), _OPERATOR),
+    **dict.fromkeys(("backup_done", "token_create", "token_revoke"), _OPERATOR),
 }
 
 _BY_NAME: Final = {kinds.REPORT: REPORTS, kinds.COMMAND: COMMANDS}
