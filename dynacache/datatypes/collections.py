@@ -58,7 +58,7 @@ _SHOWN: Final = {
 """How errors call what a key holds, by the code of its type."""
 
 
-@attrs.frozen(eq=False)
+@attrs.define(eq=False)
 class Held:
     """The members that a record shows of one type (``members.Members``)."""
 
@@ -136,7 +136,7 @@ class Held:
         return Elements(pages_of(own))
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Terms:
     """What a request says of the collection as a whole.
 
@@ -151,7 +151,7 @@ class Terms:
     tags: tuple[bytes, ...] = ()
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Performed:
     """What became of an operation: ``local`` to keep and ``replica`` to send, both None where nothing changed."""
 
@@ -281,6 +281,11 @@ def _shape(state: State, type_code: int, terms: Terms, begins: bool) -> Shape:
     """Return type, life and tags for a new version: those that the visible writes of the collection have, and the life
     and tags that the request names. What it writes has these tags, or else those that the collection was begun with."""
     versions = list(state.dots.values())
+    if len(versions) == 1 and not (begins or terms.tags or terms.life_ms):
+        last = versions[0]
+        if last.kind == COLLECTION and not last.flags & (TAGGED | SLIDING | UNEVEN):  # only the expiry can change
+            kept_ms = last.expire_ms if terms.expire_ms is None else terms.expire_ms
+            return Shape(0, kept_ms, last.created_ms, bytes((type_code,)))
     if len(versions) != 1 or versions[0].kind != COLLECTION:
         versions = [state.dots[dot] for dot in kernel.resolve(state.dots, None).collections]
     versions = [] if begins else versions

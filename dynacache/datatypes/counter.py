@@ -17,13 +17,22 @@ it (``fates``). After riak_dt's embedded counter and Almeida et al.
 
 from collections.abc import Callable, Sequence
 from functools import reduce
+from typing import Any
 
 import attrs
 import msgpack
 
 from dynacache.datatypes.contract import Cell
 from dynacache.datatypes.register import number_of
-from dynacache.datatypes.sums import Number, bounded, bounded_total, check_increment, total
+from dynacache.datatypes.sums import (
+    INTEGER_MAXIMUM,
+    INTEGER_MINIMUM,
+    Number,
+    bounded,
+    bounded_total,
+    check_increment,
+    total,
+)
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
@@ -46,12 +55,14 @@ from dynacache.versioning.kernel import (
     State,
     Version,
 )
-from dynacache.versioning.layout import closed, decode
+from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, HEADER_BYTES, OWN_BASE, closed, decode
 from dynacache.versioning.packed import mint, split
+from dynacache.versioning.successors import plain_counter, with_cell
 
-__all__ = ["Counter", "increment"]
+__all__ = ["Counter", "increment", "plain_sum"]
 
 _unpack = msgpack.unpackb
+_OWN = bytes((OWN_BASE,))
 
 
 @attrs.frozen
@@ -90,6 +101,10 @@ def increment(
     the visible value is not a number; then nothing changed.
     """
     check_increment(delta)
+    if old is not None and old[0] & OWN_BASE and type(delta) is int and protocol >= 2:
+        counted = _count_on(old, issuer.writer, delta, time, expire_ms, now_ms, history_unknown, persist)
+        if counted is not None:
+            return counted
     state = EMPTY if old is None else decode(old)
     seen = kernel.resolve(state.dots, now_ms)
     if old is not None and seen.winner in seen.collections and (member_count(old) or state.cloud):
@@ -124,6 +139,50 @@ def increment(
     ttl_time = max([state.dots[part].ttl_time for part in parts]) if parts else 0
     cell = Version(COUNTER, flags, time, expire_ms, began_ms, tags + pack(cell_sum), ttl_time)
     return *split(_with_cell(state, dot, cell)), value
+
+
+def plain_sum(versions: list[list[Any]]) -> int | None:
+    """Return the value of a ``plain_counter``, or None unless it is a sum of integers within 64 bits."""
+    value = 0
+    for version in versions:
+        number = _unpack(version[7]) if version[2] == COUNTER else number_of(version[3], version[7], digits=False)
+        if type(number) is not int:
+            return None
+        value += number
+    return value if INTEGER_MINIMUM <= value <= INTEGER_MAXIMUM else None
+
+
+def _count_on(
+    old: bytes, writer: int, delta: int, time: int, expire_ms: int, now_ms: int, history_unknown: bool, persist: bool
+) -> tuple[bytes, bytes, int] | None:
+    """Increment a plain counter in which this process has a cell, on its bytes. Return None in any other case."""
+    versions = plain_counter(old)
+    if versions is None or (value := plain_sum(versions)) is None:
+        return None
+    held_ms = versions[0][5]
+    if not expire_ms and not persist:
+        expire_ms = held_ms
+    if 0 < held_ms <= now_ms or not (expire_ms == held_ms or 0 < held_ms < expire_ms):
+        return None
+    index = place = -1
+    for at, entry in enumerate(ENTRY.iter_unpack(old[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * old[3]])):
+        if entry[1] == writer:
+            index = at
+    flags = MAY_BE_OUTLIVED if history_unknown else 0
+    for at, version in enumerate(versions):
+        flags |= version[3]
+        if version[0] == index:
+            place = at
+    _, _, kind, _, own_time, _, began_ms, payload = versions[place]
+    if place < 0 or kind != COUNTER:
+        return None
+    own, value = _unpack(payload) + delta, value + delta
+    if not (INTEGER_MINIMUM <= own <= INTEGER_MAXIMUM and INTEGER_MINIMUM <= value <= INTEGER_MAXIMUM):
+        return None
+    if began_ms >= own_time >> 16:
+        began_ms = -(-own_time >> 16)
+    record = with_cell(old, versions, place, flags if expire_ms else 0, time, [expire_ms, began_ms], own)
+    return None if record is None else (_OWN + record[1:], record, value)
 
 
 def _number(cell: Version) -> Number:

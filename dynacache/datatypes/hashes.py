@@ -21,7 +21,7 @@ from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outco
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import Number, bounded, bounded_total, each_actor_once, own_increments, total
 from dynacache.errors import WrongType
-from dynacache.versioning.cells import cell_payload
+from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
 from dynacache.versioning.encoding import pack
 
 __all__ = [
@@ -75,7 +75,7 @@ def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 def get_all(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return every field with its value, in no order."""
-    return Outcome([part for field, flags, payload in _entries(members) for part in (field, flags, payload)])
+    return Outcome(_entries(members))
 
 
 def list_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -85,7 +85,9 @@ def list_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outco
 
 def list_values(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
     """Return all values, in no order."""
-    return Outcome([part for _, flags, payload in _entries(members) for part in (flags, payload)])
+    entries = _entries(members)
+    del entries[::3]
+    return Outcome(entries)
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
@@ -134,14 +136,15 @@ def _digits_as_number(field: bytes, cells: Sequence[MemberCell]) -> list[Change]
     return [] if number is None else [Change(field, bytes(1) + pack(bounded(number)), (value.dot,), True)]
 
 
-def _entries(members: Members) -> list[tuple[bytes, int, bytes]]:
-    """Return every field with its payload flags and its payload."""
+def _entries(members: Members) -> list[bytes | int]:
+    """Return every field, followed by its payload flags and its payload."""
     packed, _ = members.part(None, len(members))
-    entries = []
+    entries: list[bytes | int] = []
     for field, cells in packed.items():
-        payload = cell_payload(cells) if type(cells) is bytes else b""
-        plain = payload and payload[0] != INCREMENT
-        entries.append((field, payload[0], payload[1:]) if plain else (field, *_value(cells_of(cells))))
+        if type(cells) is bytes and cells[MARKS_AT] < LEAST_MARK and (flags := cells[CELL_BYTES]) != INCREMENT:
+            entries += field, flags, cells[CELL_BYTES + 1 :]
+        else:
+            entries += field, *_value(cells_of(cells))
     return entries
 
 

@@ -176,7 +176,7 @@ class Members(Protocol):
         ...
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Call:
     """The circumstances of one call: what an operation may know beside the members and its arguments."""
 

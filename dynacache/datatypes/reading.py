@@ -15,14 +15,16 @@ from functools import reduce
 import attrs
 
 from dynacache.datatypes.contract import Cell
-from dynacache.datatypes.counter import Counter
+from dynacache.datatypes.counter import Counter, plain_sum
 from dynacache.datatypes.register import Register, number_of
 from dynacache.versioning import kernel
 from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, united, value_start
 from dynacache.versioning.collected import opened
 from dynacache.versioning.collecting import expire, without_hidden
+from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import COLLECTION, EXPIRED, RAW, SLIDING, TAGGED, UNEVEN, Resolution, State
 from dynacache.versioning.layout import COLLECTED, ENTRY_BYTES, HEADER, HEADER_BYTES, MANY, TOMBSTONE, decode
+from dynacache.versioning.successors import plain_counter
 
 __all__ = ["Sibling", "View", "read"]
 
@@ -38,7 +40,7 @@ class Sibling:
     created_ms: int
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class View:
     """What a reader gets.
 
@@ -80,7 +82,15 @@ def read(record: bytes, now_ms: int) -> View:
     """Return what a well-formed record says at ``now_ms`` on the hybrid clock."""
     _, kind, flags, count, _, time, expire_ms, created_ms = HEADER.unpack_from(record)
     if kind == MANY:
-        return _read_collected(record, now_ms) if flags & COLLECTED else _read_many(decode(record), now_ms)
+        if flags & COLLECTED:
+            return _read_collected(record, now_ms)
+        versions = None if 0 < expire_ms <= now_ms else plain_counter(record)
+        if versions is None or (value := plain_sum(versions)) is None:
+            return _read_many(decode(record), now_ms)
+        for version in versions:  # in the order of their dots, which decides between equal times
+            if version[4] == time:
+                flags = version[3]
+        return View(True, False, flags, pack(value), time, expire_ms, min([version[6] for version in versions]))
     if kind == TOMBSTONE:
         return View(False, True, flags, b"", time, 0, created_ms)
     if 0 < expire_ms <= now_ms:

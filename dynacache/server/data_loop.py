@@ -54,7 +54,7 @@ from dynacache.server.pauses import PauseWatch
 from dynacache.server.poller import WRITABLE
 from dynacache.server.transport import Transport
 from dynacache.types import Instant
-from dynacache.wire.codec import frame_of_messages, pack_in_place, pack_message, pieces_of_packed
+from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_packed, pack_in_place, pack_message, pieces_of_packed
 
 __all__ = [
     "EVENT_LIMIT",
@@ -130,6 +130,7 @@ class DataLoop:
 
     _buffer: memoryview = attrs.field(init=False)
     """What the socket that is served now has brought."""
+    _encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _due_s: float = attrs.field(factory=monotonic_now, init=False)
     _sweep_due_s: float = attrs.field(factory=monotonic_now, init=False)
@@ -216,31 +217,28 @@ class DataLoop:
         poller, inputs = self.transport.poller, self.transport.inputs
         poll, descriptor = poller.poll, poller.fileno()
         wait_readable, checkpoint = trio.lowlevel.wait_readable, trio.lowlevel.checkpoint
-        self._due_s = monotonic_now()
-        yield_due_s = math.inf
+        self._due_s = yielded_s = monotonic_now()
         try:
             while self._finish_by_s == math.inf or not self._drained():
                 with trio.CancelScope() as self._sleep:
                     while self._finish_by_s == math.inf or not self._drained():
                         now_s = monotonic_now()
                         linger_s = self.linger_s if now_s >= self._shared_until_s else 0.0
-                        patience_s = 0.0 if inputs else min(linger_s, self._due_s - now_s)
-                        events = poll(EVENT_LIMIT, max(0.0, patience_s))
-                        now_s = monotonic_now()
-                        if not events and not inputs and now_s < self._due_s:
-                            # Set before each wait: one that is cut short counts as one.
-                            yield_due_s = math.inf
+                        patience_s = self._due_s - now_s
+                        if patience_s > linger_s:
+                            patience_s = linger_s
+                        events = poll(EVENT_LIMIT, 0.0 if inputs or patience_s < 0.0 else patience_s)
+                        if not events and not inputs and (now_s := monotonic_now()) < self._due_s:
                             wait_s = min(self._due_s, self._finish_by_s) - now_s
                             self._sleep.deadline = trio.current_time() + wait_s
                             await wait_readable(descriptor)
                             self._sleep.deadline = math.inf
                             events = poll(EVENT_LIMIT)
-                        elif now_s >= yield_due_s:
-                            yield_due_s = math.inf
-                            await checkpoint()
+                            now_s = yielded_s = monotonic_now()
                         self.turn(events)
-                        if yield_due_s == math.inf:
-                            yield_due_s = now_s + linger_s
+                        if now_s - yielded_s > linger_s:  # after the turn, so that no request waits for it
+                            yielded_s = now_s
+                            await checkpoint()
         finally:
             self._close_everything()
 
@@ -264,8 +262,10 @@ class DataLoop:
         if admission.flows:
             received += admission.resume(now_s)
         pending = self.transport.inputs
-        inputs = pending.copy()
-        pending.clear()
+        inputs: Sequence[Input] = ()
+        if pending:
+            inputs = pending.copy()
+            pending.clear()
         self.deliver(self.core.handle(now, received, inputs))
         if now_s >= self._sweep_due_s:
             self._sweep(now_s)
@@ -337,34 +337,41 @@ class DataLoop:
     def _send_all(self, effects: Effects) -> None:
         if effects.shared:
             self._send_shared(effects)
-        send, by_number, flows = self.transport.send, self.transport.by_number, self.admission.flows
-        for number, messages in effects.sends.items():
-            connection = by_number.get(number)
-            if connection is not None:
-                try:
-                    frame = frame_of_messages(messages)
-                except ValueError as error:
-                    self.transport.close(connection, ProtocolError(str(error)))
-                    continue
-                send(connection, frame)
-                if connection.output_bytes or number in flows:
-                    self.admission.sent(connection, messages, len(frame))
+        if effects.sends:
+            self._send_own(effects.sends)
         if effects.datagrams and self.gossip is not None:
             self.gossip.send(effects.datagrams)
         for other in effects.others:
             if isinstance(other, Close):
-                connection = by_number.get(other.connection)
+                connection = self.transport.by_number.get(other.connection)
                 if connection is not None:
                     self.transport.close(connection, ProtocolError(other.reason))
             else:
                 self.perform(other)
 
+    def _send_own(self, sends: dict[ConnectionId, list[Message]]) -> None:
+        transport = self.transport
+        for number, messages in sends.items():
+            connection = transport.by_number.get(number)
+            if connection is not None:
+                try:
+                    frame = self._encoder.frame(messages)
+                except ValueError as error:
+                    transport.close(connection, ProtocolError(str(error)))
+                    continue
+                transport.send(connection, frame)
+                if connection.output_bytes or number in self.admission.flows:
+                    self.admission.sent(connection, messages, len(frame))
+
     def _send_shared(self, effects: Effects) -> None:
         """Encode each shared message once; a connection's own messages stand before them in its frame."""
         sends = effects.sends
         chunks_of: dict[ConnectionId, list[bytes | memoryview]] = {}
+        are_small = True
         for numbers, message in effects.shared:
             packed = pack_in_place(message)
+            if len(packed) > KEPT_BYTES:
+                are_small = False
             for number in numbers:
                 chunks = chunks_of.get(number)
                 if chunks is None:
@@ -376,7 +383,7 @@ class DataLoop:
             connection = self.transport.by_number.get(number)
             if connection is not None:
                 try:
-                    pieces = pieces_of_packed(chunks)
+                    pieces = [frame_of_packed(chunks, len(chunks))] if are_small else pieces_of_packed(chunks)
                 except ValueError as error:
                     self.transport.close(connection, ProtocolError(str(error)))
                     continue

@@ -31,6 +31,8 @@ from dynacache.storage.statistics import StorageStatistics
 from dynacache.storage.store import Store
 from dynacache.versioning import packed
 from dynacache.versioning.newest import keep_newest
+from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
+from dynacache.versioning.successors import successor
 
 __all__ = ["REFUSED", "TAKEN", "WITNESSED", "Engine"]
 
@@ -308,14 +310,16 @@ class Engine:
     def merge_newer(self, partition: int, key: bytes, incoming: object, now_ms: int) -> bool:
         """Merge the most common record and return True, or do nothing and return False for any other.
 
-        That record is a single unexpired value that follows the single unexpired value held, from the same actor.
-        ``incoming`` need not have been validated.
+        That record is a single unexpired value that follows the single unexpired value held, from the same actor, or
+        the next write of a counter or collection. ``incoming`` need not have been validated.
         """
         if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES:
             return False
         held = self._tables[partition].entries.get(key)
         if held is None:
             return False
+        if held[1] == _MANY:
+            return incoming[1] == _MANY and self._merge_successor(partition, key, held, incoming, now_ms)
         head, flags, count, index, expire_ms, actor, n = _read_single(incoming)
         held_head, _, held_count, _, held_expire_ms, held_actor, held_n = _read_single(held)
         if (
@@ -333,6 +337,22 @@ class Engine:
         ):
             return False
         self.store.replace(partition, key, held, incoming, _MERGE, self.admission)
+        return True
+
+    def _merge_successor(self, shard: int, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bool:
+        invalidation = self.invalidation
+        if 0 < read_expiry(held)[0] <= now_ms or 0 < read_expiry(incoming)[0] <= now_ms or invalidation.distrusted:
+            return False
+        merged = successor(held, incoming) if held[3] <= PRUNE_ABOVE_ACTORS else None
+        if merged is None:
+            return False
+        self.store.now_ms = now_ms
+        if not invalidation.active and self.keeps_newest is None:
+            self.store.replace(shard, key, held, merged, _MERGE, self.admission)
+        elif invalidation.unswept or self.left(key, held) is not held or self.left(key, incoming) is not incoming:
+            return False
+        else:
+            self.put(shard, key, merged, _MERGE)
         return True
 
     def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:

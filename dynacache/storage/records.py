@@ -7,6 +7,7 @@ from dynacache.versioning.kernel import EXPIRED, MAY_BE_OUTLIVED
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, MANY, TOMBSTONE, VALUE, decode
 from dynacache.versioning.packed import clean
+from dynacache.versioning.successors import plain_counter
 
 __all__ = [
     "EXPIRY",
@@ -73,6 +74,8 @@ def is_tombstone(record: bytes) -> bool:
         return kind == TOMBSTONE
     if is_collected(record) and is_single(record):
         return False  # without a version that may have members it would be a plain record
+    if plain_counter(record) is not None:
+        return False
     return all(version.kind == TOMBSTONE_VERSION for version in decode(record).dots.values())
 
 

@@ -73,8 +73,11 @@ def active_since(clock: Mapping[Actor, int]) -> int:
 
 def active_actor(clock: Mapping[Actor, int], writer: int) -> Actor | None:
     """Return a writer's youngest actor in a clock, if it may still write."""
-    actor = max([actor for actor in clock if actor[1] == writer], default=None)
-    return actor if actor is not None and actor[0] >= active_since(clock) else None
+    youngest = None
+    for actor in clock:
+        if actor[1] == writer and (youngest is None or actor > youngest):
+            youngest = actor
+    return youngest if youngest is not None and youngest[0] >= active_since(clock) else None
 
 
 @attrs.define

@@ -23,6 +23,8 @@ from dynacache.versioning.kernel import TAGGED
 
 __all__ = [
     "CELL_BYTES",
+    "LEAST_MARK",
+    "MARKS_AT",
     "TIME_LIMIT",
     "Cells",
     "cell_dated_tags",
@@ -46,10 +48,10 @@ TIME_LIMIT: Final = 1 << 61
 """No hybrid time is as late."""
 
 _HAS_TAGS, _HAS_OLDEST, _HAS_SINCE = 4 * TIME_LIMIT, 2 * TIME_LIMIT, TIME_LIMIT
-_MARKS_AT: Final = 16
+MARKS_AT: Final = 16
 """Where the byte with the marks of a cell stands."""
 _TAGS_MARK, _OLDEST_MARK, _SINCE_MARK = 0x80, 0x40, 0x20
-_ANY_MARK = _SINCE_MARK
+LEAST_MARK = _SINCE_MARK
 """The least byte that has any mark."""
 _TIME = struct.Struct(">Q")
 
@@ -79,6 +81,8 @@ def make_cell(
 def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over: Sequence[bytes]) -> bytes:
     """Pack a cell whose payload includes those of others. It keeps their oldest time, and of each tag the earliest."""
     origins = [cell_origin(cell) for cell in taken_over]
+    if len(origins) == 1 and not tags and not origins[0][1]:
+        return make_cell(dot, time, payload, b"", origins[0][0])
     oldest = min([each for each, _ in origins], default=time)
     tags = united([tags, *(each for _, each in origins)])
     first = dict.fromkeys(tags_of(TAGGED, tags) if tags else (), time)
@@ -109,7 +113,7 @@ def cell_time(cell: bytes) -> int:
 
 def cell_payload(cell: bytes) -> bytes:
     """Return what was written."""
-    return cell[CELL_BYTES:] if cell[_MARKS_AT] < _ANY_MARK else cell[_payload_start(cell) :]
+    return cell[CELL_BYTES:] if cell[MARKS_AT] < LEAST_MARK else cell[_payload_start(cell) :]
 
 
 def cell_origin(cell: bytes) -> tuple[int, bytes]:
@@ -128,7 +132,7 @@ def cell_origin(cell: bytes) -> tuple[int, bytes]:
 def cell_dated_tags(cell: bytes) -> list[tuple[int, bytes]]:
     """Return by what invalidations judge a cell, as (time, packed tags): it ends when a value with any of these
     would."""
-    if not cell[_MARKS_AT] & _SINCE_MARK:
+    if not cell[MARKS_AT] & _SINCE_MARK:
         return [cell_origin(cell)]
     return [(cell_origin(cell)[0], b""), *[(since, join_tags((tag,))) for tag, since in _tags_since(cell)]]
 
@@ -137,8 +141,8 @@ def is_cell(cell: object) -> bool:
     """Return whether something from elsewhere is a cell; never raises."""
     if type(cell) is not bytes or len(cell) < CELL_BYTES:
         return False
-    marks = cell[_MARKS_AT]
-    if marks < _ANY_MARK:
+    marks = cell[MARKS_AT]
+    if marks < LEAST_MARK:
         return True
     start = CELL_BYTES
     if marks & _OLDEST_MARK:
@@ -163,13 +167,13 @@ def newest_payload(cells: Cells) -> bytes:
 
 
 def _tags_end(cell: bytes) -> int:
-    marks = cell[_MARKS_AT]
+    marks = cell[MARKS_AT]
     start = CELL_BYTES + _TIME.size if marks & _OLDEST_MARK else CELL_BYTES
     return value_start(TAGGED, cell, start) if marks & _TAGS_MARK else start
 
 
 def _payload_start(cell: bytes) -> int:
-    if not cell[_MARKS_AT] & _SINCE_MARK:
+    if not cell[MARKS_AT] & _SINCE_MARK:
         return _tags_end(cell)
     return _tags_end(cell) + _TIME.size * len(tags_of(TAGGED, cell_origin(cell)[1]))
 
@@ -178,14 +182,14 @@ def _tags_since(cell: bytes) -> list[tuple[bytes, int]]:
     """Return each tag of a cell with the time since which it has it."""
     oldest, block = cell_origin(cell)
     tags = tags_of(TAGGED, block) if block else ()
-    if not cell[_MARKS_AT] & _SINCE_MARK:
+    if not cell[MARKS_AT] & _SINCE_MARK:
         return [(tag, oldest) for tag in tags]
     return list(zip(tags, struct.unpack_from(f">{len(tags)}Q", cell, _tags_end(cell)), strict=True))
 
 
 def _has_sound_times(cell: bytes) -> bool:
     """Return whether the times of a cell's tags are all there, lie within its own, and say something."""
-    if not cell[_MARKS_AT] & _TAGS_MARK or len(cell) < _payload_start(cell):
+    if not cell[MARKS_AT] & _TAGS_MARK or len(cell) < _payload_start(cell):
         return False
     oldest, times = cell_origin(cell)[0], [since for _, since in _tags_since(cell)]
     return oldest <= min(times) and oldest < max(times) <= cell_time(cell)

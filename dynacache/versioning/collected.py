@@ -45,7 +45,7 @@ from dynacache.versioning.layout import (
     encode_clock,
     fitted,
 )
-from dynacache.versioning.pages import NO_PAGES, Pages, assembled, one_page
+from dynacache.versioning.pages import DIGEST_BYTES, NO_PAGES, Pages, assembled, one_page
 
 __all__ = [
     "COLLECTED",
@@ -82,9 +82,10 @@ _CONTAINER_BYTES: Final = 1_200
 """What a ``Collected`` costs beside its head and pages: its dictionary, the versions as objects, two tuples."""
 
 _unpack = msgpack.unpackb
+_length = bytes.__len__
 
 
-@attrs.frozen(eq=False)
+@attrs.define(eq=False)
 class Collection:
     """What a record holds, taken apart; ``state`` has the versions but not the members."""
 
@@ -101,7 +102,7 @@ class Collected(bytes):
     content: Collection
 
     def __len__(self) -> int:
-        return super().__len__() + self.content.pages.size_bytes + _CONTAINER_BYTES
+        return _length(self) + self.content.pages.size_bytes + _CONTAINER_BYTES
 
 
 def is_collected(record: bytes) -> bool:
@@ -159,15 +160,17 @@ def sealed(collection: Collection, local: int) -> bytes:
     if state is not collection.state:
         collection = attrs.evolve(collection, state=state)
     flags = COLLECTED | (PARTIAL if collection.is_partial else 0)
-    if any(version.flags & SLIDING and version.kind == COLLECTION for version in state.dots.values()):
-        flags |= SLIDES
-    newest = max((version.time for version in state.dots.values()), default=0)
-    versions = _pack_versions(encode_clock(state.cloud), state.dots)
     if len(state.dots) == 1:
-        (version,) = state.dots.values()
-        change_ms = version.expire_ms
+        (((actor, n), version),) = state.dots.items()
+        slides = version.flags & SLIDING and version.kind == COLLECTION
+        newest, change_ms = version.time, version.expire_ms
+        versions = pack([encode_clock(state.cloud) if state.cloud else b"", [[*actor, n, *version.fields()]]])
     else:
-        change_ms = next_change(state.dots)
+        slides = any(version.flags & SLIDING and version.kind == COLLECTION for version in state.dots.values())
+        newest, change_ms = max((version.time for version in state.dots.values()), default=0), next_change(state.dots)
+        versions = _pack_versions(encode_clock(state.cloud), state.dots)
+    if slides:
+        flags |= SLIDES
     head = b"".join(
         (
             HEADER.pack(local, MANY, flags, len(state.context), 0, newest, change_ms, pages.oldest),
@@ -186,15 +189,15 @@ def sealed(collection: Collection, local: int) -> bytes:
 def delta(dot: Dot, version: Version, seen: Iterable[bytes], members: dict[bytes, Cells]) -> bytes:
     """Return, as it travels, what one write changed: its version, the members that it lists with their new cells, and
     the dots that it has seen, packed: with those of a hundred thousand members as objects it would take its time."""
-    pages = one_page(members)
-    versions = _pack_versions(b"".join(sorted(seen)), {dot: version})
+    page, oldest = one_page(members)
+    versions = pack([b"".join(sorted(seen)), [[*dot[0], dot[1], *version.fields()]]])
     flags = COLLECTED | PARTIAL | (SLIDES if version.flags & SLIDING and version.kind == COLLECTION else 0)
     return b"".join(
         (
-            HEADER.pack(0, MANY, flags, 0, 0, version.time, version.expire_ms, pages.oldest),
-            COLLECTED_HEAD.pack(0, pages.count, len(versions), pages.digest.to_bytes(16, "big")),
+            HEADER.pack(0, MANY, flags, 0, 0, version.time, version.expire_ms, oldest),
+            COLLECTED_HEAD.pack(0, len(members), len(versions), page[:DIGEST_BYTES]),
             versions,
-            _pack_pages(pages),
+            pack([[b""], page]),
         )
     )
 
@@ -225,11 +228,8 @@ def packed_head(record: bytes) -> bytes:
     """Return what tells the state of a collected record from every other of the key: equal for equal states."""
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
     _, _, length, _ = COLLECTED_HEAD.unpack_from(record, end)
-    hashed = hashlib.blake2b(record[1:2], digest_size=16)
-    hashed.update(record[5:21])
-    hashed.update(record[HEADER_BYTES:end])
-    hashed.update(record[end + _COUNT_AT : end + COLLECTED_HEAD.size + length])
-    return b"C" + hashed.digest()
+    rest = record[end + _COUNT_AT : end + COLLECTED_HEAD.size + length]
+    return b"C" + hashlib.blake2b(record[1:2] + record[5:21] + record[HEADER_BYTES:end] + rest, digest_size=16).digest()
 
 
 def _pack_versions(cloud: bytes, dots: Mapping[Dot, Version]) -> bytes:

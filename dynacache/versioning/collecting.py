@@ -38,6 +38,7 @@ __all__ = [
     "hidden_until",
     "invalidate",
     "merge",
+    "merge_members",
     "newer",
     "uncovered",
     "without_hidden",
@@ -61,7 +62,10 @@ def merge(first: Collection, second: Collection) -> Collection:
     state = kernel.merge(first.state, second.state)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
         return Collection(state)  # members that a delta did not list: who replaced their collection had seen them
-    pages = _merge_some(first, second) if second.is_partial else _merge_all(first, second)
+    if second.is_partial:
+        pages = merge_members(first, dict(second.pages.items()), second.state)
+    else:
+        pages = _merge_all(first, second)
     return Collection(state, pages, is_partial=first.is_partial)
 
 
@@ -286,16 +290,16 @@ def _has_any(collection: Collection, seen: State) -> bool:
     return collection.is_partial or any(kernel.covers(seen, cell_dot(cell)) for cell in cells)
 
 
-def _merge_some(first: Collection, delta: Collection) -> Pages:
+def merge_members(first: Collection, coming: dict[bytes, Cells], delta: State) -> Pages:
     """Merge the members that a delta lists."""
-    coming, seen = dict(delta.pages.items()), delta.state.cloud
+    seen = delta.cloud
 
     def join(member: bytes, held: Cells | None) -> Cells | None:
         cells = coming[member]
         if not cells and type(held) is bytes and cell_dot(held) in seen:
             joined = None  # as of nearly all that are removed
         else:
-            joined = _join(held, first.state, cells, delta.state)
+            joined = _join(held, first.state, cells, delta)
         return [] if joined is None and first.is_partial else joined
 
     return first.pages.changed(coming, join)
@@ -342,6 +346,8 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     """Join the cells of one member: what both have, and what one has and the other never saw."""
     if first == second:
         return first
+    if first is None and type(second) is bytes:
+        return None if kernel.covers(first_state, cell_dot(second)) else second
     if type(first) is bytes and type(second) is bytes:
         replaced = kernel.covers(second_state, cell_dot(first)) and not kernel.covers(first_state, cell_dot(second))
         if replaced:

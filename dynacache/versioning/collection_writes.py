@@ -54,7 +54,7 @@ class Edit(NamedTuple):
     takes_over: bool = False
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Shape:
     """What a write says of the collection as a whole; fields as those of a ``Version``. ``tags``: those of the members
     that it writes, packed."""
@@ -151,9 +151,9 @@ def write(
     listing: dict[bytes, Cells] = {member: [] for member in gone}
     for member, cells in fresh.items():
         listing[member] = cells[0] if len(cells) == 1 else sorted(cells)
-    seen = {ENTRY.pack(*actor, n) for actor, n in (dot, *replaced, *(each for each in old.dots if each not in kept))}
+        taken += cells
+    seen = {ENTRY.pack(*actor, n) for actor, n in (dot, *replaced, *(old.dots.keys() - kept.keys()))}
     seen.update([cell[:ENTRY_BYTES] for cell in taken])
-    seen.update([cell[:ENTRY_BYTES] for cells in fresh.values() for cell in cells])
     return local, delta(dot, version, seen, listing)
 
 
@@ -189,6 +189,8 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
 
 def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
     """Return the newest blind delete and the newest expiry, while a replica may bring something older to hide."""
+    if len(state.dots) == 1 and next(iter(state.dots.values())).kind != TOMBSTONE:
+        return {}
     hiding = [
         (v.time, dot)
         for dot, v in state.dots.items()

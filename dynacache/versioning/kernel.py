@@ -90,7 +90,7 @@ SIBLING_LIMIT = 8
 _NEVER = 1 << 64
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Version:
     """One version of a key.
 
@@ -114,7 +114,7 @@ class Version:
         return [*fields, self.ttl_time] if self.ttl_time else fields
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class State:
     """All that a replica knows of one key. Treat the mappings as immutable."""
 
@@ -123,7 +123,7 @@ class State:
     dots: Mapping[Dot, Version]
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Resolution:
     """What a reader sees: the ``base`` register if one is visible, the counter ``cells`` that add to it (newest first),
     the writes of ``collections`` (newest first), the newest of all as ``winner``, and the ``losers``: registers that

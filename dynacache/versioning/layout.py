@@ -100,6 +100,8 @@ def fitted(state: State, is_partial: bool = False) -> State:
 
     Raises Overloaded if it still does not fit. A delta is never pruned: its floor would cover members that it lacks.
     """
+    if FLOOR not in state.context and len(state.context) <= ENTRY_LIMIT:
+        return state
     state = trimmed(state)
     if len(state.context) > ENTRY_LIMIT and not is_partial:
         state = pruned(state, active_since(state.context))
@@ -127,7 +129,7 @@ def closed(state: State) -> State:
 
 def encode_clock(context: Mapping[Actor, int] | Iterable[Dot]) -> bytes:
     """Pack a version vector, or any dots, in canonical order."""
-    pairs = context.items() if isinstance(context, Mapping) else context
+    pairs = context.items() if isinstance(context, (dict, Mapping)) else context  # the first test is much cheaper
     return b"".join(sorted([ENTRY.pack(*actor, n) if actor[0] else n.to_bytes(ENTRY_BYTES) for actor, n in pairs]))
 
 
@@ -163,12 +165,12 @@ def decode(record: bytes) -> State:
     """Unpack a well-formed record; byte 0 is not part of the state."""
     _, kind, flags, count, index, time, expire_ms, created_ms = HEADER.unpack_from(record)
     end = HEADER_BYTES + ENTRY_BYTES * count
+    if kind == MANY and flags & COLLECTED:
+        return _decode_collected(record, end)
     clock = _entries(record[HEADER_BYTES:end])
     if kind != MANY:
         version = Version(kind, flags, time, expire_ms, created_ms, record[end:])
         return State(dict(clock), frozenset(), {clock[index]: version})
-    if flags & COLLECTED:
-        return _decode_collected(dict(clock), record, end)
     dots: dict[Dot, Version] = {}
     listed: list[list[Any]] = _unpack(record[end:], strict_map_key=False)
     for entry_index, n, *fields in listed:
@@ -176,12 +178,15 @@ def decode(record: bytes) -> State:
     return State(dict(clock), frozenset(), dots)
 
 
-def _decode_collected(clock: dict[Actor, int], record: bytes, end: int) -> State:
+def _decode_collected(record: bytes, end: int) -> State:
+    clock = dict(_entries(record[HEADER_BYTES:end]))
     length = COLLECTED_HEAD.unpack_from(record, end)[2]
     start = end + COLLECTED_HEAD.size
     cloud, versions = _unpack(record[start : start + length])
-    loose = frozenset([((birth, writer), n) for birth, writer, n in ENTRY.iter_unpack(cloud)])
-    dots: dict[Dot, Version] = {((birth, writer), n): Version(*rest) for birth, writer, n, *rest in versions}
+    loose = frozenset([((birth, writer), n) for birth, writer, n in ENTRY.iter_unpack(cloud)] if cloud != b"" else ())
+    dots: dict[Dot, Version] = {}
+    for birth, writer, n, *rest in versions:
+        dots[(birth, writer), n] = Version(*rest)
     return State(clock, loose, dots)
 
 

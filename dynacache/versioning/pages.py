@@ -20,7 +20,6 @@ differ in one member differ in one page.
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import cached_property
 from itertools import accumulate
 from typing import Final
 
@@ -97,7 +96,7 @@ def unpack_page(page: bytes) -> dict[bytes, Cells]:
     return members
 
 
-@attrs.frozen(eq=False)
+@attrs.define(eq=False)
 class Pages:
     """All members of one collection. ``starts[i]`` is the first address of ``pages[i]``; the first start is empty.
 
@@ -113,12 +112,15 @@ class Pages:
     oldest: int
     counts: tuple[int, ...]
     """How many members each page has."""
+    _firsts: list[int] | None = attrs.field(default=None, init=False, repr=False)
 
-    @cached_property
+    @property
     def firsts(self) -> Sequence[int]:
         """How many members stand before each page, and after the last one: the index of a page's first member, where
         members are in order."""
-        return list(accumulate(self.counts, initial=0))
+        if self._firsts is None:
+            self._firsts = list(accumulate(self.counts, initial=0))
+        return self._firsts
 
     def find(self, member: bytes) -> Cells | None:
         """Return a member's cells, None if it is not there."""
@@ -164,7 +166,8 @@ class Pages:
                     del contents[member]
                 else:
                     contents[member] = after
-                    oldest = min(oldest, _oldest(after))
+                    if (time := _oldest(after)) < oldest:
+                        oldest = time
             if difference != difference_before or len(contents) != count_before:
                 digest = int.from_bytes(page[:DIGEST_BYTES], "big") ^ difference ^ difference_before
                 fresh[place] = self._repacked(place, contents, digest)
@@ -210,8 +213,16 @@ class Pages:
 
     def _with(self, fresh: dict[int, list[tuple[bytes, bytes]]], count: int, digest: int, oldest: int) -> "Pages":
         """Return the pages with others in some places; one copy of the rest, however many those are."""
-        starts, pages, counts = list(self.starts), list(self.pages), list(self.counts)
-        size = self.size_bytes
+        pages, counts, size = list(self.pages), list(self.counts), self.size_bytes
+        if len(fresh) == 1:
+            ((place, parts),) = fresh.items()
+            if len(parts) == 1:  # the usual write: one page is replaced
+                page = parts[0][1]
+                size += len(page) - len(pages[place])
+                pages[place] = page
+                counts[place] += count - self.count
+                return Pages(self.starts, tuple(pages), count, digest, size, oldest, tuple(counts))
+        starts = list(self.starts)
         # From the last to the first, so that a halved one does not move those still to come.
         for place in sorted(fresh, reverse=True):
             parts = fresh[place]
@@ -236,11 +247,14 @@ def pages_of(members: dict[bytes, Cells]) -> Pages:
     return assembled(parts, len(members), digest, min(map(_oldest, members.values())))
 
 
-def one_page(members: dict[bytes, Cells]) -> Pages:
-    """Return members in a single page, however many they are: to list them, and not to keep them."""
-    oldest = min([_oldest(cells) for cells in members.values() if cells], default=NEVER_OLD)
-    page = _page(members, pack(members))
-    return assembled([(b"", page)], len(members), int.from_bytes(page[:DIGEST_BYTES], "big"), oldest)
+def one_page(members: dict[bytes, Cells]) -> tuple[bytes, int]:
+    """Return a single page with all members of a delta, and their oldest time."""
+    digest, oldest = 0, NEVER_OLD
+    for member, cells in members.items():
+        if cells:
+            digest ^= cells_digest(member, cells)
+            oldest = min(oldest, _oldest(cells))
+    return digest.to_bytes(DIGEST_BYTES, "big") + pack(members), oldest
 
 
 def assembled(parts: list[tuple[bytes, bytes]], count: int, digest: int, oldest: int) -> Pages:

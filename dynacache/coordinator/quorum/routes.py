@@ -13,7 +13,7 @@ from pyroaring import BitMap
 from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.ports import Completeness
 from dynacache.coordinator.quorum.links import Links
-from dynacache.coordinator.quorum.tally import required_answers
+from dynacache.coordinator.quorum.tally import Tally, required_answers
 from dynacache.events import ConnectionId
 from dynacache.types import Level, NodeId
 
@@ -59,6 +59,8 @@ class Route:
     forward_to: tuple[ConnectionId, ...]
     write_needed: tuple[int, ...]
     """The acknowledgements needed from other nodes, by ``Level``; -1 if the level cannot be reached now."""
+    tallies: dict[int, Tally] = attrs.field(factory=dict, repr=False)
+    """By level, the tally that a write starts with. Writes fill this in, and copy from it."""
 
     @property
     def is_alone(self) -> bool:

@@ -51,6 +51,8 @@ class Tally:
     def won(self) -> bool:
         """Return whether every owner set has its answers."""
         covered = self.covered
+        if len(self.required) == 1:
+            return len(self.owner_sets[0] & covered) >= self.required[0]
         for owners, needed in zip(self.owner_sets, self.required, strict=True):
             if len(owners & covered) < needed:
                 return False

@@ -271,7 +271,8 @@ class Asker:
 
     def earn(self, reads: int) -> None:
         """Let ``reads`` reads add their share to the hedging budget."""
-        self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.settings.hedge_budget)
+        if self.hedges_left < HEDGES_LIMIT:
+            self.hedges_left = min(HEDGES_LIMIT, self.hedges_left + reads * self.settings.hedge_budget)
 
     def flush(self) -> None:
         """Send the batches that this turn filled."""

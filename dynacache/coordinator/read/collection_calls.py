@@ -5,6 +5,7 @@ needs the whole collection: the deltas in a fallback node's hints are not enough
 """
 
 from functools import partial
+from operator import length_hint
 from random import Random
 from typing import Any
 
@@ -116,5 +117,5 @@ def _has_members(record: bytes, now_ms: int) -> bool:
 def _size(result: Any) -> int:
     """Return about how many bytes an answer takes."""
     if isinstance(result, list):
-        return 9 * len(result) + sum([len(part) for part in result if type(part) is bytes])
+        return 9 * len(result) + sum(map(length_hint, result))
     return len(result) if isinstance(result, bytes) else 9

@@ -41,7 +41,7 @@ STRICT_LEVELS = frozenset({Level.STRICT_QUORUM, Level.ALL, Level.STRONG})
 """Levels that count owners only."""
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Concluded:
     """The outcome of a read: the merged record, or why there is none."""
 

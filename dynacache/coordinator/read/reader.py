@@ -28,7 +28,7 @@ from dynacache.wire.messages import MISS, PAYLOAD_FLAGS, VALUE
 
 __all__ = ["Reader"]
 
-_ONE = int(Level.ONE)
+_ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
 
 
@@ -70,7 +70,7 @@ class Reader:
                     return True
             elif (
                 record is None
-                and level != Level.ALL
+                and level != _ALL
                 and self._one_more_is_enough(route, level)
                 and not store.missing(partition, key)
             ):

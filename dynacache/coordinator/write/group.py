@@ -84,14 +84,11 @@ class WriteGroup(Pending):
     def start(self) -> None:
         """Send the group to every reachable owner, and to a fallback node for each other one."""
         route = self.route
-        self.tally = Tally.at_level(self.level, route.owner_sets)
+        first = route.tallies.get(self.level) or self._first_tally()
+        self.tally = Tally(first.owner_sets, first.required, first.covered.copy(), first.machines.copy())
         self._sent_at_s = self.turn.now_s
         self._digest = self.cluster.digest
         self.request_id = self.in_flight.add(self, self.timeout_ms, self.in_flight.settings.replica_timeout_ms)
-        sloppy = self.level in (Level.ONE, Level.QUORUM)
-        counts = route.counts_self or self.level == Level.ONE
-        if route.self_stands_for and counts and (route.is_owner or sloppy):
-            self.tally.add(self.cluster.node_id, route.self_stands_for)
         self._send_to_owners()
         if route.absent:
             for owner in route.absent:
@@ -102,6 +99,16 @@ class WriteGroup(Pending):
         if not self.waiting:
             self.overdue()
             del self.in_flight.pending[self.request_id]
+
+    def _first_tally(self) -> Tally:
+        """Return the tally with this node's own write, which is the same for every group of the route and level."""
+        route = self.route
+        route.tallies[self.level] = tally = Tally.at_level(self.level, route.owner_sets)
+        sloppy = self.level in (Level.ONE, Level.QUORUM)
+        counts = route.counts_self or self.level == Level.ONE
+        if route.self_stands_for and counts and (route.is_owner or sloppy):
+            tally.add(self.cluster.node_id, route.self_stands_for)
+        return tally
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         """Count an acknowledgement. Keys that it excepts continue alone."""
@@ -118,7 +125,11 @@ class WriteGroup(Pending):
             self._except(target, exceptions)
         else:
             self._acknowledged(target)
-        return self._finished()
+        if self.waiting:
+            return False
+        if not self.answered or self._solos or self.route.absent:
+            self.overdue()
+        return True
 
     def lost(self, connection: ConnectionId) -> bool:
         """Ask a fallback node instead, or keep a hint here."""

@@ -29,6 +29,7 @@ from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
 
 __all__ = ["Writer"]
 
+_QUORUM = int(Level.QUORUM)
 _GROUP_LIMIT_BYTES = 4 * 1024 * 1024
 
 
@@ -165,7 +166,7 @@ class Writer:
             group = WriteGroup(self.turn, self.cluster, self.local, self.in_flight, route, level, timeout_ms, bulk)
             self.groups[group_key] = group
             group.restarts, group.again = restarts, self.again
-            if must_win and level == Level.QUORUM:
+            if must_win and level == _QUORUM:
                 group.rewrite = self.rewrite
         group.replies.append(reply)
         group.partitions.append(partition)

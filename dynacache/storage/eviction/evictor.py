@@ -98,6 +98,9 @@ class Evictor:
 
         Freeing a megabyte for one large value takes hundreds of evictions. The reserve spreads them over many turns.
         """
-        reserve, budget = self.reserve_bytes, self._store.budget
+        budget = self._store.budget
+        if budget.limit_bytes - budget.used_bytes >= RESERVE_BYTES:
+            return
+        reserve = self.reserve_bytes
         if reserve and budget.used_bytes > budget.limit_bytes - reserve + (reserve >> 2):
             self.evict(None, budget.limit_bytes - reserve, RESERVE_COUNT)

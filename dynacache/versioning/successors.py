@@ -1,0 +1,147 @@
+"""The next write of a counter or collection, applied directly to the record that it follows.
+
+Nearly every record that a replica receives is the successor of the one that it holds. The functions here read what is
+new in it, build the record that a coordinator would have sent for that, and compare the bytes. That one comparison
+stands for validation and for the kernel's merge. They return None for anything else, which takes the general path.
+"""
+
+import struct
+from typing import Any, Final
+
+import msgpack
+
+from dynacache.versioning.actors import ACTIVE_ACTORS, FLOOR
+from dynacache.versioning.cells import is_cell
+from dynacache.versioning.collected import PARTIAL, Collection, delta, is_single, opened, sealed
+from dynacache.versioning.collecting import merge_members
+from dynacache.versioning.encoding import pack
+from dynacache.versioning.kernel import COLLECTION, COUNTER, MAY_BE_OUTLIVED, REGISTER, State, Version
+from dynacache.versioning.layout import (
+    COLLECTED,
+    COLLECTED_HEAD,
+    ENTRY,
+    ENTRY_BYTES,
+    FLOOR_MARK,
+    HEADER,
+    HEADER_BYTES,
+    MANY,
+    N_LIMIT,
+)
+from dynacache.versioning.pages import unpack_page
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM
+
+__all__ = ["plain_counter", "successor", "with_cell"]
+
+_MALFORMED: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError, struct.error)
+_DELTA_VERSIONS_AT: Final = HEADER_BYTES + COLLECTED_HEAD.size
+_NO_CLOUD: Final[frozenset[Any]] = frozenset()
+_N = struct.Struct(">I")
+_unpack = msgpack.unpackb
+
+
+def successor(held: bytes, incoming: bytes) -> bytes | None:
+    """Return the merge of two records of kind MANY if ``incoming`` is the next write after ``held``, or else None.
+
+    ``incoming`` need not have been validated. It is well formed if the result is not None.
+    """
+    try:
+        return _next_collection(held, incoming) if held[2] & COLLECTED else _next_counter(held, incoming)
+    except _MALFORMED:
+        return None
+    except msgpack.UnpackException:
+        return None
+
+
+def plain_counter(record: bytes) -> list[list[Any]] | None:
+    """Return the versions of a counter, as ``layout`` lists them, or None if it is not plain.
+
+    A plain counter has cells and at most one register, all with one expiry and without tags, under a short clock.
+    """
+    if record[1] != MANY or record[2] or record[3] > ACTIVE_ACTORS or record.startswith(FLOOR_MARK, HEADER_BYTES):
+        return None
+    versions: list[list[Any]] = _unpack(record[HEADER_BYTES + ENTRY_BYTES * record[3] :])
+    registers = 0
+    for version in versions:
+        if len(version) != 8 or version[3] & ~MAY_BE_OUTLIVED or version[5] != versions[0][5]:
+            return None
+        if version[2] == REGISTER:
+            registers += 1
+        elif version[2] != COUNTER:
+            return None
+    return versions if registers < 2 and registers < len(versions) else None
+
+
+def with_cell(
+    record: bytes, versions: list[list[Any]], place: int, flags: int, time: int, times_ms: list[int], number: int
+) -> bytes | None:
+    """Return a plain counter, with byte 0 clear, in which the cell at ``place`` is replaced by its actor's next one.
+
+    ``times_ms`` is the new cell's expiry and creation time. Returns None unless the old cell is its actor's newest
+    event and only cell, and the counter stays plain. Changes ``versions``.
+    """
+    index, n, kind, _, _, held_ms, _, _ = versions[place]
+    expire_ms, count, newest = times_ms[0], record[3], time
+    at = HEADER_BYTES + ENTRY_BYTES * index + ENTRY_BYTES - _N.size
+    if kind != COUNTER or n == N_LIMIT or _N.unpack_from(record, at)[0] != n:
+        return None
+    if len(versions) > 1:
+        others = versions[:place] + versions[place + 1 :]
+        if expire_ms != held_ms or any(other[0] == index and other[2] == COUNTER for other in others):
+            return None
+        newest = max(time, *[other[4] for other in others])
+    versions[place] = [index, n + 1, COUNTER, flags, time, *times_ms, pack(number)]
+    header = HEADER.pack(0, MANY, 0, count, 0, newest, expire_ms, 0)
+    rest = record[at + _N.size : HEADER_BYTES + ENTRY_BYTES * count]
+    return b"".join((header, record[HEADER_BYTES:at], _N.pack(n + 1), rest, pack(versions)))
+
+
+def _next_counter(held: bytes, incoming: bytes) -> bytes | None:
+    versions = plain_counter(held)
+    if versions is None or held[0]:
+        return None
+    for place, version in enumerate(_unpack(incoming[HEADER_BYTES + ENTRY_BYTES * held[3] :])):
+        if version != versions[place]:
+            _, _, _, flags, time, expire_ms, created_ms, payload = version
+            number = _unpack(payload)
+            if not type(flags) is type(time) is type(expire_ms) is type(created_ms) is type(number) is int:
+                return None
+            if flags & ~MAY_BE_OUTLIVED or time < 0 or created_ms < 0:
+                return None
+            if not INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM:
+                return None
+            expected = with_cell(held, versions, place, flags, time, [expire_ms, created_ms], number)
+            return incoming if expected == incoming else None
+    return None
+
+
+def _next_collection(held: bytes, incoming: bytes) -> bytes | None:
+    if held[2] & PARTIAL or not incoming[2] & PARTIAL or not is_single(held):
+        return None
+    before = opened(held)
+    context = dict(before.state.context)
+    ((dot, last),) = before.state.dots.items()
+    if last.kind != COLLECTION or not before.pages.count or FLOOR in context or context.get(dot[0]) != dot[1]:
+        return None
+    end = _DELTA_VERSIONS_AT + COLLECTED_HEAD.unpack_from(incoming, HEADER_BYTES)[2]
+    cloud, ((_, _, _, _, _, time, expire_ms, _, _),) = _unpack(incoming[_DELTA_VERSIONS_AT:end])
+    members = unpack_page(_unpack(incoming[end:])[1])
+    for name, cells in members.items():
+        if type(name) is not bytes or not (is_cell(cells) or cells == []):
+            return None
+    seen, previous = [], (0, 0, 0)
+    for entry in ENTRY.iter_unpack(cloud):
+        actor, n = entry[:2], entry[2]
+        if entry <= previous or not 0 < n <= context[actor] + 1:
+            return None
+        if n > context[actor]:
+            context[actor] = n
+        seen.append((actor, n))
+        previous = entry
+    following = dot[0], dot[1] + 1
+    if not type(time) is type(expire_ms) is int or dot not in seen or context[dot[0]] != following[1]:
+        return None
+    versions = {following: Version(COLLECTION, last.flags, time, expire_ms, last.created_ms, last.payload)}
+    if delta(following, versions[following], (cloud,), members) != incoming:
+        return None
+    pages = merge_members(before, members, State({}, frozenset(seen), versions))
+    return sealed(Collection(State(context, _NO_CLOUD, versions), pages, before.own_members), held[0])

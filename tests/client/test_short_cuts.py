@@ -1,0 +1,78 @@
+"""Each short cut of the client gives exactly what the general path gives."""
+
+from random import Random
+
+import attrs
+import pytest
+
+from dynacache.client import many
+from dynacache.client.options import Options
+from dynacache.client.requests import Requests
+from dynacache.client.serializers import codec_of
+from dynacache.errors import Overloaded
+from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
+from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, SET, VALUE
+from tests.client.fake_peer import FakePeer
+from tests.client.test_routing import KEYS, router_of
+
+
+@pytest.mark.parametrize("namespace", ["", "web"])
+@pytest.mark.parametrize("options", [(None, None, None), ("all", 0.5, None), (None, None, 2.0), ("strong", None, 2.0)])
+def test_copied_reads_equal_built_ones(namespace, options) -> None:
+    requests, keys = Requests(Options(), b"c" * 8, namespace), ["a", b"b", "{tag}c", b"\0d", "é"]
+    named = dict(zip(("level", "timeout", "max_staleness"), options, strict=True))
+    copied = many.get_calls(requests, keys, *options)
+    built = [requests.get(key, copied[0].default, **named) for key in keys]
+    assert [attrs.asdict(call) for call in copied] == [attrs.asdict(call) for call in built]
+
+
+@pytest.mark.parametrize("serializer", [None, "json", "pickle"])
+def test_found_values_equal_the_results_of_their_calls(serializer) -> None:
+    requests, values = Requests(Options(), b"c" * 8, codec=codec_of(serializer)), [b"", b"raw", "text", None, [1]]
+    calls = many.get_calls(requests, list("abcdef"), None, None, None)
+    for call, value in zip(calls, values, strict=False):
+        call.reply = [VALUE, 1, *requests.codec.encode(value)]
+    calls[-1].reply = [MISS, 1, 0]
+    assert many.found_values("abcdef", calls, 0) == dict(zip("abcde", values, strict=True))
+
+
+def test_a_call_is_routed_as_its_key_is() -> None:
+    random, routers = Random(1), (router_of(), router_of())
+    for key in KEYS + [b"{tag}%d" % number for number in range(20)]:
+        health = [(random.random() < 0.8, random.choice([0, 0, 0, 1, 3]), random.randrange(2)) for _ in range(5)]
+        for router in routers:
+            for endpoint, state in zip(router.nodes, health, strict=True):
+                endpoint.alive, endpoint.failures, endpoint.connections = state
+        call = Requests(Options(), b"c" * 8).get(key)
+        assert routers[0].choose_for(call, 0.0).node_id == routers[1].choose(call.key, False, 0.0).node_id
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_submitting_together_equals_submitting_in_turn(seed) -> None:
+    random = Random(seed)
+    together, in_turn = (FakePeer.greeted(in_flight_limit=12, unsent_limit_bytes=400) for _ in range(2))
+    for step in range(20):
+        size, deadline_s = random.choice([1, 1, 100]), random.choice([-1.0, 0.5, 2.0, 90.0])
+        shape, position = random.choice(
+            [([GET, 0, b"k", 0, 0], 4), ([SET, 0, b"k", PAYLOAD_RAW, bytes(size), 0, 0], 6)]
+        )
+        tokens = [(step, number) for number in range(random.randint(2, 7))]
+        is_queued = together.protocol.submit_all([list(shape) for _ in tokens], position, 0.0, deadline_s, tokens)
+        for peer in (in_turn,) if is_queued else (in_turn, together):
+            try:
+                for token in tokens:
+                    peer.protocol.submit(list(shape), position, 0.0, deadline_s, token)
+            except Overloaded:
+                assert not is_queued
+        if random.random() < 0.5:
+            now_s = random.choice([0.0, 1.0, 100.0])
+            assert together.protocol.expire(now_s) == in_turn.protocol.expire(now_s)
+        if random.random() < 0.6:
+            assert together.requests() == in_turn.requests()
+    assert together.protocol.end() == in_turn.protocol.end()
+
+
+def test_an_encoder_makes_the_same_frames_at_any_size() -> None:
+    encoder = Encoder()
+    for messages in ([[1]], [[1, bytes(KEPT_BYTES)]], [[1]] * (MESSAGE_LIMIT_COUNT + 1), [[2, "after"]]):
+        assert encoder.frame(messages) == frame_of_messages(messages)

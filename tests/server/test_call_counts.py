@@ -1,0 +1,63 @@
+"""Guards the cost of common operations by counting Python function calls, which do not depend on the machine.
+
+If a change needs more, first check that a feature that is switched off adds no call. Lower a limit after a gain.
+"""
+
+import sys
+
+import pytest
+
+from dynacache.bench.application import our_calls
+from tests.server.lockstep import lockstep
+
+LIMITS = {  # in the client, and in all three nodes together
+    "get": (37, 40),
+    "get, miss": (37, 135),
+    "set": (41, 200),
+    "get_many of 100": (500, 720),
+    "set_many of 100": (1280, 2000),
+    "increment": (42, 295),
+    "hash set": (54, 540),
+    "hash get_all": (90, 115),
+    "sorted set increment": (47, 570),
+}
+
+
+@pytest.fixture(scope="module")
+def running():
+    with lockstep() as (cluster, client):
+        for server in cluster.servers:
+            for partition in range(server.node.members.table.partition_count):
+                server.node.cluster.routes.route(partition)
+        yield cluster, our_calls(client, b"v" * 512)
+
+
+def count_calls(cluster, operation) -> list[int]:
+    counts, side = [0, 0], 0
+
+    def switch(is_node: bool) -> None:
+        nonlocal side
+        side = int(is_node)
+
+    def count(frame, event, _) -> None:
+        if event == "call" and frame.f_globals.get("__name__") not in (__name__, lockstep.__module__):
+            counts[side] += frame.f_code.co_name != "poll"  # the harness polls a varying number of times
+
+    cluster.on_nodes = switch
+    sys.setprofile(count)
+    try:
+        operation()
+        cluster.settle()
+    finally:
+        sys.setprofile(None)
+    return counts
+
+
+@pytest.mark.xdist_group("call counts")
+@pytest.mark.parametrize("name", LIMITS)
+def test_an_operation_stays_within_its_function_calls(running, name) -> None:
+    cluster, calls = running
+    # The fewest of several leaves out first uses, sampled requests and background work.
+    client, nodes = map(min, zip(*[count_calls(cluster, calls[name]) for _ in range(12)], strict=True))
+    assert 0 < client <= LIMITS[name][0]
+    assert 0 < nodes <= LIMITS[name][1]
