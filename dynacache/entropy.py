@@ -41,7 +41,7 @@ def wall_ms_now() -> int:
 
 def instant_now() -> Instant:
     """Both clocks, read now."""
-    return Instant(time.monotonic(), wall_ms_now())
+    return Instant(time.monotonic(), time.time_ns() // 1_000_000)
 
 
 def draw_nonce() -> bytes:

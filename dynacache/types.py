@@ -95,7 +95,7 @@ class Role(enum.IntEnum):
     BULK = 2
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)  # not frozen, which would triple the cost of making one for every turn
 class Instant:
     """One moment on both clocks a core may use.
 

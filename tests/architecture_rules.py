@@ -68,8 +68,11 @@ SIMULATOR_WORLDLY = (
 FUNCTION_LINES_LIMIT = 70
 
 SCHEDULERS = {"anyio", "asyncio", "trio"}
-STARTS_ASYNCIO_TASKS = "dynacache.client.io.asynchronous.background"
-"""anyio has no way to start a task that outlives the one that started it."""
+USES_ASYNCIO = {
+    "dynacache.client.io.asynchronous.background",  # anyio cannot start a task that outlives its starter
+    "dynacache.client.io.asynchronous.waiting",  # a future costs a third as much as anyio's event
+    "dynacache.bench.application",  # redis-py runs on asyncio only
+}
 WORLDLY_IMPORTS = {
     *("concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os", "pathlib", "platform"),
     *("resource", "secrets", "select", "selectors", "shutil", "signal", "socket", "ssl", "structlog", "subprocess"),
@@ -188,13 +191,13 @@ def simulator_imports(module: Module) -> list[str]:
 
 
 def schedulers_only_in_shells(module: Module) -> list[str]:
-    """Only the I/O shells import Trio and anyio, and only `STARTS_ASYNCIO_TASKS` imports asyncio."""
+    """Only the I/O shells import Trio and anyio, and only `USES_ASYNCIO` import asyncio."""
     may = module.name.startswith("dynacache.") and module.package in SHELLS
     return [
         f"line {line}: imports {name.split('.')[0]}"
         for line, name in imported_names(module)
         if name.split(".")[0] in SCHEDULERS
-        and (not may or (name.split(".")[0] == "asyncio" and module.name != STARTS_ASYNCIO_TASKS))
+        and not (module.name in USES_ASYNCIO if name.split(".")[0] == "asyncio" else may)
     ]
 
 

@@ -309,7 +309,7 @@ class Node:
         turn.wall_ms = now.wall_ms
         clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if turn.clock_safe else 0)
         turn.now_ms = clock.last >> 16
-        if turn.now_ms >= self.exchange.stale_due_ms:
+        if turn.now_ms >= self.exchange.ground.sync.next_due_ms:
             self.exchange.mark_stale()
         if not self._started:
             self._started = True
@@ -362,7 +362,7 @@ class Node:
         """Return the monotonic second at which ``handle`` must be called even if nothing arrives."""
         in_flight = self.in_flight
         due_s = min(self.members.swim_due_s, self.cleaning.due_s, self._next_tick_s, self.turn.alarm_s)
-        for timeline in (in_flight.deadlines, in_flight.attention):
+        for timeline in (in_flight.deadlines, in_flight.attention) if in_flight.pending else ():
             if timeline.first_s < due_s and (first_s := timeline.next_due(in_flight.pending)) < due_s:
                 due_s = first_s
         return due_s

@@ -110,7 +110,7 @@ class PeerMessages:
 
     def serve(self, connection: ConnectionId, peer: Peer, messages: list[Message], now: Instant) -> None:
         """Take a batch from one peer; a malformed message closes its connection and ends the batch."""
-        is_screened = self.screen.applies_to(peer.node_id)
+        is_screened = self.catalogue.log.watermarks and self.screen.applies_to(peer.node_id)
         for message in messages:
             handler = self.handlers.get(message[0])
             try:

@@ -9,7 +9,7 @@ from typing import Final
 import attrs
 
 from dynacache.cluster.metadata.namespaces import Namespaces
-from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.ports import StorePort
 from dynacache.datatypes.operations import OPERATIONS, is_read
@@ -23,10 +23,12 @@ from dynacache.wire.messages import (
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
     GET,
+    INCREMENT,
     REPORT,
     RESTORE,
     SCAN,
     SET,
+    STAMP,
 )
 
 __all__ = ["MESSAGE_BYTES", "Estimate", "ReplySizes"]
@@ -42,6 +44,7 @@ _WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
+_SHORT: Final = (STAMP, INCREMENT)
 _FLAGS_POSITION: Final = {SET: 8, DELETE: 5}
 
 
@@ -64,15 +67,16 @@ class ReplySizes:
             try:
                 if (
                     kind == GET
-                    and len(message) < 6
-                    and (record := peek(partition_of_key(message[2], shift), message[2]))
+                    and (len(message) < 6 or not message[5])
+                    and (key := message[2])[0]
+                    and (record := peek(key_hash(key) >> shift, key))
                 ):
                     size = len(record)
                 elif kind == SET and (len(message) < 9 or not message[8]):
                     size = len(message[4])
                     written += size
                     largest = size if size > largest else largest  # noqa: FURB136 - hot path
-                else:
+                elif kind not in _SHORT:
                     reply = self._reply_bytes(message, guess_bytes)
                     if reply is None:
                         guessed.append(len(sizes))

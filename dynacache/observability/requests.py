@@ -42,7 +42,7 @@ __all__ = [
     "Sample",
 ]
 
-SAMPLES_PER_TICK: Final = 500
+SAMPLES_PER_TICK: Final = 100
 """Up to this many messages between two ticks are all sampled. Of more, about this many are."""
 FOLLOWED_LIMIT: Final = 1_024
 """Samples of one connection that wait for their reply. Further ones are skipped."""
@@ -102,11 +102,18 @@ class RequestMeter:
 
     def arrived(self, connection: ConnectionId, messages: Sequence[Message], now_s: float) -> None:
         """Count the messages of one read from a client."""
-        counts = self._counts
+        counts, gets, sets = self._counts, 0, 0
         for message in messages:
-            kind = message[0]
-            if kind in counts:
+            if (kind := message[0]) == GET:
+                gets += 1
+            elif kind == SET:
+                sets += 1
+            elif kind in counts:
                 counts[kind if kind != CALL else _kind_of(message)] += 1
+        if gets:
+            counts[GET] += gets
+        if sets:
+            counts[SET] += sets
         self._countdown -= len(messages)
         while self._countdown <= 0:
             self._follow(connection, messages[self._countdown - 1], now_s)

@@ -30,8 +30,8 @@ def _found(decode: Decode, result: Any, fields: list[Member]) -> dict[Any, Any]:
 
 
 def _everything(decode: Decode, result: Any, _: Any) -> dict[Any, Any]:
-    entries = zip(result[::3], result[1::3], result[2::3], strict=True)
-    return {decode_member(field): decode(flags, payload) for field, flags, payload in entries}
+    values = map(decode, result[1::3], result[2::3])
+    return dict(zip(map(decode_member, result[::3]), values, strict=True))
 
 
 _plain = returned()

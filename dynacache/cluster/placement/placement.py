@@ -131,7 +131,7 @@ class Placement:
 
     def has(self, partition: int) -> bool:
         """Tell whether there is a partition of this number."""
-        return any(partition in numbers for numbers in self.partitions)
+        return 0 <= partition < self.partition_count or any(partition in numbers for numbers in self.partitions)
 
     def factor_of(self, partition: int) -> int:
         """Return the replication factor of a partition."""

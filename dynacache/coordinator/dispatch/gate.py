@@ -78,6 +78,8 @@ _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
 """The payload flags of a plain set."""
+_GET_TAIL, _SET_TAIL = (0, 0, 0), (0, 0, 0, 0, 0, None, None)
+"""What stands for the fields that a plain get or set leaves out."""
 _LARGE_BYTES = BULK_BYTES // 2
 _AGE_SLACK_MS = 250
 """A request this young is never late, because a client only estimates this node's time."""
@@ -141,10 +143,10 @@ class Gate:
                 self.turn.fail(connection, message[1], error)
             except (IndexError, TypeError, ValueError):
                 self._malformed(connection, message)
-        counters = self.turn.counters
-        counters.reads += reads
-        counters.writes += writes
-        self.reader.asker.earn(reads)
+        if reads:
+            self.turn.counters.reads += reads
+            self.reader.asker.earn(reads)
+        self.turn.counters.writes += writes
 
     def advance(self) -> bool:
         """Serve the requests that this turn has unblocked; return whether there were any."""
@@ -178,9 +180,8 @@ class Gate:
     def _get(self, connection: ConnectionId, message: Message, hops: int) -> None:
         cluster = self.cluster
         count = len(message)
-        rid, key = message[1], message[2]
-        level = (message[3] if count > 3 else 0) or self.settings.default_read_level
-        timeout_ms = (message[4] if count > 4 else 0) or self.settings.read_timeout_ms
+        _, rid, key, level, timeout_ms, flags = message if count == 6 else (*message, *_GET_TAIL[count - 3 :])[:6]
+        level, timeout_ms = level or self.settings.default_read_level, timeout_ms or self.settings.read_timeout_ms
         if (
             type(key) is not bytes
             or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
@@ -189,7 +190,8 @@ class Gate:
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
             or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or (count > 5 and (message[5] or count > 6))
+            or flags
+            or count > 6
             or cluster.is_stopping
             or not self.turn.clock_safe
         ):
@@ -215,11 +217,9 @@ class Gate:
     def _set(self, connection: ConnectionId, message: Message, hops: int) -> None:
         cluster = self.cluster
         count = len(message)
-        rid, key, payload_flags, payload = message[1], message[2], message[3], message[4]
-        level = (message[5] if count > 5 else 0) or self.settings.default_write_level
-        timeout_ms = (message[6] if count > 6 else 0) or self.settings.write_timeout_ms
-        ttl_ms = message[7] if count > 7 else 0
-        operation_id = message[11] if count > 11 else None
+        fields = message if count == 12 else (*message, *_SET_TAIL[count - 5 :])[:12]
+        _, rid, key, payload_flags, payload, level, timeout_ms, ttl_ms, flags, condition, context, operation_id = fields
+        level, timeout_ms = level or self.settings.default_write_level, timeout_ms or self.settings.write_timeout_ms
         if (
             type(key) is not bytes
             or not 0 < len(key) <= USER_KEY_LIMIT_BYTES
@@ -237,7 +237,9 @@ class Gate:
                 operation_id is not None
                 and (type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES)
             )
-            or (count > 8 and (message[8] or (count > 9 and message[9]) or (count > 10 and message[10] is not None)))
+            or flags
+            or condition
+            or context is not None
             or count > 13
             or cluster.is_stopping
             or not self.turn.clock_safe

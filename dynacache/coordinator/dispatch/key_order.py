@@ -152,7 +152,7 @@ class KeyOrder:
 
         The last argument of ``start`` says that the request must follow a forwarded one.
         """
-        for connection in [each for each in self._running if each in replies]:
+        for connection in list(filter(replies.__contains__, self._running)):
             running = self._running[connection]
             for reply in replies[connection]:
                 if reply[1] in running:

@@ -86,7 +86,7 @@ KEYED = tuple(_FIELDS)
 _WRITE_TIMEOUT_AT = {kind: 3 + names.index("timeout_ms") for kind, names in _FIELDS.items() if kind != GET}
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Request:
     """One client request on one key."""
 
