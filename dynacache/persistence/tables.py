@@ -49,7 +49,7 @@ class DurableTables:
     """(table, key, value or None) that the log has yet to take."""
     position: int = attrs.field(default=0, init=False)
     """The number of changes so far."""
-    _synced: int = attrs.field(default=0, init=False)
+    synced_position: int = attrs.field(default=0, init=False)
     _waiting: deque[tuple[int, Callable[[], None]]] = attrs.field(
         factory=lambda: deque(maxlen=WAITING_LIMIT), init=False
     )
@@ -62,15 +62,15 @@ class DurableTables:
 
     def when_synced(self, callback: Callable[[], None]) -> None:
         """Call back once every change so far is durable: at once, or within a later turn of the node."""
-        if self._synced == self.position and not self._waiting:
+        if self.synced_position == self.position and not self._waiting:
             callback()
         else:
             self._waiting.append((self.position, callback))
 
     def synced(self, position: int) -> None:
         """Note that the first ``position`` changes are durable, and call those who waited for them."""
-        self._synced = max(self._synced, position)
-        while self._waiting and self._waiting[0][0] <= self._synced:
+        self.synced_position = max(self.synced_position, position)
+        while self._waiting and self._waiting[0][0] <= self.synced_position:
             self._waiting.popleft()[1]()
 
     def _changed(self, name: str, key: bytes, value: bytes | None) -> None:

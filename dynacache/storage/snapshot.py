@@ -55,6 +55,17 @@ class Snapshot:
         """Return a view of two tables and of ghosts as they are now."""
         return cls(live, tombstones, [*live.entries, *tombstones.entries], ghosts_now(), ghosts_now)
 
+    def restrict(self, fingerprint: Callable[[bytes], int], is_wanted: Callable[[int], bool]) -> None:
+        """Keep only the keys and ghosts whose fingerprints are wanted. Call it before the first page."""
+        ghosts_now = self.ghosts_now
+        self.keys = [key for key in self.keys if is_wanted(fingerprint(key))]
+        self.ghosts_now = lambda: [ghost for ghost in ghosts_now() if is_wanted(ghost[0])]
+        self.kept_ghosts = self.ghosts_now()
+
+    def contents(self) -> tuple[list[bytes], bytes]:
+        """Return the keys and the packed ghosts."""
+        return self.keys, pack_ghosts(self.kept_ghosts)
+
     def page(self, cursor: int, limit_bytes: int) -> tuple[list[bytes], bytes, int | None]:
         """Return ([key, record, key, record, ...], packed ghosts, cursor of the next page or None after the last).
 

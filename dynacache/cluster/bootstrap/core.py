@@ -20,7 +20,7 @@ A process whose name is registered at another address asks that address first, a
 Limit: with more candidates than founders, give each of them all addresses as seeds. A founder that comes back without
 seeds could otherwise meet a newcomer before a member of its cluster calls on it, and found another one with it.
 
-Why no disk: a cache may run without one, so the memory of the others is the only memory a restarted node can have.
+A node with a data directory needs none of this after its first start: ``resume`` ends in the cluster that it remembers.
 """
 
 from collections import deque
@@ -130,6 +130,8 @@ class Birth:
     _announce_at: float | None = attrs.field(default=None, init=False)
     _call_founder_at: float = attrs.field(default=float("-inf"), init=False)
     _announced: NodeId = attrs.field(default="", init=False)
+    _is_resumed: bool = attrs.field(default=False, init=False)
+    _seeds_announced: int = attrs.field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
         place = (self.host, self.port, self.zone, self.weight)
@@ -253,6 +255,29 @@ class Birth:
         if self._founding is None:
             return f"waiting for a cluster: {self._seed_reasons()}"
         return f"{self._waiting_founder(self._founding)}{self._note}"
+
+    # A restart with a data directory
+
+    def resume(self, known: Known) -> None:
+        """End in a remembered cluster, without asking anyone. Call it before the first tick."""
+        self._founding = self._listens_until_s = None
+        self._is_resumed = True
+        self._settle(known.record, known.table)
+
+    def table_in(self, message: object) -> object:
+        """Return the member table, in its wire form, that a member has announced to this resumed node, or None."""
+        with suppress(WireValueError):
+            known = decode(message) if self._is_resumed else None
+            if isinstance(known, Known) and known.record.cluster_id == self.cluster_id:
+                return known.table.to_wire()
+        return None
+
+    def _announce_to_seeds(self, table: MemberTable) -> Iterator[AskState]:
+        """Members may have restarted at other addresses. The seeds learn this node's, and then connect to it."""
+        self._seeds_announced += 1
+        seed = self.seeds[self._seeds_announced % len(self.seeds)]
+        if all(seed != (entry.host, entry.port) for entry in table.entries.values()):
+            yield AskState(seed, self._state())
 
     # The restart of a sole founder
 
@@ -419,6 +444,8 @@ class Birth:
         if following is not None:
             self._announced = following.node_id
             yield AskState((following.host, following.port), self._state())
+            if self._is_resumed and self.seeds:
+                yield from self._announce_to_seeds(table)
 
     def _postpone(self, now_s: float, address: Address) -> None:
         if address in self._ask_at:

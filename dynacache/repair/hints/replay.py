@@ -87,6 +87,8 @@ class HintReplay:
     settings: HintConfig
     hints: HintStore
     next_tick_s: float = 0.0
+    is_durable: bool = False
+    """Hints survive a restart, so a stopping node keeps those that it cannot hand over."""
     _busy: dict[NodeId, _Delivery] = attrs.field(factory=dict)
     _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
     _to_check: list[tuple[NodeId, list[bytes]]] = attrs.field(factory=list)
@@ -124,9 +126,13 @@ class HintReplay:
         self._to_check = [(target, self.hints.keys(target)[::-1]) for target in self.hints.targets()]
 
     def hand_over(self) -> bool:
-        """Like ``offer_all``, for a node that is stopping: a hint whose offer fails is dropped."""
+        """Like ``offer_all``, for a stopping node: a hint whose offer fails is dropped, unless it is durable."""
         self._is_stopping = True
-        return self.offer_all()
+        return self.offer_all() or (self._keeps_hints and not self._busy and not self._offers)
+
+    @property
+    def _keeps_hints(self) -> bool:
+        return self.is_durable and not self.turn.disk_failed
 
     def offer_all(self) -> bool:
         """Deliver without pause, and offer the hints for unreachable targets. Return True when no hints are left."""
@@ -144,7 +150,7 @@ class HintReplay:
         left = [
             hint.counted for target in self.hints.targets() for _, hint in self.hints.batch(target, 1 << 30, 1 << 62)
         ]
-        if left:
+        if left and not self._keeps_hints:
             self.turn.counters.hints_lost += sum(left)
             self.turn.note("hints.left", "warning", hints=len(left), counted=sum(left))
 
@@ -190,6 +196,8 @@ class HintReplay:
         current.queued = False
         if reached and self.hints.delivered(hint.target, hint.key, hint.record):
             self.turn.counters.hints_offered += 1
+        elif self._is_stopping and not reached and self._keeps_hints:
+            current.queued = True  # not offered again by this process
         elif (self._is_stopping and not reached) or (baseless and current.record == hint.record):
             self._end_unheld(hint.target, hint.key, current)
         else:

@@ -51,6 +51,8 @@ class HintStore:
     _by_target: dict[NodeId, dict[bytes, Hint]] = attrs.field(factory=dict)
     _bytes_by_target: dict[NodeId, int] = attrs.field(factory=dict)
     total_bytes: int = 0
+    on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
+    """Called with the target, the key and the hint, or None, after each change."""
 
     def add(
         self,
@@ -83,7 +85,7 @@ class HintStore:
         else:
             known.record = merged
             known.counted = known.counted or counted
-        self._account(target, grown)
+        self._account(target, key, grown)
         if minted and len(self._by_target) > 1:
             self._disown(key, target)
         return True
@@ -130,7 +132,7 @@ class HintStore:
             grown = len(merged) - len(known.record)
             if grown <= 0 or self._room(target, grown, False):
                 known.record = merged
-                self._account(target, grown)
+                self._account(target, key, grown)
 
     def find(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the merge of all hints for a key, or None."""
@@ -172,7 +174,7 @@ class HintStore:
         hint = hints.pop(key, None)
         if hint is None:
             return
-        self._account(target, -(len(key) + len(hint.record) + HINT_OVERHEAD_BYTES))
+        self._account(target, key, -(len(key) + len(hint.record) + HINT_OVERHEAD_BYTES))
         if not hints:
             del self._by_target[target]
             del self._bytes_by_target[target]
@@ -215,8 +217,9 @@ class HintStore:
         if hint is None or valid is None:
             self.remove(target, key)
             return False
-        self._account(target, len(valid) - len(hint.record))
-        hint.record = valid
+        if valid is not hint.record:
+            grown, hint.record = len(valid) - len(hint.record), valid
+            self._account(target, key, grown)
         return True
 
     def keys(self, target: NodeId) -> list[bytes]:
@@ -267,9 +270,11 @@ class HintStore:
         within_target = self._bytes_by_target.get(target, 0) + grown <= settings.target_limit_bytes
         return within_target and self.total_bytes + grown <= settings.limit_bytes
 
-    def _account(self, target: NodeId, grown: int) -> None:
+    def _account(self, target: NodeId, key: bytes, grown: int) -> None:
         self._bytes_by_target[target] = self._bytes_by_target.get(target, 0) + grown
         self.total_bytes += grown
+        if self.on_change is not None:
+            self.on_change(target, key, self.get(target, key))
 
     def _joined(self, known: Hint | None, key: bytes, record: bytes, now_ms: int) -> tuple[bytes, int]:
         """Return a hint's record after merging, and by how many bytes it grows. Raises ``Overloaded``."""

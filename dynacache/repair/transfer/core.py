@@ -14,7 +14,7 @@ Why merging only: nothing is ever replaced by a transfer, so pages may come twic
 on meanwhile.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import attrs
 from pyroaring import BitMap
@@ -25,6 +25,7 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.events import Message
 from dynacache.repair.ports import Handler, RepairPort
+from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, leaf_digests
 from dynacache.repair.transfer.merge import Merger
 from dynacache.repair.transfer.messages import Outcome, Page, Part, read_page
 from dynacache.repair.transfer.rate import TokenBucket
@@ -34,6 +35,7 @@ from dynacache.repair.transfer.store_port import Ended, Fresh, HintsFor, Transfe
 from dynacache.repair.transfer.warming import Ending, owner_sets
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from dynacache.types import NodeId
+from dynacache.versioning import packed
 from dynacache.wire.messages import PULL
 
 __all__ = ["Transfer"]
@@ -57,6 +59,12 @@ _MALFORMED = (DynacacheError, LookupError, TypeError, ValueError, ArithmeticErro
 
 def _nobody(partition: int, since_ms: int) -> None:
     """Nobody asked to be told."""
+
+
+def _since(records: list[bytes], time: int) -> list[bytes]:
+    """Return what can be believed of a stale source. What is older and missing here may have been deleted."""
+    pairs = [(key, packed.since(record, max(0, time))) for key, record in zip(records[::2], records[1::2], strict=True)]
+    return [field for key, record in pairs if record is not None for field in (key, packed.wire(record))]
 
 
 @attrs.define(eq=False)
@@ -111,9 +119,19 @@ class Transfer:
 
     def start_empty(self) -> None:
         """This process began without memory: nothing that it owns is complete."""
+        self._start(self.port.placement.owned_by(self.port.node_id), "the node started without memory")
+
+    def resume(self, partitions: BitMap, recent: BitMap, synced_ms: Sequence[int]) -> None:
+        """Fetch what is missing from partitions that were loaded from disk. ``recent`` lack only recent changes."""
+        if partitions:
+            self._start(partitions, "the data directory may lack acknowledged writes")
+            self.plan.loaded, self.plan.recent = BitMap(partitions), recent & partitions
+            self.plan.synced_ms.update({partition: synced_ms[partition] for partition in partitions})
+
+    def _start(self, partitions: BitMap, reason: str) -> None:
         self._not_before_s = self.port.now_s + self.settle_s
         self._memory_ms = self.port.now_ms + int(self.settle_s * 1000)
-        self.begin(self.port.placement.owned_by(self.port.node_id), "the node started without memory")
+        self.begin(partitions, reason)
 
     def begin(self, partitions: BitMap, reason: str) -> None:
         """Distrust what this node holds of these partitions, and fill them from the other owners."""
@@ -260,6 +278,8 @@ class Transfer:
         cost, now_s, now_ms = source.cost_bytes(limit_bytes), self.port.now_s, self.port.now_ms
         self._bucket.take(cost)
         source.bucket.take(cost)
+        leaves = self._leaves(source, partitions) if self.plan.loaded else []
+        partitions = partitions[: len(leaves)] if leaves else partitions
         named = frozenset(partitions), BitMap(partitions)
         source.asked = asked = Asked(source, *named, cost, now_ms, now_s, self._on_page, self._on_failure)
         begun, store = source.begun, self.store
@@ -267,7 +287,21 @@ class Transfer:
         roots = {p: 0 if p in begun or store.remembers(p) else store.root(p) for p in partitions}
         wanted = [[p, begun[p].cursor if p in begun else 0, roots[p]] for p in partitions]
         fields = (self.port.digest, wanted, max(1, limit_bytes))
-        self.port.ask(source.node_id, PULL, fields, asked, self.settings.pull_timeout_ms)
+        self.port.ask(
+            source.node_id, PULL, (*fields, leaves) if leaves else fields, asked, self.settings.pull_timeout_ms
+        )
+
+    def _leaves(self, source: Source, partitions: list[int]) -> list[bytes]:
+        """Return the leaves of as many of the partitions as fit in one pull."""
+        found, room_bytes = [], 8 * LEAVES_PER_PULL
+        for partition in partitions:
+            is_compared = partition in self.plan.loaded and partition not in source.begun
+            digests = leaf_digests(self.store, partition) if is_compared else b""
+            room_bytes -= len(digests)
+            if room_bytes < 0:
+                break
+            found.append(digests)
+        return found
 
     # Hearing
 
@@ -329,6 +363,8 @@ class Transfer:
         if begun is None:
             complete = partition not in page.warming and partition not in page.stale
             begun = Begun(0, complete, asked.since_ms)
+        if partition in page.stale and partition in self.plan.recent and partition not in self.store.stale:
+            part = attrs.evolve(part, records=_since(part.records, self.port.now_ms - self.stale_after_ms << 16))
         refused = self.merger.refused
         is_first = not any(partition in each.complete for each in self.sources.values())
         merged = self.merger.merge(part, begun, is_first=is_first)

@@ -64,5 +64,9 @@ class Merger:
             self.store.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
         elif part.watermark:
             if begun.complete and not part.equal:
+                if part.skipped is not None:
+                    keys, ghosts = part.skipped.select(self.store, part.partition, equal=True).contents()
+                    begun.keys.update(keys)
+                    begun.ghosts.extend(ghosts)
                 self.store.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
             self.store.inherit_watermark(part.partition, part.watermark)

@@ -24,7 +24,8 @@ from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.cluster.placement.placement import Placement
 from dynacache.config.transfer import PAGE_LIMIT_BYTES
 from dynacache.events import Message
-from dynacache.repair.replica_state import unpack_state
+from dynacache.repair.replica_state import pack_partitions, unpack_partitions, unpack_state
+from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, LEVEL_LIMIT, EqualLeaves
 from dynacache.versioning import packed
 from dynacache.wire.messages import KEY_LIMIT_BYTES
 
@@ -69,6 +70,8 @@ class Wanted:
     partition: int
     cursor: int
     root: int
+    leaves: bytes = b""
+    """The digests of the puller's Merkle leaves, if it asks only for those that differ."""
 
 
 @attrs.frozen
@@ -92,11 +95,16 @@ class Part:
     """The source's watermark, sent with the last part. None: a protocol 1 source has forgotten evictions."""
     equal: bool = False
     """The part is empty because the puller's replica equals the source's."""
+    skipped: EqualLeaves | None = None
+    """The leaves that were left out, sent with the watermark."""
 
     def to_wire(self) -> list[object]:
         """Return the list that travels."""
         fields = [self.partition, int(self.outcome), self.cursor, self.records, self.ghosts]
-        return [*fields, True, self.watermark, self.equal] if self.watermark else fields
+        if not self.watermark:
+            return fields
+        skipped = () if self.skipped is None else (self.skipped.level, pack_partitions(self.skipped.leaves))
+        return [*fields, True, self.watermark, self.equal, *skipped]
 
 
 @attrs.frozen
@@ -129,11 +137,22 @@ def read_pull(message: Message, placement: Placement) -> Pull:
     """Return what a PULL asks for; raises ``ValueError`` for a malformed one."""
     fields = sequence(message, "PULL", 6, 64)
     wanted = []
-    for item in sequence(fields[4], "partitions", 0, PARTITIONS_PER_PULL):
+    items = sequence(fields[4], "partitions", 0, PARTITIONS_PER_PULL)
+    listed = sequence(fields[6], "leaves", len(items), len(items)) if len(fields) > 6 else [b""] * len(items)
+    for item, leaves in zip(items, listed, strict=True):
+        if (
+            type(leaves) is not bytes
+            or len(leaves) & 7
+            or len(leaves).bit_count() > 1
+            or len(leaves) > 8 * LEAVES_PER_PULL
+        ):
+            raise WireValueError(f"leaves: got {shown(leaves)}, expected the digests of one level of a tree")
         partition, cursor, root = sequence(item, "partition", 3, 3)
         if type(partition) is not int or not placement.has(partition):
             raise WireValueError(f"partition: got {shown(partition)}, expected one that there is")
-        wanted.append(Wanted(partition, integer(cursor, "cursor", 0, U64_MAX), integer(root, "root", 0, U64_MAX)))
+        wanted.append(
+            Wanted(partition, integer(cursor, "cursor", 0, U64_MAX), integer(root, "root", 0, U64_MAX), leaves)
+        )
     return Pull(wanted, integer(fields[5], "limit_bytes", 1, PAGE_LIMIT_BYTES))
 
 
@@ -165,6 +184,10 @@ def _part(item: object, shift: int) -> Part:
     watermark, equal = None if len(fields) > 5 and fields[5] is True else 0, False
     if len(fields) > 7:
         watermark, equal = integer(fields[6], "watermark", 0, U64_MAX), fields[7] is True
+    skipped = None
+    if len(fields) > 9:
+        level = integer(fields[8], "level", 0, LEVEL_LIMIT)
+        skipped = EqualLeaves(level, unpack_partitions(fields[9], 1 << level))
     if type(records) is not list or len(records) & 1:
         raise WireValueError(f"records: got {shown(records)}, expected pairs of key and record")
     for place in range(0, len(records), 2):
@@ -181,4 +204,4 @@ def _part(item: object, shift: int) -> Part:
     cursor = integer(cursor, "cursor", 0, U64_MAX)
     if (kind is Outcome.MORE) != (cursor > 0):
         raise WireValueError(f"cursor: got {cursor}, expected one above 0 exactly where more follows")
-    return Part(integer(partition, "partition", 0, 1 << 32), kind, cursor, records, ghosts, watermark, equal)
+    return Part(integer(partition, "partition", 0, 1 << 32), kind, cursor, records, ghosts, watermark, equal, skipped)

@@ -9,7 +9,7 @@ Why a snapshot and not a walk over the leaves: the list of a partition's keys is
 what changes meanwhile is written to the puller as well, which owns the partition by then.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from pyroaring import BitMap
@@ -35,6 +35,14 @@ Ended = Callable[[int, int], None]
 class SnapshotPages(Protocol):
     """The content of a partition when the snapshot was made, without what is gone by the time of a page."""
 
+    def restrict(self, fingerprint: Callable[[bytes], int], is_wanted: Callable[[int], bool]) -> None:
+        """Keep only the keys and ghosts whose fingerprints are wanted."""
+        ...
+
+    def contents(self) -> tuple[list[bytes], bytes]:
+        """Return the keys and the packed ghosts."""
+        ...
+
     def page(self, cursor: int, limit_bytes: int) -> tuple[list[bytes], bytes, int | None]:
         """Return [key, record, ...] without local marks, ghosts, and the next cursor (None: nothing follows).
 
@@ -51,6 +59,18 @@ class TransferStore(Protocol):
 
     def root(self, partition: int) -> int:
         """Return the XOR of the hashes of everything that a partition holds or has witnessed."""
+        ...
+
+    def tree_level(self, partition: int) -> int:
+        """Return the level of a partition's Merkle leaves."""
+        ...
+
+    def leaf_digests(self, partition: int, level: int, leaves: Sequence[int]) -> Sequence[int]:
+        """Return some leaves at a level."""
+        ...
+
+    def fingerprint(self, partition: int, key: bytes) -> int:
+        """Return a key's 64-bit hash, whose top bits give its leaf."""
         ...
 
     def snapshot(self, partition: int) -> SnapshotPages:

@@ -57,10 +57,14 @@ class WarmingPlan:
     """Partitions ended since nothing was warming."""
     lost: int = 0
     """How many of them ended outside of the fault model."""
+    loaded: BitMap = attrs.field(factory=BitMap)
+    """The warming partitions that were loaded from disk."""
+    recent: BitMap = attrs.field(factory=BitMap)
+    """Those of them that lack only recent changes."""
     _undecided: BitMap = attrs.field(factory=BitMap)
     _by_owners: dict[OwnerSets, BitMap] | None = None
     """The warming partitions by their owners; None when that must be worked out."""
-    _synced_ms: dict[int, int] = attrs.field(factory=dict)
+    synced_ms: dict[int, int] = attrs.field(factory=dict)
     """When each was in touch with a complete owner: when it began to be filled, or the last such copy was begun."""
     _sync_due_ms: int = 0
     _lacking: BitMap = attrs.field(factory=BitMap)
@@ -84,7 +88,7 @@ class WarmingPlan:
             self.done = self.lost = 0
         for partition in partitions:
             warming.add(partition)
-            self._synced_ms.setdefault(partition, self.port.now_ms)
+            self.synced_ms.setdefault(partition, self.port.now_ms)
             self.forget(partition)
         self._sync_due_ms = self.port.now_ms
         self.owners_changed()
@@ -140,7 +144,7 @@ class WarmingPlan:
         source.merged.add(partition)
         if begun.complete:
             source.complete.add(partition)
-            self._synced_ms[partition] = max(begun.since_ms, self._synced_ms.get(partition, 0))
+            self.synced_ms[partition] = max(begun.since_ms, self.synced_ms.get(partition, 0))
         if begun.lacking:
             self._lacking.add(partition)
         self._since_ms[partition] = min(begun.since_ms, self._since_ms.get(partition, begun.since_ms))
@@ -258,9 +262,10 @@ class WarmingPlan:
         """Forget all about a partition, which is warming no more."""
         self.forget(partition)
         self._undecided.discard(partition)
-        self._bereft.discard(partition)
+        for each in (self._bereft, self.loaded, self.recent):
+            each.discard(partition)
         self._removed_owners.pop(partition, None)
-        self._synced_ms.pop(partition, None)
+        self.synced_ms.pop(partition, None)
         self.store.warming.discard(partition)
 
     def _look_at_the_clock(self) -> None:
@@ -272,13 +277,13 @@ class WarmingPlan:
             done_s, late_s = self._hints_done_s(), self.port.now_s - self.settings.hints_wait_s
             self._undecided.update(p for p, ready_s in self._ready_s.items() if ready_s <= done_s or ready_s <= late_s)
 
-        if self._synced_ms and self.port.now_ms >= self._sync_due_ms:
+        if self.synced_ms and self.port.now_ms >= self._sync_due_ms:
             self._sync_due_ms = self.port.now_ms + self.stale_after_ms // 10
             self._keep_in_touch()
 
     def _keep_in_touch(self) -> None:
         now_ms = self.port.now_ms
-        for partition, synced_ms in self._synced_ms.items():
+        for partition, synced_ms in self.synced_ms.items():
             if now_ms - self._since_ms.get(partition, now_ms) > self.stale_after_ms // 2:
                 self.forget(partition)
             if now_ms - synced_ms > self.stale_after_ms:

@@ -1,0 +1,397 @@
+"""A node with a log: runs the node's turns, batches their changes, and holds replies until the disk has them.
+
+The runtime calls ``take_batch`` when ``write_due_s`` has come, gives the batch to a ``LogWriter``, and reports the
+outcome to ``finished``. Changes made meanwhile form the next batch, so one sync serves many writes (group commit).
+
+Under ``always``, every message of a turn waits until all changes so far are synced. That one rule covers replicas'
+acknowledgements, the coordinator's own copy, hints, invalidations, and reads of a value that is not durable yet. Under
+the other policies messages wait only for rare changes such as the member table, or while the disk is behind.
+
+After an error, the node keeps serving from memory but its copy counts toward no write. It retries by writing a new log.
+"""
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from math import inf
+from typing import Final
+
+import attrs
+
+from dynacache.coordinator.write.group import WriteGroup
+from dynacache.events import Close, Effects, Input, Note, Received, TablesSynced
+from dynacache.node import Node
+from dynacache.persistence.layout import Frame, Kind
+from dynacache.persistence.loading import load
+from dynacache.persistence.reader import Stored
+from dynacache.persistence.records import RecordChanges
+from dynacache.persistence.rows import encode_rows
+from dynacache.persistence.snapshot import SLICE_BYTES, snapshot_slices
+from dynacache.persistence.state import StateChanges, StateLoader
+from dynacache.persistence.writer import Batch, Start
+from dynacache.storage.eviction.ghosts import GHOST_BYTES
+from dynacache.types import Instant
+
+__all__ = ["HELD_LIMIT", "STALL_S", "WINDOW_S", "DiskFigures", "PersistentNode"]
+
+WINDOW_S: Final = 2.0
+"""Under ``everysec``, nothing is acknowledged while a change older than this is unsynced."""
+STALL_S: Final = 30.0
+"""A batch that takes longer counts as a failure of the disk."""
+HELD_LIMIT: Final = 10_000
+"""Turns whose messages may wait before clients are paused."""
+
+_SYNC_AFTER_S: Final = {"always": 0.0, "everysec": 1.0, "no": 30.0}
+_WRITE_AFTER_S = 0.05
+_RETRY_FIRST_S, _RETRY_LONGEST_S = 1.0, 30.0
+_LINKING_S = 1.0
+_OVERRUN = 4
+"""Peers are never paused. If they fill the buffer this many times over, the disk counts as failed."""
+_SLICES_PER_BATCH = 4
+
+
+@attrs.frozen
+class _Writing:
+    """The batch that the writer has."""
+
+    batch: Batch
+    position: int
+    tables_position: int
+    began_s: float
+    unsynced_since_s: float
+    """The time of the oldest change that it syncs."""
+
+
+@attrs.define(eq=False)
+class DiskFigures:
+    """Counters and gauges. All are 0 on a node without a data directory."""
+
+    failed: int = 0
+    unsynced_bytes: int = 0
+    failures: int = 0
+    syncs: int = 0
+    sync_s: float = 0.0
+    written_bytes: int = 0
+    snapshots: int = 0
+    damaged_files: int = 0
+    log_bytes: int = 0
+
+    def by_name(self) -> dict[str, float]:
+        """Return them as the node's statistics name them."""
+        return {f"disk_{name}": value for name, value in attrs.asdict(self).items()}
+
+
+class PersistentNode:
+    """Wraps a new node. Run ``start`` to its end and write batches while ``is_starting``, then call ``handle``."""
+
+    def __init__(self, node: Node) -> None:
+        config = node.config
+        self.node, self._settings = node, config.persistence
+        self._is_always = config.persistence.fsync == "always"
+        self._sync_after_s = _SYNC_AFTER_S[config.persistence.fsync]
+        self._window_s = WINDOW_S if config.persistence.fsync == "everysec" else inf
+        self._buffer_bytes = min(config.persistence.buffer_bytes, config.memory.limit_bytes >> 5 or 1 << 62)
+        self._records = RecordChanges()
+        self._state = StateChanges(node, self._records, self._is_always)
+        self._figures = DiskFigures()
+        self.write_due_s = -inf
+        """The monotonic second from which ``take_batch`` has work."""
+        self.is_starting = True
+        self.pauses_clients = False
+        """Client requests must wait: the disk is behind, or the restarted node has not reached its peers yet."""
+        # Positions in the stream of changes: collected, in frames, written, synced, and due to be synced at once.
+        self._seen = self._framed = self._written = self._synced = self._urgent = 0
+        self._unwritten_since_s = self._unsynced_since_s = inf
+        self._tables_seen = 0
+        self._next = Batch()
+        self._writing: _Writing | None = None
+        self._held: deque[tuple[int, int, Effects]] = deque()
+        self._held_bytes = 0
+        self._inputs: list[Input] = []
+        self._slices: Iterator[None] | None = None
+        self._wants_snapshot = False
+        self._snapshot_bytes = 0
+        """The size of the rows in the last snapshot."""
+        self._retry_s: float | None = None
+        """After a failure, when to start a new log. None while a log is being written."""
+        self._retry_after_s = _RETRY_FIRST_S
+        self._linking_until_s: float | None = None
+
+    # Start and stop
+
+    def start(self, stored: Stored | None) -> Iterator[int]:
+        """Load what the node's directory holds, if anything. Yields and raises as ``load``."""
+        node, is_same = self.node, False
+        if stored is not None:
+            is_same = yield from load(node, stored)
+            self._state.unsaved = StateLoader(node, stored).unsaved
+            self._linking_until_s = inf
+            stored.tables.clear()
+        node.replay.is_durable = True
+        node.namespaces.changed.append(self._follow_settings)
+        node.engine.store.ghosts.on_leave = self._records.add_ghosts
+        self._follow_settings()
+        self._state.attach()
+        self._state.look()
+        if is_same:
+            self._next.start = Start.RESUME
+        else:
+            self._begin_snapshot(Start.LOG)
+        self._urgent, self._tables_seen = self._records.position, node.durable.position
+
+    def report_damage(self, stored: Stored) -> list[Note]:
+        """Count what is wrong with a directory, and return the log events."""
+        self._figures.damaged_files = len(stored.damaged)
+        notes = [Note("disk.damaged", {"file": name, "reason": why}, "error") for name, why in stored.damaged.items()]
+        return [*notes, Note("disk.torn_tail", {"bytes": stored.torn_bytes})] if stored.torn_bytes else notes
+
+    def last_batch(self) -> Batch | None:
+        """Return what to write after the last turn and the last batch, so that the next start lacks nothing."""
+        if self.node.turn.disk_failed or self.is_starting:
+            return None
+        self._state.is_exact = True
+        self._state.log_process()
+        self._state.log_sync_times()
+        self._cut()
+        return attrs.evolve(self._next, sync=True, is_last=True)
+
+    # Turns
+
+    def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
+        """Run a turn of the node. Return the effects that need not wait for the disk."""
+        if self._inputs:
+            inputs, self._inputs = [*self._inputs, *inputs], []
+        node, now_s = self.node, now.monotonic_s
+        effects = node.handle(now, received, inputs)
+        self._state.look()
+        if self._records.position != self._seen:
+            self._changed(now_s)
+        if self._linking_until_s is not None:
+            self._wait_for_links(now_s)
+        if self._synced == self._seen and self._writing is None:
+            return effects
+        return self._gate(effects, now_s)
+
+    def next_deadline(self) -> float:
+        """Return when ``handle`` must be called even if nothing arrives."""
+        return self.node.turn.now_s if self._inputs else self.node.next_deadline()
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether someone is waiting for a sync."""
+        return self._urgent > self._synced
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a batch has brought the next turn forward."""
+        return bool(self._inputs)
+
+    def _changed(self, now_s: float) -> None:
+        self._seen = position = self._records.position
+        if self._retry_s is not None:
+            self._discard()
+            return
+        if self._unwritten_since_s == inf:
+            self._unwritten_since_s = now_s
+            self._unsynced_since_s = min(self._unsynced_since_s, now_s)
+            self.write_due_s = min(self.write_due_s, now_s + _WRITE_AFTER_S)
+        if position - self._framed > SLICE_BYTES:
+            self._cut()
+            self.write_due_s = -inf
+        if self.node.durable.position != self._tables_seen:
+            self._tables_seen = self.node.durable.position
+            self._hurry(position)
+
+    def _gate(self, effects: Effects, now_s: float) -> Effects:
+        """Hold a turn's effects if they must follow a sync, or follow effects that do."""
+        writing, backlog = self._writing, self._seen - self._written
+        oldest_s = self._unsynced_since_s
+        if writing is not None and self._retry_s is None:
+            oldest_s = min(oldest_s, writing.unsynced_since_s)
+            is_overrun = backlog > _OVERRUN * self._buffer_bytes + 2 * self.node.turn.value_limit_bytes
+            if is_overrun or now_s - writing.began_s > STALL_S:
+                self._held.append((0, 0, effects))
+                return self._fail(now_s, "the disk is too slow")
+        if self.node.turn.disk_failed:
+            return effects
+        is_behind = backlog > self._buffer_bytes or now_s - oldest_s > self._window_s
+        required = self._seen if self._is_always or is_behind else self._state.required
+        if required <= self._synced and not self._held:
+            return effects
+        self._hurry(required)
+        gossip, effects.datagrams = effects.datagrams, []
+        if effects.sends or effects.shared or effects.others:
+            self._held.append((required, self.node.turn.reply_bytes, effects))
+            self._held_bytes += self.node.turn.reply_bytes
+        self._pace()
+        return Effects({}, [], gossip, [])
+
+    def _hurry(self, position: int) -> None:
+        if position > self._urgent:
+            self._urgent, self.write_due_s = position, -inf
+
+    def _pace(self) -> None:
+        waiting_bytes = self._seen - self._written + self._held_bytes
+        is_full = bool(self._held) and (waiting_bytes > self._buffer_bytes or len(self._held) > HELD_LIMIT)
+        self.pauses_clients = is_full or self._linking_until_s is not None
+
+    def _wait_for_links(self, now_s: float) -> None:
+        """Only peers can tell a restarted node that it has missed writes, so it gives them a moment."""
+        assert self._linking_until_s is not None
+        self._linking_until_s = min(self._linking_until_s, now_s + _LINKING_S)
+        if now_s >= self._linking_until_s or all(map(self.node.links.usable, self.node.members.peers)):
+            self._linking_until_s = None
+        self._pace()
+
+    def _follow_settings(self, _: str = "") -> None:
+        """A change of the namespaces that opt out takes a snapshot, which adds or removes their records."""
+        records, state = self._records, self._state
+        skipped = frozenset(name for name, each in self.node.namespaces.by_name.items() if not each.persistent)
+        if not skipped <= state.unsaved:
+            state.unsaved |= skipped
+            state.log_process()
+            state.required = records.position
+            self._wants_snapshot = True
+        self._wants_snapshot |= skipped != state.unsaved or (skipped != records.skipped and not self.is_starting)
+        records.skipped = skipped
+        self.node.engine.listen("log", records.changed_unless_skipped if skipped else records.changed)
+
+    # Batches
+
+    def take_batch(self, now_s: float) -> Batch:
+        """Return the next batch. Call it between turns, once ``write_due_s`` has come and no batch is unfinished."""
+        assert self._writing is None
+        if self._retry_s is not None:
+            self._retry_s = None
+            self._begin_snapshot(Start.LOG)
+        elif self._slices is None and self._next.start is None and self._is_snapshot_due():
+            self._begin_snapshot(Start.SEGMENT)
+        batch = self._next
+        if self._slices is not None:
+            self._continue_snapshot(self._slices)
+        self._cut()
+        self._seen = self._framed
+        batch.sync = batch.ends_snapshot or self.is_awaited or now_s >= self._unsynced_since_s + self._sync_after_s
+        since_s = self._unsynced_since_s if batch.sync else inf
+        self._writing = _Writing(batch, self._framed, self._tables_seen, now_s, since_s)
+        self._next, self._unwritten_since_s, self.write_due_s = Batch(), inf, inf
+        if batch.sync:
+            self._unsynced_since_s = inf
+        return batch
+
+    def finished(self, now_s: float, error: OSError | None, log_bytes: int) -> list[Effects]:
+        """Take the outcome of a batch and the size of the log. Return the effects to perform now, in order."""
+        writing, self._writing = self._writing, None
+        assert writing is not None
+        if self._retry_s is not None:  # it took too long, and changes were discarded meanwhile
+            self.write_due_s = self._retry_s
+            return []
+        if error is not None:
+            return [self._fail(now_s, error.strerror or str(error))]
+        batch, figures = writing.batch, self._figures
+        self._written, figures.log_bytes = writing.position, log_bytes
+        figures.written_bytes += sum(len(frame.rows) + len(frame.records) for frame in batch.frames)
+        released = [self._end_snapshot(now_s)] if batch.ends_snapshot else []
+        self.is_starting &= batch.start is not Start.RESUME
+        if batch.sync:
+            figures.syncs += 1
+            figures.sync_s += now_s - writing.began_s
+            self._synced = writing.position
+            if not self.node.turn.disk_failed and writing.tables_position > self.node.durable.synced_position:
+                self._inputs.append(TablesSynced(writing.tables_position))
+        while self._held and self._held[0][0] <= self._synced:
+            _, reply_bytes, effects = self._held.popleft()
+            self._held_bytes -= reply_bytes
+            released.append(effects)
+        self._pace()
+        if self._slices is not None or self.is_awaited or self._next.frames or self._is_snapshot_due():
+            self.write_due_s = -inf
+        else:
+            self.write_due_s = min(
+                self._unwritten_since_s + _WRITE_AFTER_S, self._unsynced_since_s + self._sync_after_s
+            )
+        return released
+
+    def _cut(self) -> None:
+        """Turn the pending changes into a frame."""
+        if self._framed != self._records.position:
+            self._framed = self._records.position
+            rows = encode_rows(self.node.turn.clock.last, self._state.take())
+            self._next.frames.append(Frame(Kind.CHANGES, rows, self._records.take()))
+
+    # Snapshots
+
+    def _is_snapshot_due(self) -> bool:
+        store = self.node.engine.store
+        live_bytes = store.live_bytes + store.tombstone_bytes + store.ghosts.count * GHOST_BYTES + self._snapshot_bytes
+        limit_bytes = max(self._settings.compact_above_bytes, 2 * live_bytes)
+        return self._wants_snapshot or self._figures.log_bytes > limit_bytes
+
+    def _begin_snapshot(self, start: Start) -> None:
+        self._next.start, self._wants_snapshot, self._snapshot_bytes = start, False, 0
+        self._slices = snapshot_slices(self._state, self._cut, lambda frame: self._next.frames.append(frame))
+
+    def _continue_snapshot(self, slices: Iterator[None]) -> None:
+        """Add more slices when there are many changes, so that the snapshot keeps up with them."""
+        count = min(_SLICES_PER_BATCH, 1 + (self._records.position - self._written) // SLICE_BYTES)
+        self._cut()
+        for _ in range(_SLICES_PER_BATCH if self.is_starting else count):
+            before = self._records.position
+            if next(slices, True):
+                self._slices, self._next.ends_snapshot = None, True
+                return
+            self._snapshot_bytes += self._records.position - before
+
+    def _end_snapshot(self, now_s: float) -> Effects:
+        effects, state, turn = Effects(), self._state, self.node.turn
+        self._figures.snapshots += 1
+        self.is_starting = False
+        if state.unsaved != self._records.skipped and not self._wants_snapshot:
+            state.unsaved = self._records.skipped
+            state.log_process()
+            state.required = self._records.position
+            self._changed(now_s)
+        if turn.disk_failed:
+            turn.disk_failed, self._retry_after_s = False, _RETRY_FIRST_S
+            self._hurry(self._seen)
+            effects.others.append(Note("disk.recovered", {}))
+        return effects
+
+    # Failure
+
+    def _fail(self, now_s: float, reason: str) -> Effects:
+        """Drop the held messages, which may acknowledge what is lost, and close their connections."""
+        node = self.node
+        node.turn.effects = effects = Effects()
+        if not node.turn.disk_failed:
+            for request_id, request in list(node.in_flight.pending.items()):
+                if isinstance(request, WriteGroup):  # it has counted this node's copy
+                    del node.in_flight.pending[request_id]
+                    request.overdue()
+        closed: set[int] = set()
+        for _, _, held in self._held:
+            closed.update(held.sends, *(connections for connections, _ in held.shared))
+            effects.others += held.others
+        effects.sends = {number: each for number, each in effects.sends.items() if number not in closed}
+        effects.others += [Close(number, f"this node cannot write to its disk: {reason}") for number in sorted(closed)]
+        effects.others.append(Note("disk.failed", {"reason": reason, "retry_s": self._retry_after_s}, "error"))
+        node.turn.disk_failed = True
+        self._figures.failures += 1
+        self._held.clear()
+        self._held_bytes, self._slices, self._next, self.is_starting = 0, None, Batch(), False
+        self._retry_s = self.write_due_s = now_s + self._retry_after_s
+        self._retry_after_s = min(2 * self._retry_after_s, _RETRY_LONGEST_S)
+        self._discard()
+        self._pace()
+        return effects
+
+    def _discard(self) -> None:
+        self._records.clear()
+        self._state.clear()
+        self._seen = self._framed = self._written = self._synced = self._urgent = self._records.position
+        self._tables_seen = self.node.durable.position
+        self._unwritten_since_s = self._unsynced_since_s = inf
+
+    def figures(self) -> dict[str, float]:
+        """Return counters and gauges."""
+        self._figures.failed, self._figures.unsynced_bytes = int(self.node.turn.disk_failed), self._seen - self._synced
+        return self._figures.by_name()

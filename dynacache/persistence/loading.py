@@ -1,0 +1,58 @@
+"""Loads a data directory into a new node."""
+
+import struct
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+
+import msgpack
+
+from dynacache.errors import DataDirectoryRefused, DynacacheError, InvalidRequest, OutOfMemory
+from dynacache.node import Node
+from dynacache.persistence.reader import Stored
+from dynacache.persistence.records import RecordLoader
+from dynacache.persistence.state import StateLoader
+
+__all__ = ["load", "refusing_malformed"]
+
+_MALFORMED = (
+    *(ValueError, TypeError, LookupError, ArithmeticError, AttributeError, AssertionError),
+    *(struct.error, msgpack.UnpackException, DynacacheError),
+)
+
+
+@contextmanager
+def refusing_malformed() -> Iterator[None]:
+    """Refuse content that has a valid checksum but makes no sense. No crash or disk fault produces that."""
+    try:
+        yield
+    except DataDirectoryRefused:
+        raise
+    except _MALFORMED as error:
+        raise DataDirectoryRefused(f"has content that this release cannot read ({error!r:.200})") from error
+
+
+def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
+    """Restore a node. Yields the bytes read so far, and returns whether the node now holds exactly what the log does.
+
+    Raises ``DataDirectoryRefused`` or ``OSError``.
+    """
+    engine, state, read_bytes = node.engine, StateLoader(node, stored), 0
+    most_bytes = max(engine.limit_bytes, node.config.memory.limit_bytes)
+    with refusing_malformed():
+        state.before_records()
+        records = RecordLoader(engine, node.cluster.partition_shift, node.turn.now_ms, state.unsaved, most_bytes)
+        for frame in stored.frames():
+            try:
+                records.load(frame.records)
+            except (OutOfMemory, InvalidRequest) as error:
+                text = f"has noeviction entries that do not fit ({error}); restore the earlier memory limit"
+                raise DataDirectoryRefused(text) from error
+            read_bytes += len(frame.records)
+            yield read_bytes
+        state.after_records()
+    kept, cleared = node.exchange.ground.owned | node.exchange.departing, 0
+    for partition in [partition for numbers in engine.partitions for partition in numbers if partition not in kept]:
+        cleared += bool(engine.items(partition))
+        engine.clear(partition)
+    evicted = engine.evicted + engine.expired + engine.absence.tombstones_evicted
+    return not (stored.damaged or records.left_out or state.left_out or cleared or evicted)

@@ -1,0 +1,187 @@
+"""Reads a data directory without changing it.
+
+``scan`` checks every frame and collects the node's state, which is needed to build the node. ``Stored.frames`` then
+yields the frames again, so that records go straight into the store and are never all in memory twice.
+
+Unreadable bytes are a *torn tail* unless the manifest or a later ``SYNCED`` frame shows that they had been synced. They
+are *damage* then. A damaged frame may have deleted or replaced any key, so the records before it are not loaded.
+"""
+
+from collections.abc import Iterator
+from zlib import crc32
+
+import attrs
+
+from dynacache.errors import DataDirectoryRefused
+from dynacache.persistence.directory import Directory
+from dynacache.persistence.layout import (
+    HEADER_BYTES,
+    MAGIC,
+    MANIFEST,
+    Frame,
+    Header,
+    Kind,
+    Manifest,
+    segment_name,
+    segment_number,
+)
+from dynacache.persistence.rows import Tables, decode_rows
+
+__all__ = ["Stored", "check_owner", "scan"]
+
+_WINDOW_BYTES = 1024 * 1024
+_MANIFEST_LIMIT_BYTES = 1024 * 1024
+_KINDS = {kind.value: kind for kind in Kind}
+
+
+@attrs.frozen
+class _Piece:
+    """A frame, or unreadable bytes. ``kind`` is known for those too if their header is intact."""
+
+    start: int
+    end: int
+    kind: Kind | None = None
+    frame: Frame | None = None
+
+
+@attrs.define(eq=False)
+class _Segment:
+    """The first ``size`` bytes of a segment, read through a window."""
+
+    directory: Directory
+    number: int
+    size: int
+    _start: int = 0
+    _window: bytes = b""
+
+    def pieces(self, offset: int = 0) -> Iterator[_Piece]:
+        while offset < self.size:
+            piece = self._piece(offset) or _Piece(offset, self._next_header(offset + 1))
+            yield piece
+            offset = piece.end
+
+    def _piece(self, start: int) -> _Piece | None:
+        header = Header.decode(self._read(start, HEADER_BYTES), self.number, start)
+        if header is None:
+            return None
+        kind, middle = _KINDS.get(header.kind), start + HEADER_BYTES + header.rows_bytes
+        end = middle + header.records_bytes
+        if end > self.size or kind is None:
+            return _Piece(start, min(end, self.size))
+        rows, records = self._read(start + HEADER_BYTES, header.rows_bytes), self._read(middle, header.records_bytes)
+        is_intact = crc32(records, crc32(rows)) == header.checksum
+        return _Piece(start, end, kind, Frame(kind, rows, records) if is_intact else None)
+
+    def _next_header(self, offset: int) -> int:
+        while offset + HEADER_BYTES <= self.size:
+            self._read(offset, HEADER_BYTES)
+            found = self._window.find(MAGIC, offset - self._start)
+            if found < 0:
+                offset = max(offset + 1, self._start + len(self._window) - len(MAGIC))
+                continue
+            offset = self._start + found
+            if Header.decode(self._read(offset, HEADER_BYTES), self.number, offset):
+                return offset
+            offset += 1
+        return self.size
+
+    def _read(self, offset: int, count: int) -> bytes:
+        if not 0 <= offset - self._start <= len(self._window) - count:
+            self._start = offset
+            self._window = self.directory.read(segment_name(self.number), offset, max(count, _WINDOW_BYTES))
+        return self._window[offset - self._start : offset - self._start + count]
+
+
+@attrs.define(eq=False)
+class Stored:
+    """What a data directory holds."""
+
+    directory: Directory
+    tables: Tables = attrs.field(factory=dict)
+    clock: int = 0
+    """The hybrid clock at the last frame."""
+    segments: dict[int, int] = attrs.field(factory=dict)
+    """The size of each segment of the log, without a torn tail."""
+    torn_bytes: int = 0
+    damaged: dict[str, str] = attrs.field(factory=dict)
+    """What is wrong, by file name."""
+    _trusted_from: tuple[int, int] = (0, 0)
+    """The segment and offset after the last damage that may hide a change."""
+
+    def frames(self) -> Iterator[Frame]:
+        """Yield the frames whose records are to be loaded."""
+        first, offset = self._trusted_from
+        for number, size in self.segments.items():
+            if number >= first:
+                pieces = _Segment(self.directory, number, size).pieces(offset if number == first else 0)
+                yield from (piece.frame for piece in pieces if piece.frame is not None and piece.frame.records)
+
+    def _scan(self, number: int, size: int, synced: int) -> None:
+        """Take the rows of one segment, of which at least ``synced`` bytes were synced."""
+        self.segments[number] = size
+        for piece in _Segment(self.directory, number, size).pieces():
+            if self._take(piece):
+                continue
+            if piece.start >= synced:
+                later = _Segment(self.directory, number, size).pieces(piece.end)
+                synced = max((each.start for each in later if each.kind is Kind.SYNCED), default=0)
+            if piece.start >= synced:
+                self.segments[number], self.torn_bytes = piece.start, size - piece.start
+                return
+            self.damaged.setdefault(segment_name(number), f"unreadable at byte {piece.start}")
+            if piece.kind is not Kind.SNAPSHOT:
+                self._trusted_from = number, piece.end
+        if size < synced:
+            self.damaged.setdefault(segment_name(number), f"has {size} bytes, expected at least {synced}")
+            self._trusted_from = number, size
+
+    def _take(self, piece: _Piece) -> bool:
+        if piece.frame is None or not piece.frame.rows:
+            return piece.frame is not None
+        try:
+            self.clock, rows = decode_rows(piece.frame.rows)
+        except ValueError:
+            return False
+        for name, key, value in rows:
+            if value is None:
+                self.tables.get(name, {}).pop(key, None)
+            else:
+                self.tables.setdefault(name, {})[key] = value
+        return True
+
+
+def scan(directory: Directory, node: str) -> Stored:
+    """Read a directory. Raises ``DataDirectoryRefused`` if it is not this node's to use, or ``OSError``."""
+    stored, sizes = Stored(directory), directory.sizes()
+    found = {number: size for name, size in sizes.items() if (number := segment_number(name)) is not None}
+    manifest = Manifest.decode(directory.read(MANIFEST, 0, _MANIFEST_LIMIT_BYTES)) if MANIFEST in sizes else None
+    if manifest is None:
+        if found or MANIFEST in sizes:
+            stored.damaged[MANIFEST] = "unreadable" if MANIFEST in sizes else "missing"
+        manifest = Manifest(node, _newest_log(found))
+        stored.damaged |= {segment_name(each): "may be outdated" for each in found if each not in manifest.segments}
+    check_owner(manifest.node, node)
+    for number, synced in manifest.segments.items():
+        if number in found:
+            stored._scan(number, found[number], synced)
+        else:
+            stored.damaged[segment_name(number)] = "missing"
+            stored._trusted_from = number, 0
+    return stored
+
+
+def check_owner(owner: object, node: str) -> None:
+    """Raise ``DataDirectoryRefused`` unless a directory's owner is this node."""
+    if owner != node:
+        raise DataDirectoryRefused(
+            f"belongs to the node {owner!r:.300}, but this node is {node!r};"
+            " pass that name as --name, or use another directory"
+        )
+
+
+def _newest_log(sizes: dict[int, int]) -> dict[int, int]:
+    """Stand in for the manifest: return the last run of consecutive segments, of which all but the last were synced."""
+    last = first = max(sizes, default=0)
+    while first - 1 in sizes:
+        first -= 1
+    return {number: 0 if number == last else sizes[number] for number in range(first, last + 1) if number in sizes}

@@ -1,0 +1,189 @@
+"""The store's part of the log: collects changes to records, and applies them again at startup.
+
+The log holds results, not operations. Replaying it needs no merge, and a key that changes many times between two frames
+is written once. A large collection is logged as the pages that changed.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+import attrs
+import msgpack
+
+from dynacache.cluster.placement.partitions import key_hash, partition_of_key
+from dynacache.errors import InvalidRequest, OutOfMemory
+from dynacache.namespaces.names import namespace_of
+from dynacache.storage.changes import Cause
+from dynacache.storage.engine import Engine
+from dynacache.storage.eviction.ghosts import ShardGhost
+from dynacache.storage.merkle.contributions import DELETED, REST_BITS
+from dynacache.storage.records import due_of, leaves_nothing, read_expiry, read_times
+from dynacache.versioning.collected import Collected, Collection, held, is_partial
+from dynacache.versioning.layout import COLLECTED_HEAD, ENTRY_BYTES, HEADER, HEADER_BYTES, VALUE, decode
+from dynacache.versioning.pages import assembled
+
+__all__ = ["RecordChanges", "RecordLoader"]
+
+_ENTRY_BYTES = 8
+_GHOST_BYTES = 40
+_PAGE_BYTES = 4_096
+"""Estimates of what a key's framing, a ghost and a change to a large collection take in the log."""
+
+
+@attrs.define(eq=False)
+class RecordChanges:
+    """The changes since the last frame."""
+
+    position: int = 0
+    """About how many bytes have been collected since the start. It grows with every change."""
+    skipped: frozenset[str] = frozenset()
+    """Namespaces that ``changed_unless_skipped`` leaves out."""
+    _records: dict[bytes, bytes | None] = attrs.field(factory=dict)
+    _bases: dict[bytes, bytes | None] = attrs.field(factory=dict)
+    """For keys that have become large collections, the record as of the last frame."""
+    _ghosts: list[ShardGhost] = attrs.field(factory=list)
+
+    def changed(self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
+        """Collect a change. This is the engine's listener."""
+        if type(after) is bytes:
+            self.position += len(key) + len(after) + _ENTRY_BYTES
+        elif after is None:
+            self.position += len(key) + _ENTRY_BYTES
+        else:
+            self._bases.setdefault(key, None if key in self._records else before)
+            self.position += _PAGE_BYTES + max(0, len(after) - len(before or b""))
+        self._records[key] = after
+
+    def changed_unless_skipped(
+        self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause
+    ) -> None:
+        """As ``changed``, for a node on which some namespaces are not persistent."""
+        if namespace_of(key) not in self.skipped:
+            self.changed(partition, key, before, after, cause)
+
+    def add_ghosts(self, ghosts: Sequence[ShardGhost]) -> None:
+        """Collect new ghosts."""
+        self._ghosts += ghosts
+        self.position += _GHOST_BYTES * len(ghosts)
+
+    def clear(self) -> None:
+        """Forget the collected changes."""
+        self._records, self._bases, self._ghosts = {}, {}, []
+
+    def take(self) -> bytes:
+        """Return the second section of a frame, and start anew."""
+        records, bases, ghosts = self._records, self._bases, self._ghosts
+        if not records and not ghosts:
+            return b""
+        self.clear()
+        collections = []
+        for key, base in bases.items():
+            if isinstance(record := records[key], Collected):
+                collections.append(_page_changes(key, base, record))
+                del records[key]
+        content: bytes = msgpack.packb([records, collections, ghosts])
+        return content
+
+
+def _page_changes(key: bytes, base: bytes | None, record: Collected) -> list[object]:
+    before, after, digest = {}, record.content.pages, None
+    if isinstance(base, Collected):
+        before, digest = _pages_by_start(base), _digest(base)
+    pages = zip(after.starts, after.pages, strict=True)
+    fresh = [(start, page) for start, page in pages if before.pop(start, None) is not page]
+    return [key, b"\0" + record[1:], digest, fresh, list(before)]
+
+
+def _pages_by_start(record: Collected) -> dict[bytes, bytes]:
+    pages = record.content.pages
+    return dict(zip(pages.starts, pages.pages, strict=True))
+
+
+def _digest(record: Collected) -> bytes:
+    return record.content.pages.digest.to_bytes(16, "big")
+
+
+@attrs.define(eq=False)
+class RecordLoader:
+    """Applies frames to a store, which evicts as usual if they do not fit."""
+
+    engine: Engine
+    partition_shift: int
+    now_ms: int
+    skipped: frozenset[str]
+    """Namespaces whose records in the log may be outdated."""
+    most_bytes: int
+    """How far the store's limit may be raised for entries that cannot be evicted."""
+    left_out: int = 0
+
+    def load(self, content: bytes) -> None:
+        """Apply the second section of a frame. Raises ``OutOfMemory`` if ``noeviction`` entries do not fit."""
+        records, collections, ghosts = msgpack.unpackb(content)
+        rebuilt = [self._rebuilt(*each) for each in collections]
+        records.update(each for each in rebuilt if each is not None)
+        if self.skipped:
+            kept = {key: record for key, record in records.items() if namespace_of(key) not in self.skipped}
+            self.left_out += len(records) - len(kept)
+            records = kept
+        if ghosts:  # A key must not be held when its ghost is added. Storing it again removes the ghost.
+            self._store(dict.fromkeys(records).items())
+            self._add_ghosts(ghosts)
+        self._store(records.items())
+
+    def _store(self, records: Iterable[tuple[bytes, bytes | None]]) -> None:
+        engine, shift, now_ms = self.engine, self.partition_shift, self.now_ms
+        put, remove = engine.put, engine.remove
+        for key, record in records:
+            partition = key_hash(key) >> shift if key[0] else partition_of_key(key, shift)
+            if record is None or (0 < read_expiry(record)[0] <= now_ms and leaves_nothing(record)):
+                remove(partition, key)
+                continue
+            # The earlier process's actors must not be resumed: it may have issued dots that the log lacks.
+            cleared = b"\0" + record[1:] if record[0] else record
+            try:
+                put(partition, key, cleared if record[1] == VALUE else held(cleared))
+            except (OutOfMemory, InvalidRequest):
+                self._store_beyond_limit(partition, key, held(cleared))
+
+    def _store_beyond_limit(self, partition: int, key: bytes, record: bytes) -> None:
+        if self.engine.may_evict(partition, key):
+            self._evict(key, record)
+            self.left_out += 1
+        else:
+            self.engine.set_limit(self.most_bytes)
+            self.engine.put(partition, key, record)
+
+    def _evict(self, key: bytes, record: bytes) -> None:
+        """Keep a ghost in place of a record, so that no older version of its key is accepted."""
+        partition, index = partition_of_key(key, self.partition_shift), self.engine.store.index
+        self.engine.remove(partition, key)
+        second = due_of(record) if record[1] == VALUE else 0
+        ghost = index.fingerprint(key), read_times(record)[0], index.contribution(key, record), second
+        self.engine.absence.witness(partition, ghost)
+
+    def _add_ghosts(self, ghosts: list[list[int]]) -> None:
+        store = self.engine.store
+        for partition, number, time, contribution, second in ghosts:
+            store.budget.used_bytes += store.trees.toggle(partition, number >> REST_BITS, contribution & ~DELETED)
+            store.add_ghost(partition, (number, time, contribution, second))
+        self.engine.admission.shrink(None)
+
+    def _rebuilt(
+        self, key: bytes, head: bytes, base_digest: bytes | None, fresh: list[Any], gone: list[bytes]
+    ) -> tuple[bytes, bytes] | None:
+        """Return a collection with its changed pages. Without its base, it is evicted until a snapshot has it."""
+        pages = {}
+        if base_digest is not None:
+            base = self.engine.peek(partition_of_key(key, self.partition_shift), key)
+            if not isinstance(base, Collected) or _digest(base) != base_digest:
+                self._evict(key, head)
+                return None
+            pages = _pages_by_start(base)
+        for start in gone:
+            del pages[start]
+        pages.update(fresh)
+        _, count, _, digest = COLLECTED_HEAD.unpack_from(head, HEADER_BYTES + ENTRY_BYTES * head[3])
+        members = assembled(sorted(pages.items()), count, int.from_bytes(digest, "big"), HEADER.unpack_from(head)[7])
+        record = Collected(head)
+        record.content = Collection(decode(head), members, 0, is_partial(head))
+        return key, record

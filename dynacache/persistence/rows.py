@@ -1,0 +1,31 @@
+"""Rows: everything in the log but the store's records. A row sets or removes one key of a named table."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgpack
+
+__all__ = ["Rows", "Tables", "decode_rows", "encode_rows"]
+
+Rows = dict[tuple[str, bytes], Any]
+"""Values by table and key. None removes the key."""
+
+Tables = dict[str, dict[bytes, Any]]
+
+
+def encode_rows(clock: int, rows: Mapping[tuple[str, bytes], Any]) -> bytes:
+    """Return the first section of a frame."""
+    content: bytes = msgpack.packb([clock, [(table, key, value) for (table, key), value in rows.items()]])
+    return content
+
+
+def decode_rows(content: bytes) -> tuple[int, list[tuple[str, bytes, Any]]]:
+    """Return the hybrid clock and the rows of a frame. Raises ``ValueError``."""
+    try:
+        clock, listed = msgpack.unpackb(content)
+        rows = [(table, key, value) for table, key, value in listed]
+    except (TypeError, msgpack.UnpackException) as error:
+        raise ValueError(f"malformed rows: {error}") from error
+    if type(clock) is not int or any(type(table) is not str or type(key) is not bytes for table, key, _ in rows):
+        raise ValueError("malformed rows")
+    return clock, rows

@@ -1,0 +1,59 @@
+"""A snapshot: the whole state, logged again in slices at the start of a new segment.
+
+Slices and ordinary changes share the log, in the order in which they happened. So no copy of the store is needed, and
+once the last slice is synced the new segment alone reproduces the node.
+"""
+
+from collections.abc import Callable, Iterator
+
+from dynacache.persistence.layout import Frame, Kind
+from dynacache.persistence.records import RecordChanges
+from dynacache.persistence.state import StateChanges
+from dynacache.storage.changes import Cause
+from dynacache.storage.engine import Engine
+
+__all__ = ["SLICE_BYTES", "snapshot_slices"]
+
+SLICE_BYTES = 256 * 1024
+_SLICE_COUNT = 1_000
+
+
+def snapshot_slices(state: StateChanges, cut: Callable[[], None], add: Callable[[Frame], None]) -> Iterator[None]:
+    """Log one slice in each step. ``cut`` turns the pending changes into a frame, and ``add`` appends a frame."""
+    for _ in _in_slices(state.restate(), state.records):
+        cut()
+        yield
+    repeated = RecordChanges()
+    for _ in _in_slices(_repeat_records(state.node.engine, state.records, repeated), repeated):
+        cut()  # a slice holds the newest records, so it must follow all pending changes
+        if content := repeated.take():
+            add(Frame(Kind.SNAPSHOT, b"", content))
+        yield
+
+
+def _in_slices(steps: Iterator[None], filled: RecordChanges) -> Iterator[None]:
+    """Run steps, and yield whenever they have made a slice, and after the last."""
+    count, end = 0, filled.position + SLICE_BYTES
+    for _ in steps:
+        count += 1
+        if count >= _SLICE_COUNT or filled.position > end:
+            yield
+            count, end = 0, filled.position + SLICE_BYTES
+    yield
+
+
+def _repeat_records(engine: Engine, changes: RecordChanges, repeated: RecordChanges) -> Iterator[None]:
+    repeated.skipped = changes.skipped
+    collect = repeated.changed_unless_skipped if repeated.skipped else repeated.changed
+    store, invalidation, cause = engine.store, engine.invalidation, Cause.WRITE
+    for partition in [partition for numbers in engine.partitions for partition in numbers]:
+        live, tombstones = store.tables[partition], store.tombstones.tables[partition]
+        for key in [*live.entries, *tombstones.entries]:
+            record = live.entries.get(key) or tombstones.entries.get(key)
+            if record is not None and invalidation.unswept:
+                record = invalidation.check(partition, key, record)
+            if record is not None:
+                collect(partition, key, None, record, cause)
+            yield
+        repeated.add_ghosts([(partition, *ghost) for ghost in store.ghosts.of(partition)])
+        yield

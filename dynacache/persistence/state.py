@@ -1,0 +1,271 @@
+"""The node's state apart from its records, as rows: collects its changes, lists it, and restores it."""
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+import attrs
+from pyroaring import BitMap
+
+from dynacache.cluster.bootstrap.core import Joined
+from dynacache.cluster.bootstrap.messages import Known
+from dynacache.cluster.bootstrap.outcome import Born
+from dynacache.cluster.metadata.epoch_log import Progress
+from dynacache.cluster.placement.bootstrap_record import BirthRecord
+from dynacache.cluster.placement.table import MemberTable
+from dynacache.namespaces.names import namespace_of
+from dynacache.node import Node
+from dynacache.persistence.reader import Stored, check_owner
+from dynacache.persistence.records import RecordChanges
+from dynacache.persistence.rows import Rows
+from dynacache.persistence.tables import DurableTables
+from dynacache.repair.hints.store import Hint
+from dynacache.repair.replica_state import pack_partitions, unpack_partitions
+from dynacache.types import NodeId
+from dynacache.versioning import packed
+from dynacache.wire.epoch_names import EPOCH_PREFIX
+from dynacache.wire.messages import PROTOCOL_VERSION_MAX
+
+__all__ = ["StateChanges", "StateLoader", "durable_tables", "known_cluster"]
+
+_NODE: Final = "node"
+_CATALOGUE: Final = "catalogue"
+_HINTS: Final = "hints"
+_WATERMARKS: Final = "watermarks"
+_TABLE_PREFIX: Final = "table:"
+
+_ROW_BYTES = 32
+_SYNC_TIMES_PER_LIMIT = 100
+"""Sync times are logged this often within the time after which a replica is stale. An older one errs toward stale."""
+_SYNC_TIMES_SOON_MS = 1_000
+
+
+def known_cluster(stored: Stored, node_id: NodeId) -> Known | None:
+    """Return the cluster that a directory belongs to, if it names one."""
+    row = stored.tables.get(_NODE, {}).get(b"cluster")
+    if row is None:
+        return None
+    check_owner(row[0], node_id)
+    return Known(node_id, BirthRecord.from_wire(row[1]), MemberTable.from_wire(row[2]))
+
+
+def durable_tables(stored: Stored) -> DurableTables:
+    """Return the tables of other cores as they were stored."""
+    process = stored.tables.get(_NODE, {}).get(b"process")
+    tables = DurableTables(True, process is not None and not stored.damaged, process[0] if process else 0)
+    for name in [name for name in stored.tables if name.startswith(_TABLE_PREFIX)]:
+        tables.table(name.removeprefix(_TABLE_PREFIX)).entries = stored.tables.pop(name)
+    return tables
+
+
+@attrs.define(eq=False)
+class StateChanges:
+    """The rows that have changed since the last frame. Their size counts in ``records.position``."""
+
+    node: Node
+    records: RecordChanges
+    is_exact: bool
+    """The log will hold everything that this process acknowledges."""
+    unsaved: frozenset[str] = frozenset()
+    """Namespaces of which the log lacks changes."""
+    required: int = 0
+    """The position of the last change that must be synced before anyone hears of it, whatever the policy."""
+    _rows: Rows = attrs.field(factory=dict)
+    _logged: dict[bytes, object] = attrs.field(factory=dict)
+    _table: MemberTable | None = None
+    _version: int = 0
+    _partitions: tuple[BitMap, ...] = ()
+    _watermarks: dict[int, int] = attrs.field(factory=dict)
+    _sync_times_due_ms: int = 0
+
+    def attach(self) -> None:
+        """Follow the node from now on."""
+        node = self.node
+        node.catalogue.listeners.append(self._catalogue_changed)
+        node.catalogue.dropped.append(lambda name: self._add(_CATALOGUE, name, None, len(name)))
+        node.hints.on_change = self._hint_changed
+        self._watermarks = {}
+        self.log_process()
+
+    def log_process(self) -> None:
+        """Log what the next start must know about the log itself."""
+        self._add(_NODE, b"process", [self.node.epoch_log.incarnation, self.is_exact, sorted(self.unsaved)])
+
+    def look(self) -> None:
+        """Collect the changes that have no hook. Call it after every turn."""
+        node, engine = self.node, self.node.engine
+        if node.members.table is not self._table or node.cluster.version != self._version:
+            self._log_cluster()
+            self.required = self.records.position
+        if (engine.warming, engine.stale, node.exchange.ground.departing) != self._partitions:
+            self._log_partitions()
+            self._sync_times_due_ms = min(self._sync_times_due_ms, node.turn.now_ms + _SYNC_TIMES_SOON_MS)
+        if node.turn.now_ms >= self._sync_times_due_ms:
+            self.log_sync_times()
+        if node.durable.changes:
+            for name, key, value in node.durable.changes:
+                self._add(_TABLE_PREFIX + name, key, value, len(key) + len(value or b""))
+            node.durable.changes.clear()
+
+    def log_sync_times(self) -> None:
+        """Log when each replica last agreed with another. The cluster is repeated, in case its frame is damaged."""
+        node, sync = self.node, self.node.exchange.ground.sync
+        times = list(sync.times_ms)
+        for partition, synced_ms in node.transfer.plan.synced_ms.items():
+            times[partition] = min(times[partition], synced_ms)
+        by_second: dict[int, BitMap] = {}
+        for partition in node.exchange.ground.owned | node.exchange.departing:
+            by_second.setdefault(times[partition] // 1000, BitMap()).add(partition)
+        self._add(_NODE, b"synced", [[second, pack_partitions(each)] for second, each in by_second.items()])
+        self._log_cluster()
+        self._sync_times_due_ms = node.turn.now_ms + sync.limit_ms // _SYNC_TIMES_PER_LIMIT + _SYNC_TIMES_SOON_MS
+
+    def clear(self) -> None:
+        """Forget the collected rows."""
+        self._rows = {}
+
+    def take(self) -> Rows:
+        """Return the rows of a frame, and start anew. State that may safely lag behind is compared only here."""
+        node, rows, self._rows = self.node, self._rows, {}
+        log, watermarks = node.epoch_log, node.engine.watermarks.highest
+        is_distrusting = bool(node.engine.invalidation.distrusted)
+        lazy = {b"epochs": [log.rows(), dict(log.watermarks), is_distrusting], b"known": node.namespaces.is_known}
+        rows |= {(_NODE, key): value for key, value in lazy.items() if self._logged.get(key) != value}
+        self._logged = lazy
+        if watermarks != self._watermarks:
+            for partition in sorted({partition for partition, _ in watermarks.items() ^ self._watermarks.items()}):
+                rows[_WATERMARKS, partition.to_bytes(4, "big")] = watermarks.get(partition)
+            self._watermarks = dict(watermarks)
+        return rows
+
+    def restate(self) -> Iterator[None]:
+        """Collect all rows again, for a snapshot. The node may run between the steps."""
+        node = self.node
+        self._logged, self._watermarks = {}, {}
+        self.log_process()
+        self._log_partitions()
+        self.log_sync_times()
+        for name in list(node.catalogue.entries):
+            if (entry := node.catalogue.get(name)) is not None:
+                self._add(_CATALOGUE, name, entry, len(name) + len(entry[1]))
+            yield
+        for table in list(node.durable.tables.values()):
+            for key in list(table.entries):
+                if (value := table.entries.get(key)) is not None:
+                    self._add(_TABLE_PREFIX + table.name, key, value, len(key) + len(value))
+                yield
+        for target in node.hints.targets():
+            for key in node.hints.keys(target):
+                self._hint_changed(target, key, node.hints.get(target, key))
+                yield
+
+    def _log_cluster(self) -> None:
+        node, outcome = self.node, self.node.members.birth.outcome
+        assert isinstance(outcome, Born | Joined)
+        self._table, self._version = node.members.table, node.cluster.version
+        self._add(_NODE, b"cluster", [node.node_id, outcome.record.to_wire(), self._table.to_wire(), self._version])
+
+    def _log_partitions(self) -> None:
+        engine = self.node.engine
+        self._partitions = tuple(map(BitMap, (engine.warming, engine.stale, self.node.exchange.departing)))
+        self._add(_NODE, b"partitions", [pack_partitions(each) for each in self._partitions])
+
+    def _catalogue_changed(self, name: bytes, stamp: int, value: bytes) -> None:
+        self._add(_CATALOGUE, name, (stamp, value), len(name) + len(value))
+        if name[:1] != EPOCH_PREFIX:
+            self.required = self.records.position
+
+    def _hint_changed(self, target: NodeId, key: bytes, hint: Hint | None) -> None:
+        name = target.encode() + b"\0" + key
+        if hint is None:
+            self._add(_HINTS, name, None, len(name))
+        elif namespace_of(key) not in self.records.skipped:
+            row = [hint.partition, packed.wire(hint.record), hint.stored_ms, hint.counted]
+            self._add(_HINTS, name, row, len(name) + len(hint.record))
+
+    def _add(self, table: str, key: bytes, value: object, size_bytes: int = 0) -> None:
+        self._rows[table, key] = value
+        self.records.position += size_bytes + _ROW_BYTES
+
+
+@attrs.define(eq=False)
+class StateLoader:
+    """Restores rows into a node that has not run yet."""
+
+    node: Node
+    stored: Stored
+    left_out: int = 0
+
+    @property
+    def unsaved(self) -> frozenset[str]:
+        """Namespaces of which the log lacks changes."""
+        return frozenset(self._row(b"process", [0, False, ()])[2])
+
+    @property
+    def is_exact(self) -> bool:
+        """Whether the log holds everything that the earlier process acknowledged."""
+        return self._row(b"process", [0, False])[1] and not self.stored.damaged and not self.unsaved
+
+    def before_records(self) -> None:
+        """Restore the clock, and the settings that decide how records are held."""
+        node, turn = self.node, self.node.turn
+        if self.stored.clock >> 16 > turn.wall_ms + turn.clock.max_skew_ms:
+            node.quarantine.watch.doubtful = True  # peers decide whether the clock is wrong now or was wrong then
+        turn.clock.last = max(turn.clock.last, self.stored.clock)
+        turn.now_ms = node.engine.store.now_ms = turn.clock.last >> 16
+        node.members.versions.announced(node.node_id, PROTOCOL_VERSION_MAX, self._row(b"cluster", [1])[-1])
+        self._merge_catalogue(epochs=False)
+
+    def after_records(self) -> None:
+        """Restore the rest. Invalidations come after the records, so that the usual sweep logs what they remove."""
+        node, log = self.node, self.node.epoch_log
+        for partition, time in self.stored.tables.get(_WATERMARKS, {}).items():
+            node.engine.inherit_watermark(int.from_bytes(partition, "big"), time)
+        self._merge_catalogue(epochs=True)
+        authors, log.watermarks, is_distrusting = self._row(b"epochs", [[], {}, False])
+        log.authors = {author: Progress(*progress) for author, *progress in authors}
+        node.engine.invalidation.set_retired(log.watermarks)
+        self._load_hints()
+        if node.hints.total_bytes:
+            node.replay.table_changed()
+        if is_distrusting:
+            node.retirement.catch_up()
+        is_known = self._row(b"known", False) and not self.stored.damaged
+        node.namespaces.is_known = is_known or not node.members.table.factors
+        self._load_partitions()
+
+    def _row(self, key: bytes, default: Any) -> Any:
+        return self.stored.tables.get(_NODE, {}).get(key, default)
+
+    def _merge_catalogue(self, epochs: bool) -> None:
+        """Entries are accepted whatever their age: an old invalidation may not have been swept yet."""
+        catalogue = self.node.catalogue
+        accepts, catalogue.accepts = catalogue.accepts, []
+        for name, (stamp, value) in self.stored.tables.get(_CATALOGUE, {}).items():
+            if (name[:1] == EPOCH_PREFIX) == epochs:
+                catalogue.merge(name, stamp, value)
+        catalogue.accepts = accepts
+
+    def _load_hints(self) -> None:
+        hints, now_ms, unsaved = self.node.hints, self.node.turn.now_ms, self.unsaved
+        for name, (partition, record, stored_ms, counted) in self.stored.tables.get(_HINTS, {}).items():
+            target, _, key = name.partition(b"\0")
+            age_ms = now_ms - stored_ms
+            is_wanted = age_ms < hints.settings.lifetime_ms and namespace_of(key) not in unsaved
+            self.left_out += not (
+                is_wanted and hints.add(target.decode(), partition, key, record, now_ms, counted=counted, age_ms=age_ms)
+            )
+
+    def _load_partitions(self) -> None:
+        """A replica is stale if it was out of contact for too long, and warming if it may lack acknowledged writes."""
+        node, ground = self.node, self.node.exchange.ground
+        end = node.members.placement.numbers_end
+        warming, stale, departing = (unpack_partitions(each, end) for each in self._row(b"partitions", [b""] * 3))
+        ground.departing = departing - ground.owned
+        node.engine.stale |= stale & (ground.owned | ground.departing)
+        for second, partitions in self._row(b"synced", []):
+            for partition in unpack_partitions(partitions, end):
+                ground.sync.completed(partition, second * 1000)
+        node.exchange.mark_stale()
+        recent = BitMap() if self.stored.damaged else ground.owned - warming
+        node.transfer.resume(ground.owned & warming if self.is_exact else ground.owned, recent, ground.sync.times_ms)
+        node.exchange.repair_now()

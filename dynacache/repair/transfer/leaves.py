@@ -1,0 +1,51 @@
+"""Transfers only the Merkle leaves that differ, for a replica that was loaded from disk and lacks little.
+
+The puller sends its leaves' digests. The source leaves out those that equal its own, and names them in the last page.
+"""
+
+import struct
+from functools import partial, reduce
+from operator import xor
+
+import attrs
+from pyroaring import BitMap
+
+from dynacache.repair.transfer.store_port import SnapshotPages, TransferStore
+
+__all__ = ["LEAVES_PER_PULL", "LEVEL_LIMIT", "EqualLeaves", "leaf_digests"]
+
+LEVEL_LIMIT = 11
+LEAVES_PER_PULL = 1 << LEVEL_LIMIT
+"""Bounds a pull's size, and the number of keys that the source examines in one turn."""
+
+
+def leaf_digests(store: TransferStore, partition: int) -> bytes:
+    """Return a partition's leaves as they travel."""
+    level = min(LEVEL_LIMIT, store.tree_level(partition))
+    return struct.pack(f">{1 << level}Q", *store.leaf_digests(partition, level, range(1 << level)))
+
+
+@attrs.frozen
+class EqualLeaves:
+    """The leaves of one partition, at a level, in which source and puller are equal."""
+
+    level: int
+    leaves: BitMap
+
+    @classmethod
+    def compare(cls, store: TransferStore, partition: int, digests: bytes) -> "EqualLeaves":
+        """Compare a puller's digests, a power of two of them, at the finest level that both trees have."""
+        theirs = struct.unpack(f">{len(digests) >> 3}Q", digests)
+        level = min(len(theirs).bit_length() - 1, store.tree_level(partition))
+        width = len(theirs) >> level
+        ours = enumerate(store.leaf_digests(partition, level, range(1 << level)))
+        return cls(
+            level,
+            BitMap(leaf for leaf, digest in ours if digest == reduce(xor, theirs[leaf * width : (leaf + 1) * width])),
+        )
+
+    def select(self, store: TransferStore, partition: int, *, equal: bool) -> SnapshotPages:
+        """Return what a store has in the equal leaves, or in the others."""
+        pages, shift = store.snapshot(partition), 64 - self.level
+        pages.restrict(partial(store.fingerprint, partition), lambda number: (number >> shift in self.leaves) == equal)
+        return pages

@@ -1,0 +1,117 @@
+"""A data directory on a real file system, locked for one process."""
+
+import fcntl
+import os
+import sys
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from dynacache.errors import DataDirectoryRefused
+
+__all__ = ["DataDirectory"]
+
+_TEMPORARY = "writing.tmp"
+
+
+class DataDirectory:
+    """Implements ``persistence.directory.Directory``. Raises ``DataDirectoryRefused`` if it is locked, or ``OSError``.
+
+    The lock is on the directory itself, so taking it changes nothing, and the kernel releases it after a crash. Files
+    are private to the user, because they hold the cached values.
+    """
+
+    def __init__(self, path: Path) -> None:
+        missing = [each for each in (path, *path.parents) if not each.exists()]
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        for each in missing:
+            parent = os.open(each.parent, os.O_RDONLY)
+            try:
+                _sync(parent)
+            finally:
+                os.close(parent)
+        self._descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        self._open = partial(os.open, mode=0o600, dir_fd=self._descriptor)
+        self._appending: tuple[str, int] | None = None
+        try:
+            fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            self.close()
+            if isinstance(error, BlockingIOError):
+                raise DataDirectoryRefused("is in use by another process") from None
+            raise
+        if not os.access(path, os.W_OK | os.X_OK):
+            self.close()
+            raise DataDirectoryRefused("is not writable")
+
+    def close(self) -> None:
+        """Release the lock."""
+        self._close_file()
+        os.close(self._descriptor)
+
+    def sizes(self) -> dict[str, int]:
+        """Return the size of every file by name."""
+        with os.scandir(self._descriptor) as entries:
+            return {entry.name: entry.stat().st_size for entry in entries if entry.is_file()}
+
+    def read(self, name: str, offset: int, count: int) -> bytes:
+        """Return ``count`` bytes of a file, or fewer at its end."""
+        with open(name, "rb", opener=self._open) as file:
+            file.seek(offset)
+            return file.read(count)
+
+    def replace(self, name: str, content: bytes) -> None:
+        """Create or replace a file, atomically and durably."""
+        self._close_file()
+        with open(_TEMPORARY, "wb", opener=self._open) as file:
+            file.write(content)
+            file.flush()
+            _sync(file.fileno())
+        self.rename(_TEMPORARY, name)
+        _sync(self._descriptor)
+
+    def append(self, name: str, content: bytes) -> None:
+        """Add bytes to an existing file."""
+        descriptor, left = self._file(name), memoryview(content)
+        while left:
+            left = left[os.write(descriptor, left) :]
+
+    def truncate(self, name: str, size: int) -> None:
+        """Cut a file off."""
+        os.ftruncate(self._file(name), size)
+
+    def sync(self, name: str) -> None:
+        """Make a file's content durable. Raises if the file was removed, because nobody could read it again."""
+        descriptor = self._file(name)
+        _sync(descriptor)
+        if not os.fstat(descriptor).st_nlink:
+            raise FileNotFoundError(f"{name} was removed")
+
+    def rename(self, name: str, new_name: str) -> None:
+        """Rename a file."""
+        os.replace(name, new_name, src_dir_fd=self._descriptor, dst_dir_fd=self._descriptor)
+
+    def remove(self, name: str) -> None:
+        """Remove a file."""
+        if self._appending is not None and self._appending[0] == name:
+            self._close_file()
+        os.unlink(name, dir_fd=self._descriptor)
+
+    def _file(self, name: str) -> int:
+        if self._appending is None or self._appending[0] != name:
+            self._close_file()
+            self._appending = name, self._open(name, os.O_WRONLY | os.O_APPEND)
+        return self._appending[1]
+
+    def _close_file(self) -> None:
+        appending, self._appending = self._appending, None
+        if appending is not None:
+            with suppress(OSError):
+                os.close(appending[1])
+
+
+def _sync(descriptor: int) -> None:
+    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
+        fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+    else:
+        os.fsync(descriptor)

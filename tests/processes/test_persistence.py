@@ -1,0 +1,107 @@
+"""Real nodes with data directories."""
+
+import json
+import os
+import resource
+from pathlib import Path
+
+import pytest
+
+from dynacache import Client
+from dynacache.errors import Unconfirmed
+from tests.processes.nodes import HOST, Nodes, Process, filled, founding, free_ports, nodes_in, until
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    with nodes_in(tmp_path) as started:
+        yield started
+
+
+def start(nodes: Nodes, port: int, *options: str) -> Process:
+    return nodes.start(port, "--data-dir", str(nodes.folder / str(port)), *options)
+
+
+def contents(directory: Path) -> dict[str, tuple[bytes, int]]:
+    return {each.name: (each.read_bytes(), each.stat().st_mtime_ns) for each in directory.iterdir()}
+
+
+def test_a_cluster_restarts_without_seeds_and_keeps_everything(nodes):
+    ports = free_ports(3)
+    processes = [start(nodes, port, *founding(ports, port), "--fsync", "always") for port in ports]
+    nodes.agree(processes)
+    seeds = [f"{HOST}:{port}" for port in ports]
+    with Client(seeds) as cache:
+        cache.namespace("pages").configure({"default_ttl_ms": 3_600_000, "replication_factor": 2})
+        cache.namespace("pages").set("home", "page")
+        cache.set("value", {"a": 1}, ttl=3_600)
+        cache.set("deleted", 1)
+        cache.delete("deleted")
+        cache.set("tagged", 1, tags=["t"])
+        cache.invalidate_tag("t")
+        cache.increment("counter", 5)
+        for first in range(0, 1_000, 100):
+            cache.set_of("members").add(*range(first, first + 100))
+        cache.set_of("members").remove(7)
+    for process in processes:
+        process.kill()
+
+    nodes.agree([start(nodes, port, "--fsync", "always") for port in ports[:2]])
+    with Client(seeds) as cache:
+        assert cache.get("value") == {"a": 1}
+        assert 3_000 < cache.ttl("value") <= 3_600
+        assert (cache.get("deleted"), cache.get("tagged")) == (None, None)
+        assert cache.increment("counter") == 6
+        assert set(cache.set_of("members").members()) == set(range(1_000)) - {7}
+        assert cache.namespace("pages").get("home", level="one") == "page"
+        assert cache.namespace("pages").settings()["settings"]["default_ttl_ms"] == 3_600_000
+
+
+def test_a_directory_that_is_locked_foreign_or_newer_is_refused_untouched(nodes):
+    port, other = free_ports(2)
+    directory = nodes.folder / str(port)
+    first = start(nodes, port, "--founders", "1")
+    nodes.agree([first])
+
+    def refusal(*options: str) -> str:
+        process = nodes.start(other, "--data-dir", str(directory), *options)
+        assert process.exit_code() == 16
+        return process.said()
+
+    assert "is in use by another process" in refusal("--name", f"{HOST}:{port}")
+    first.terminate()
+    assert first.exit_code() == 0
+    before = contents(directory)
+    assert f"belongs to the node '{HOST}:{port}'" in refusal("--founders", "1")
+    assert contents(directory) == before
+
+    manifest = directory / "manifest.json"
+    manifest.write_text(json.dumps({**json.loads(manifest.read_text()), "format": 2}))
+    before = contents(directory)
+    assert "has format 2" in refusal("--name", f"{HOST}:{port}")
+    assert contents(directory) == before
+
+
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
+def test_a_full_disk_raises_an_alert_acknowledges_nothing_and_recovers(nodes):
+    (port,) = free_ports(1)
+    process = start(nodes, port, "--founders", "1")
+    filled(process)
+    with Client([f"{HOST}:{port}"]) as cache:
+        cache.set_many({"kept": os.urandom(200_000), "deleted": 1})
+        before = resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE)
+        resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, (100_000, before[1]))
+        cache.set("last", 1)
+        until(lambda: process.log("disk.failed"), 30, "the failure is logged")
+        with pytest.raises(Unconfirmed, match="it cannot write to its disk"):
+            cache.delete("deleted")
+        assert (len(cache.get("kept")), cache.get("deleted")) == (200_000, None)
+        until(lambda: [each for each in process.log("alert.raised") if each["alert"] == "DiskFailure"], 30, "the alert")
+
+        resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, before)
+        until(lambda: process.log("disk.recovered"), 60, "the node recovers")
+        cache.set("after", 1)
+        process.terminate()
+        assert process.exit_code() == 0
+        filled(start(nodes, port))
+        assert [cache.get(key) for key in ("last", "deleted", "after")] == [1, None, 1]
