@@ -23,6 +23,7 @@
     ├── UncertainError          the outcome is unknown; a write may have been applied
     │   ├── TimedOut            the deadline passed before enough replicas answered
     │   ├── ConnectionLost      the connection closed before the reply arrived
+    │   ├── DiskFailed          a replica cannot write its log (between nodes only)
     │   ├── Unconfirmed         too few replicas accepted the write
     │   └── ReplicasFull        too few accepted it because the others are out of memory
     ├── ProtocolError           the peer violated the wire protocol, or a value cannot be decoded
@@ -34,6 +35,7 @@
     └── StartupError            the node cannot start as configured
         ├── InvalidOption       an invalid option or configuration value
         ├── AddressInUse        the listen address is not available
+        ├── DataDirectoryRefused  the data directory is locked, another node's, or unreadable
         ├── NoSeedNorFounders   no cluster to join or create
         └── SeedsUnreachable    no seed answered in time
 
@@ -51,6 +53,8 @@ __all__ = [
     "ClusterMismatch",
     "ConditionFailed",
     "ConnectionLost",
+    "DataDirectoryRefused",
+    "DiskFailed",
     "DynacacheError",
     "FrameTooLarge",
     "InvalidContext",
@@ -240,6 +244,13 @@ class ReplicasFull(UncertainError):
     fault = "cluster"
 
 
+class DiskFailed(UncertainError):
+    """A replica holds the write in memory but cannot write it to its disk. Only nodes see this error."""
+
+    code = 55
+    fault = "cluster"
+
+
 class ProtocolError(DynacacheError):
     """The peer violated the wire protocol, or a stored value cannot be decoded. ``payload`` then holds its bytes."""
 
@@ -316,6 +327,13 @@ class NoSeedNorFounders(StartupError):
 
     code = 94
     exit_code = 12
+
+
+class DataDirectoryRefused(StartupError):
+    """The data directory is locked, belongs to another node, has a newer format or cannot be read."""
+
+    code = 89
+    exit_code = 16
 
 
 def _leaves(root: type[DynacacheError]) -> dict[int, type[DynacacheError]]:

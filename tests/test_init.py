@@ -10,7 +10,14 @@ import pytest
 import dynacache
 from dynacache import errors
 
-STARTUP = {"StartupError", "AddressInUse", "InvalidOption", "NoSeedNorFounders", "SeedsUnreachable"}
+STARTUP = {
+    "DataDirectoryRefused",
+    "StartupError",
+    "AddressInUse",
+    "InvalidOption",
+    "NoSeedNorFounders",
+    "SeedsUnreachable",
+}
 
 
 @pytest.mark.parametrize("name", dynacache.__all__)
@@ -19,7 +26,7 @@ def test_every_public_name_is_there(name: str) -> None:
 
 
 def test_every_error_that_a_client_can_meet_is_public() -> None:
-    own = {"DynacacheError", "FrameTooLarge", "NeedsWhole", "error_from_code"}
+    own = {"DiskFailed", "DynacacheError", "FrameTooLarge", "NeedsWhole", "error_from_code"}
     assert set(errors.__all__) - STARTUP - own <= set(dynacache.__all__)
 
 

@@ -46,6 +46,31 @@ tests:
               summary: Prometheus cannot scrape n1
               runbook: docs/operations/alerts.md#nodedown
 
+  - name: a failed disk is reported at once, and damage for an hour after the start
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_disk_failed{instance="n1"}', values: 1x4}
+      - {series: 'dynacache_disk_failed{instance="n2"}', values: 0x4}
+      - {series: 'dynacache_disk_damaged_files{instance="n1"}', values: 1x4}
+      - {series: 'dynacache_uptime_seconds{instance="n1"}', values: 4000+15x4}
+      - {series: 'dynacache_disk_damaged_files{instance="n2"}', values: 1x4}
+      - {series: 'dynacache_uptime_seconds{instance="n2"}', values: 0+15x4}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: DynacacheDiskFailure
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: n1 cannot write to its data directory
+              runbook: docs/operations/alerts.md#diskfailure
+      - eval_time: 15s
+        alertname: DynacacheDiskDamage
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n2}
+            exp_annotations:
+              summary: n2 found damaged files in its data directory
+              runbook: docs/operations/alerts.md#diskdamage
+
   - name: memory pressure has three causes, and evicting is not one
     interval: 15s
     input_series:

@@ -36,6 +36,20 @@ groups:
           summary: "{{ $labels.instance }} cannot free enough memory by evicting"
           runbook: docs/operations/alerts.md#memorypressure
 
+      - alert: DynacacheDiskFailure
+        expr: dynacache_disk_failed == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write to its data directory"
+          runbook: docs/operations/alerts.md#diskfailure
+
+      - alert: DynacacheDiskDamage
+        expr: dynacache_disk_damaged_files > 0 and dynacache_uptime_seconds < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} found damaged files in its data directory"
+          runbook: docs/operations/alerts.md#diskdamage
+
       - alert: DynacacheNetworkTrouble
         expr: |
           dynacache_members_unreachable > 0

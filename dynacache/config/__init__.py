@@ -13,6 +13,7 @@ from dynacache.config.membership import MembershipConfig
 from dynacache.config.memory import MemoryConfig
 from dynacache.config.network import NetworkConfig
 from dynacache.config.observability import ObservabilityConfig
+from dynacache.config.persistence import PersistenceConfig
 from dynacache.config.repair import RepairConfig
 from dynacache.config.root import Config
 from dynacache.config.security import TlsConfig
@@ -30,6 +31,7 @@ __all__ = [
     "MemoryConfig",
     "NetworkConfig",
     "ObservabilityConfig",
+    "PersistenceConfig",
     "RepairConfig",
     "StorageSettings",
     "TlsConfig",

@@ -14,6 +14,7 @@ from dynacache.config.membership import MembershipConfig
 from dynacache.config.memory import MemoryConfig
 from dynacache.config.network import NetworkConfig, is_loopback
 from dynacache.config.observability import ObservabilityConfig
+from dynacache.config.persistence import PersistenceConfig
 from dynacache.config.repair import RepairConfig
 from dynacache.config.security import TlsConfig
 from dynacache.config.storage import StorageSettings
@@ -40,6 +41,7 @@ class Config:
     alerts: AlertConfig = attrs.field(factory=AlertConfig)
     http: HttpConfig = attrs.field(factory=HttpConfig)
     tls: TlsConfig = attrs.field(factory=TlsConfig)
+    persistence: PersistenceConfig = attrs.field(factory=PersistenceConfig)
 
     def __attrs_post_init__(self) -> None:
         """Check the rules that span sections."""

@@ -19,7 +19,7 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import absence, refusal
 from dynacache.coordinator.write.rivals import find_rival
-from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
+from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 from dynacache.versioning import packed
@@ -71,6 +71,8 @@ class Replica:
             exceptions = self._merge(payload, rivals)
             if self.local.store.stale:
                 exceptions = self._except_stale(payload, exceptions)
+        if turn.disk_failed:
+            exceptions = [[WHOLE_GROUP, DiskFailed.code]]
         turn.counters.replica_writes += len(payload) >> 1
         reply = (WRITE_ACK, request_id, turn.clock.last, exceptions)
         turn.effects.send(connection, (*reply, rivals) if rivals else reply)

@@ -38,6 +38,8 @@ class Turn:
     """This machine's wall clock, which bounds the timestamps accepted from peers."""
     clock_safe: bool = True
     """The wall clock agrees with the peers' clocks. Otherwise the node serves nothing."""
+    disk_failed: bool = False
+    """The log cannot be written, so this node's copy counts toward no write."""
     effects: Effects = attrs.field(factory=Effects)
     counters: Counters = attrs.field(factory=Counters)
     errors_by_type: Counter[str] = attrs.field(factory=Counter)

@@ -58,6 +58,7 @@ class NamespaceSettings:
     life. ``eviction``: the policy. ``memory_share``: at most this share of the entries' bytes (0: no cap of its own).
     ``key_events``: subscribers may follow changes. ``compression``: what clients do to large values.
     ``replication_factor``: copies of each entry, 0 for as many as the cluster keeps; it is chosen once.
+    ``persistent``: nodes with a data directory write its entries to disk.
     """
 
     mode: str = "causal"
@@ -71,6 +72,7 @@ class NamespaceSettings:
     key_events: bool = False
     compression: str = ""
     replication_factor: int = 0
+    persistent: bool = True
     unknown: tuple[tuple[str, Any], ...] = ()
     """Fields of a later release, kept."""
     read_level: int = attrs.field(init=False, eq=False, default=0)
@@ -90,7 +92,7 @@ class NamespaceSettings:
             value = getattr(self, lifetime)
             is_right = type(value) is int and 0 <= value <= _TTL_LIMIT_MS
             _expect(lifetime, value, is_right, f"milliseconds from 0 (none) to {_TTL_LIMIT_MS}")
-        for switch in ("sliding", "key_events"):
+        for switch in ("sliding", "key_events", "persistent"):
             _expect(switch, getattr(self, switch), type(getattr(self, switch)) is bool, "true or false")
         _one_of("eviction", self.eviction, _POLICIES)
         share = self.memory_share

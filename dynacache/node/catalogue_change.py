@@ -111,9 +111,11 @@ class Levels:
         self, level: int, holders: set[NodeId], factors: frozenset[int] = frozenset({0})
     ) -> list[NodeId] | None:
         """Return None if ``holders`` satisfy the level for these replication factors, else the other members."""
-        if level == Level.ONE or not (lacking := self.others(holders)):
+        if self.members.turn.disk_failed:
+            holders = holders - {self.members.cluster.node_id}
+        if (level == Level.ONE and holders) or not (lacking := self.others(holders)):
             return None
-        if level == Level.ALL:
+        if level in (Level.ONE, Level.ALL):
             return lacking
         missing = frozenset(lacking)
         for owners in self._owner_sets(factors):

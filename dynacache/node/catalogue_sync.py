@@ -212,7 +212,7 @@ class CatalogueSync:
             self._release(peer)
         if request_id and len(message) > 7 and message[7] != self.cluster.digest:
             self.members.refuse_stale(connection, request_id)
-        elif request_id:
+        elif request_id and not (payload and self.turn.disk_failed):
             self.turn.effects.send(connection, (CATALOGUE_TAKEN, request_id, self.turn.clock.last))
 
     def _answer(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:

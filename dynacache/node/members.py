@@ -19,7 +19,7 @@ from dynacache.cluster.swim import effects as swim_effects
 from dynacache.cluster.swim.core import Swim
 from dynacache.cluster.swim.state import Member, NodeState
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.errors import AddressInUse, DynacacheError
 from dynacache.events import Address, Connect, ConnectionId, Disconnect, Effects, Halt, Message, Note
 from dynacache.node.cluster_version import PeerVersions
@@ -127,6 +127,8 @@ class Members:
         """Answer a node that is not part of the cluster yet."""
         reply = self.birth.handle_request(now.monotonic_s, message)
         self.turn.effects.send(connection, (BIRTH, reply))
+        if (table := self.birth.table_in(message)) is not None:
+            self.merge_table(table, NOBODY)
 
     def handle_stream(self, connection: ConnectionId, sender: NodeId, payload: object, now: Instant) -> None:
         """Hand a membership message that came over a connection to SWIM."""

@@ -19,10 +19,13 @@ __all__ = ["SEVERITIES", "Alerts", "iso_time", "merge_alerts"]
 SEVERITIES: Final = {
     "NodeDown": "critical",
     "MemoryPressure": "critical",
+    "DiskFailure": "critical",
+    "DiskDamage": "warning",
     "NetworkTrouble": "warning",
     "HighLatency": "warning",
     "LowHitRatio": "warning",
 }
+_DAMAGE_SHOWN_S: Final = 3_600
 
 
 @attrs.define
@@ -80,6 +83,11 @@ class Alerts:
                 yield "NodeDown", member, f"{member} does not answer", config.node_down_for_s
             else:
                 yield "NodeDown", member, f"{member} was stopped but is still in the ring", config.for_s
+        values = window.last.values
+        if values.get("disk_failed"):
+            yield "DiskFailure", self.node, "cannot write to its data directory, and acknowledges no writes", 0.0
+        if values.get("disk_damaged_files") and values["uptime_s"] < _DAMAGE_SHOWN_S:
+            yield "DiskDamage", self.node, "found damaged files in its data directory at startup", 0.0
         for name, check in _CHECKS.items():
             if summary := check(window, config):
                 yield name, self.node, summary, config.for_s

@@ -52,6 +52,15 @@ _PLAIN: Final = (
     ("last_backup_timestamp_seconds", "last_backup_s", "Unix time at which the last backup finished, or 0."),
     ("last_backup_keys", "last_backup_keys", "Keys in the last backup."),
     ("last_backup_bytes", "last_backup_bytes", "Compressed size of the last backup."),
+    ("disk_log_bytes", "disk_log_bytes", "Size of the log in the data directory."),
+    ("disk_unsynced_bytes", "disk_unsynced_bytes", "Approximate size of the changes that are not synced yet."),
+    ("disk_written_bytes_total", "disk_written_bytes", "Bytes written to the log, including snapshots."),
+    ("disk_syncs_total", "disk_syncs", "Times that the log was synced."),
+    ("disk_sync_seconds_total", "disk_sync_s", "Time spent writing and syncing the batches that were synced."),
+    ("disk_snapshots_total", "disk_snapshots", "Snapshots completed."),
+    ("disk_failed", "disk_failed", "1 while the node cannot write its log."),
+    ("disk_failures_total", "disk_failures", "Failed attempts to write the log."),
+    ("disk_damaged_files", "disk_damaged_files", "Damaged files found at startup."),
 )
 """Name, the value of the reading, and help."""
 

@@ -25,6 +25,8 @@ _CURRENT: Final = {
     "entries": "storage_entries",
     "memory_used_bytes": "storage_used_bytes",
     "memory_limit_bytes": "storage_limit_bytes",
+    "disk_bytes": "disk_log_bytes",
+    "disk_failed": "disk_failed",
     "connections": "clients",
     "hints_pending": "hints_pending",
     "hints_delivered": "hints_delivered",

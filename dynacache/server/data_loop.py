@@ -184,6 +184,11 @@ class DataLoop:
         self.transport.inputs.append(item)
         self._sleep.cancel()
 
+    def wake(self) -> None:
+        """Have a turn soon, because a deadline has changed between turns."""
+        self._due_s = min(self._due_s, monotonic_now())
+        self._sleep.cancel()
+
     def share(self) -> None:
         """Do not linger for the next `SHARE_S` seconds, because other tasks of this process have work to do."""
         self._shared_until_s = monotonic_now() + SHARE_S

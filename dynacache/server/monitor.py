@@ -21,6 +21,7 @@ from dynacache.observability.latency import merged
 from dynacache.observability.readings import History, Reading, Scrape
 from dynacache.observability.requests import KEY_OPERATIONS, OTHER_LABEL, READ_OPERATIONS, RequestMeter
 from dynacache.observability.summary import HOT_KEYS_SHOWN, RECENT_S, summarize
+from dynacache.persistence.core import DiskFigures
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.memory import ResidentMemory
 from dynacache.types import MissReason
@@ -80,6 +81,7 @@ class Monitor:
         reads = sum(requests[name] for name in READ_OPERATIONS)
         values = {
             "memory_at_floor": 0,
+            **DiskFigures().by_name(),
             **{name: value for name, value in node.statistics().items() if isinstance(value, int | float)},
             **{f"members_{state}": states[state] for state in _STATES},
             "uptime_s": monotonic_now() - self._started_s,

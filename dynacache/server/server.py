@@ -58,6 +58,7 @@ from dynacache.server.balloon import DEFLATE_INTERVAL_S, Balloon
 from dynacache.server.bootstrap import BirthCore, BirthDriver
 from dynacache.server.collector import CollectorCare, calm
 from dynacache.server.data_loop import DataLoop, Other
+from dynacache.server.disk import Disk
 from dynacache.server.listener import bind
 from dynacache.server.logs import LogWriter
 from dynacache.server.memory import ResidentMemory, Trimmer, buffer_budget, calm_allocator, config_within, request_limit
@@ -136,6 +137,7 @@ class Server:
     services: list[Service] = attrs.field(factory=list, init=False)
     monitor: Monitor = attrs.field(init=False)
     _reloader: Reloader = attrs.field(init=False)
+    disk: Disk | None = attrs.field(default=None, init=False)
     _driver: BirthDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -166,10 +168,13 @@ class Server:
         address = (network.advertise_host or network.host, listener.address[1])
         try:
             birth = _birth_of(config, address)
-        except WireValueError as error:
+            disk = Disk(config, birth, log.write) if config.persistence.data_dir else None
+        except (WireValueError, DynacacheError) as error:
             listener.close()
             gossip.close()
-            raise InvalidOption(str(error)) from error
+            if isinstance(error, WireValueError):
+                raise InvalidOption(str(error)) from error
+            raise
         hello = _Hello(birth, access)
         driver = BirthDriver(birth, hello.initiator, log.write, lambda: access.outbound)
         transport = Transport(
@@ -184,7 +189,7 @@ class Server:
         loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
         server = cls(config, log, loop, birth, address, owns_process)
         server.monitor = Monitor(config, birth.node_id, loop, log.write)
-        server._driver, server._reloader = driver, reloader
+        server._driver, server._reloader, server.disk = driver, reloader, disk
         server._trimmer = Trimmer(log.write)
         loop.perform = server._perform
         log.context["logged_by"] = birth.node_id
@@ -218,6 +223,8 @@ class Server:
                 for service in self.services:
                     nursery.start_soon(service.run)
                 await self._begin(nursery)
+        if self.disk is not None:
+            await self.disk.close()
         if self.node is not None:
             # A start that failed is told by whoever started the process, in one sentence.
             self.log.write(Note("node.ended", {"reason": str(self._failure or "stopped")}))
@@ -228,10 +235,9 @@ class Server:
 
     async def _begin(self, nursery: trio.Nursery) -> None:
         self.loop.admission.hold_all(self.birth.is_listening)
-        self._start_node(await self._driver.run(), nursery)
+        await self._start_node(await self._driver.run(), nursery)
         if self.node is None:
             return
-        self.loop.admission.hold_all(False)
         nursery.start_soon(self._keep_house)
         if self.config.observability.metrics:
             nursery.start_soon(self.monitor.run)
@@ -240,10 +246,10 @@ class Server:
             nursery.start_soon(self._release_pools)
         while True:
             await self._driver.announce()
-            self._rejoin(nursery)
+            await self._rejoin(nursery)
             await trio.lowlevel.checkpoint()
 
-    def _rejoin(self, nursery: trio.Nursery) -> None:
+    async def _rejoin(self, nursery: trio.Nursery) -> None:
         """Discard the cluster that this sole founder created after a restart, and return to its former one."""
         assert self.node is not None
         assert self._links is not None
@@ -261,13 +267,22 @@ class Server:
                 self.loop.transport.refuse(connection, ConnectionLost(text))
         self.birth.rejoin()
         assert self.birth.outcome is not None
-        self._start_node(self.birth.outcome, nursery)
+        await self._start_node(self.birth.outcome, nursery)
 
-    def _start_node(self, outcome: Born | Joined | Failed, nursery: trio.Nursery) -> None:
+    async def _start_node(self, outcome: Born | Joined | Failed, nursery: trio.Nursery) -> None:
         if isinstance(outcome, Failed):
             self._fail(outcome.error)
             return
-        self.node = node = self._make_node(outcome)
+        node, disk = self._make_node(outcome), self.disk
+        if disk is not None:
+            self.loop.replace_core(BirthCore(self.birth, self._driver.changed))
+            try:
+                await disk.start(node, self.loop, nursery)
+            except StartupError as error:
+                self._fail(error)
+                return
+        self.node = node
+        self.loop.admission.hold_all(False)
         node.reports.loop_figures = lambda: {
             **self.loop.figures(),
             **self.access.figures(),
@@ -277,7 +292,7 @@ class Server:
         self.access.apply()
         hello = _Hello(self.birth, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
-        self.loop.replace_core(node)
+        self.loop.replace_core(disk or node)
         self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate
         if self.owns_process:
@@ -287,16 +302,17 @@ class Server:
         self.ready.set()
 
     def _make_node(self, outcome: Born | Joined) -> Node:
-        me = outcome.entry
+        me, disk = outcome.entry, self.disk
         return Node(
             self.config,
             me.node_id,
             me.generation,
             self.birth,
             outcome.table,
-            outcome.complete,
+            outcome.complete or (disk is not None and disk.is_restart),  # the log says what is missing
             draw_random(),
             instant_now(),
+            None if disk is None else disk.take_tables(),
         )
 
     # What the loop asks for.

@@ -91,3 +91,11 @@ def test_an_alert_of_several_nodes_is_shown_once_and_critical_ones_first():
         earlier | {"reported_by": ["n1", "n2"]},
         slow | {"reported_by": ["n1"]},
     ]
+
+
+def test_disk_alerts_are_raised_at_once_and_damage_ends_after_an_hour():
+    watched = Watched()
+    raised = watched.run(1, disk_failed=1, disk_damaged_files=1, uptime_s=1)
+    assert raised == [("alert.raised", "DiskFailure", "n1"), ("alert.raised", "DiskDamage", "n1")]
+    cleared = watched.run(1, disk_failed=0, disk_damaged_files=1, uptime_s=3_600)
+    assert cleared == [("alert.cleared", "DiskFailure", "n1"), ("alert.cleared", "DiskDamage", "n1")]

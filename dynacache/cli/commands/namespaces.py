@@ -114,6 +114,7 @@ def configure(
     eviction: Literal["", "s3fifo", "lru", "lfu", "ttl", "random", "noeviction"] | None = None,
     memory_share: float | None = None,
     key_events: bool | None = None,
+    persistent: bool | None = None,
     compression: Literal["", "zstandard"] | None = None,
     replication_factor: int | None = None,
     version: _Version = None,
@@ -142,6 +143,8 @@ def configure(
         Eviction policy; "" for the node's default.
     memory_share
         Largest fraction of a node's cache memory that the namespace may use; 0 for no limit.
+    persistent
+        Write the entries to disk, on nodes that have a data directory.
     key_events
         Allow clients to subscribe to key events.
     compression
@@ -160,6 +163,7 @@ def configure(
         "eviction": eviction,
         "memory_share": memory_share,
         "key_events": key_events,
+        "persistent": persistent,
         "compression": compression,
         "replication_factor": replication_factor,
     }

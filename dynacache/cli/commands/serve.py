@@ -44,6 +44,10 @@ class ServeOptions:
     """Share of the data relative to other nodes. Default: 1."""
     memory: str | None = None
     """Limit on the resident memory of the whole process, such as 512MiB."""
+    data_dir: str | None = None
+    """Keep the data in this directory, so that it survives a restart. Default: memory only."""
+    fsync: str | None = None
+    """When the data directory is synced: always, everysec or no. Default: everysec."""
     secret: str | None = attrs.field(default=None, repr=False)
     """Cluster secret. It is visible in the process list, so prefer --secret-file or DYNACACHE_SECRET."""
     secret_file: Path | None = None
@@ -85,6 +89,8 @@ class ServeOptions:
             "tls.key": self.tls_key and str(self.tls_key),
             "tls.ca": self.tls_ca and str(self.tls_ca),
             "tls.mode": self.tls_mode,
+            "persistence.data_dir": self.data_dir,
+            "persistence.fsync": self.fsync and self.fsync.lower(),
             "memory.limit_bytes": None if self.memory is None else parse_size(self.memory, "--memory"),
         }
         overrides |= {name: value for name, value in named.items() if value is not None}
@@ -123,6 +129,8 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     from dynacache.server.settings import load_config
 
     config = load_config(options.config, options.overrides())
+    if (options.fsync is not None or options.data_dir is not None) and not config.persistence.data_dir:
+        raise InvalidOption("--data-dir: expected a directory; without one, nothing is stored on disk")
     if config.http.port is None:
         return run(config)
     from dynacache.gateway.http.service import HttpService

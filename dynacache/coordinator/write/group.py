@@ -21,6 +21,7 @@ from dynacache.coordinator.quorum.tally import Tally
 from dynacache.coordinator.turn import Turn
 from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import (
+    DiskFailed,
     NeedsWhole,
     OutOfMemory,
     ReplicasFull,
@@ -40,7 +41,11 @@ BULK_BYTES = 256 * 1024
 """A record larger than this travels on the peer's bulk connection, so that it delays no acknowledgement."""
 
 _RESEND_LIMIT = 3
-_UNCOUNTED = {TAKEN_UNCOUNTED: "its replica is stale", BELOW_WATERMARK: "it may have evicted a newer version"}
+_UNCOUNTED = {
+    TAKEN_UNCOUNTED: "its replica is stale",
+    BELOW_WATERMARK: "it may have evicted a newer version",
+    DiskFailed.code: "it cannot write to its disk",
+}
 
 
 @attrs.define(eq=False)
@@ -89,6 +94,9 @@ class WriteGroup(Pending):
         self._sent_at_s = self.turn.now_s
         self._digest = self.cluster.digest
         self.request_id = self.in_flight.add(self, self.timeout_ms, self.in_flight.settings.replica_timeout_ms)
+        if self.turn.disk_failed:
+            self.tally = Tally.at_level(self.level, route.owner_sets)
+            self._refusals[self.cluster.node_id] = DiskFailed.code
         self._send_to_owners()
         if route.absent:
             for owner in route.absent:

@@ -61,6 +61,7 @@ class Reports:
     backups: Backups
     sources: Sequence[Callable[[], Mapping[str, object]]]
     """The ``statistics`` methods of the other parts."""
+    disk_figures: Callable[[], Mapping[str, float]] = dict
     loop_figures: Callable[[], Mapping[str, float]] = dict
     """Statistics of the event loop and its connections, set by the server."""
     server_topics: Mapping[str, Callable[[], dict[str, Any]]] = attrs.field(factory=dict)
@@ -223,6 +224,7 @@ class Reports:
             **{name: value for source in self.sources for name, value in source().items()},
             **self.backups.statistics(),
             **self.loop_figures(),
+            **self.disk_figures(),
             "hints": self.replay.hints.counts(),
             "hint_bytes": self.replay.hints.total_bytes,
             "pending": len(self.in_flight.pending),

@@ -11,7 +11,7 @@ Large shards are split into *parts* by fingerprint, because lookup is a linear s
 charged in advance; otherwise early evictions would use more memory than they free.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 import attrs
 
@@ -50,6 +50,8 @@ class Ghosts:
     grace_s: int = 0
     count: int = 0
     watermarks: Watermarks = attrs.field(factory=Watermarks)
+    on_leave: Callable[[Sequence[ShardGhost]], None] | None = None
+    """Called with new ghosts."""
 
     _parts: dict[int, GhostShard] = attrs.field(factory=dict)
     """By ``shard << _part_bits | first bits of the fingerprint``."""
@@ -91,9 +93,11 @@ class Ghosts:
     def _extent_bytes(self) -> int:
         return self._extent * GHOST_SHARD_BYTES << self._part_bits
 
-    def leave(self, left: Iterable[ShardGhost], now_s: int) -> int:
+    def leave(self, left: Sequence[ShardGhost], now_s: int) -> int:
         """Remember entries that go; return the growth in bytes. Their contributions are in the tree already,
         and are taken out if they cannot be kept."""
+        if self.on_leave is not None:
+            self.on_leave(left)
         parts, part_bits, part_shift = self._parts, self._part_bits, self._part_shift
         part_limit, count_limit = self.shard_limit >> part_bits, (self.limit_bytes - self._extent_bytes) // GHOST_BYTES
         before = count = self.count

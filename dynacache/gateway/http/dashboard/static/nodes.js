@@ -17,6 +17,7 @@ export function stateOf(member) {
   if (member.state === "left") return { tone: "warning", label: "Stopped" };
   if (member.state === "suspect") return { tone: "warning", label: "Suspect" };
   if (!isUp(member)) return { tone: "warning", label: "No answer" };
+  if (member.metrics?.disk_failed) return { tone: "critical", label: "Disk failed" };
   if (member.place !== "normal") return { tone: "info", label: sentence(member.place) };
   if (member.warming_partitions) return { tone: "info", label: "Warming" };
   if (member.metrics && !member.ready) return { tone: "warning", label: "Not ready" };
@@ -70,5 +71,8 @@ export function showNodes({ cluster, members }) {
   render(byId("placement"),
     `${count(cluster.partition_count)} partitions · replication factor ${cluster.replication_factor}`);
   render(byId("ring"), ring(members));
-  render(byId("members"), table(COLUMNS, members.map(row)));
+  const hasDisks = members.some((member) => member.metrics?.disk_bytes);
+  const disk = ({ metrics }) => (metrics?.disk_bytes ? bytes(metrics.disk_bytes) : MISSING);
+  const rows = members.map((member, index) => [...row(member, index), ...(hasDisks ? [disk(member)] : [])]);
+  render(byId("members"), table(hasDisks ? [...COLUMNS, "Disk"] : COLUMNS, rows));
 }
