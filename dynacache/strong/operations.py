@@ -1,0 +1,267 @@
+"""What clients can do with a register: the operations on a key, and those on a lock."""
+
+import struct
+from hashlib import blake2b
+from typing import Any, Final
+
+import attrs
+import msgpack
+
+from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.coordinator.dispatch.requests import Request
+from dynacache.datatypes.register import number_of
+from dynacache.datatypes.sums import bounded, check_increment
+from dynacache.datatypes.text import cut, joined, length_of
+from dynacache.errors import DynacacheError, InvalidContext, InvalidRequest, OutOfMemory, Unconfirmed, WrongType
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.settings import NamespaceSettings
+from dynacache.strong.group import Group
+from dynacache.strong.proposer import Operation
+from dynacache.strong.state import State
+from dynacache.types import Level, MissReason, WriteCondition
+from dynacache.versioning.marks import make_mark
+from dynacache.wire.messages import (
+    DELETE,
+    DONE,
+    FLAG_APPEND,
+    FLAG_LENGTH,
+    FLAG_METADATA,
+    FLAG_NO_PAYLOAD,
+    FLAG_PREVIOUS,
+    FLAG_RECEIPT,
+    FLAG_RETRY,
+    GET,
+    MISS,
+    NUMBER,
+    PAYLOAD_COMPRESSED,
+    PAYLOAD_MSGPACK,
+    PAYLOAD_RAW,
+    SET,
+    TOUCH,
+    VALUE,
+)
+
+__all__ = ["VALUE_LIMIT_BYTES", "KeyOperation", "LockOperation", "check_request"]
+
+VALUE_LIMIT_BYTES: Final = 64 * 1024
+"""Every change sends the whole value to every acceptor."""
+
+_VALUES_SHARE: Final = 0.9
+"""Values may fill this much of the memory limit. The rest is kept for locks."""
+_VERSION: Final = struct.Struct(">cQQ")
+_VERSION_FORM: Final = b"S"
+_OUTCOME: Final = struct.Struct(">?Q")
+"""Whether a write was applied, and the version after it."""
+
+
+def check_request(request: Request) -> None:
+    """Raise ``RequestError`` for what no state of the key could make valid."""
+    _check_size(len(request.payload))
+    check_increment(request.delta)
+    context = request.context
+    if context is not None and (len(context) != _VERSION.size or context[:-8] != _version(request.key, 0)[:-8]):
+        raise InvalidContext("the version is malformed or belongs to another key")
+
+
+def _check_size(size_bytes: int) -> None:
+    if size_bytes > VALUE_LIMIT_BYTES:
+        raise InvalidRequest(f"the value takes {size_bytes} bytes; a strong namespace allows {VALUE_LIMIT_BYTES}")
+
+
+def _version(key: bytes, version: int) -> bytes:
+    return _VERSION.pack(_VERSION_FORM, fingerprint(key), version)
+
+
+@attrs.define(eq=False)
+class _Answered(Operation):
+    """An operation whose result is the reply to a client."""
+
+    group: Group
+    connection: ConnectionId
+    rid: int
+
+    def finish(self, result: Message | DynacacheError) -> None:
+        if isinstance(result, DynacacheError):
+            self.group.turn.fail(self.connection, self.rid, result)
+            return
+        turn = self.group.turn
+        turn.effects.send(self.connection, result)
+        if result[0] == VALUE:
+            turn.counters.hits += 1
+        elif result[0] == MISS:
+            turn.counters.misses += 1
+
+    def _require_room(self, share: float) -> None:
+        usage = self.group.usage
+        if usage and max(usage.values()) >= share:
+            raise OutOfMemory(
+                "strong namespaces are full, and nothing in them is evicted; delete keys, or raise --memory or"
+                " memory.strong_share"
+            )
+
+
+@attrs.define(eq=False)
+class KeyOperation(_Answered):
+    """A get, set, delete, touch or increment."""
+
+    request: Request
+    namespace: NamespaceSettings
+    repeated_version: int = 0
+    """The version that an earlier attempt left, which the reply names instead of the current one."""
+
+    def apply(self, state: State) -> Message:
+        """Apply the request, unless its operation id shows that it has been."""
+        request = self.request
+        if request.operation == GET:
+            return self._get(state)
+        previous = [state.flags, state.payload] if request.flags & FLAG_PREVIOUS and state.found else None
+        result = self._write(state) if request.operation_id is None else self._write_once(state, request.operation_id)
+        reply = (DONE if type(result) is bool else NUMBER, self.rid, result)
+        if not request.flags and request.seen is None:
+            return reply
+        metadata = self._metadata(state)
+        if request.flags & FLAG_PREVIOUS:
+            metadata["p"] = previous
+        return (*reply, metadata)
+
+    def _get(self, state: State) -> Message:
+        request, flags, payload = self.request, state.flags, state.payload
+        reply: Message
+        if not state.found:
+            gone = MissReason.EXPIRED if state.expire_ms else MissReason.DELETED
+            reply = (MISS, self.rid, gone if state.version else MissReason.NEVER_OR_LONG_AGO)
+        elif not request.wants_part or flags & PAYLOAD_COMPRESSED:
+            reply = (VALUE, self.rid, flags, b"" if request.flags & FLAG_NO_PAYLOAD else payload)
+        elif request.flags & FLAG_LENGTH:
+            reply = (NUMBER, self.rid, length_of(flags, payload))
+        else:
+            reply = (VALUE, self.rid, flags, cut(flags, payload, *request.part))
+        return (*reply, self._metadata(state)) if request.flags or request.seen is not None else reply
+
+    def _write_once(self, state: State, operation_id: bytes) -> bool | int | float:
+        request, now_ms = self.request, self.group.turn.now_ms
+        digest, horizon_ms = blake2b(operation_id, digest_size=10).digest(), now_ms - self.group.lifetime_ms
+        outcome = state.recall(digest)
+        if outcome is not None:
+            return self._repeat(state, outcome)
+        is_retry = bool(request.flags & FLAG_RETRY)
+        if is_retry and not state.may_retry(horizon_ms):
+            raise Unconfirmed("the first attempt may have been applied; the key has changed too often since to tell")
+        result = self._write(state)
+        outcome = _OUTCOME.pack(result, state.version) if type(result) is bool else msgpack.packb(result)
+        state.remember(digest, outcome, is_retry, now_ms, horizon_ms)
+        return result
+
+    def _repeat(self, state: State, outcome: bytes) -> bool | int | float:
+        """Return the result of a write that has been applied."""
+        request = self.request
+        if request.flags & FLAG_PREVIOUS:
+            raise Unconfirmed("the first attempt was applied, but the value that it replaced is no longer known")
+        if request.operation in (SET, DELETE, TOUCH) and not request.flags & FLAG_APPEND:
+            is_applied, version = _OUTCOME.unpack(outcome)
+            self.repeated_version = version
+            return bool(is_applied)
+        unpacker = msgpack.Unpacker()
+        unpacker.feed(outcome)
+        number: int | float = unpacker.unpack()
+        return number
+
+    def _write(self, state: State) -> bool | int | float:
+        request, now_ms = self.request, self.group.turn.now_ms
+        self.repeated_version = 0
+        if (request.condition or request.context is not None) and not self._holds(state):
+            return False
+        ttl_ms = self.namespace.lifetime_ms(request.ttl_ms)
+        expire_ms = now_ms + ttl_ms if ttl_ms else 0
+        if request.operation == SET:
+            if request.flags & FLAG_APPEND:
+                return self._append(state, expire_ms)
+            self._store(state, request.payload_flags, request.payload, expire_ms)
+            return True
+        if request.operation not in (DELETE, TOUCH):
+            return self._increment(state, expire_ms)
+        if not state.found:
+            return False
+        if request.operation == DELETE:
+            state.delete()
+        else:
+            state.touch(expire_ms)
+        return True
+
+    def _holds(self, state: State) -> bool:
+        request = self.request
+        if request.context is not None:
+            return state.found and request.context == _version(request.key, state.version)
+        return state.found == (request.condition == WriteCondition.IF_PRESENT)
+
+    def _append(self, state: State, expire_ms: int) -> int:
+        request, found = self.request, state.found
+        length, payload = joined(state.flags, state.payload, request.payload_flags, request.payload, is_first=not found)
+        _check_size(len(payload))
+        flags, expire_ms = (state.flags, state.expire_ms) if found else (request.payload_flags, expire_ms)
+        self._store(state, flags, payload, expire_ms)
+        return length
+
+    def _increment(self, state: State, expire_ms: int) -> int | float:
+        request, namespace = self.request, self.namespace
+        number = number_of(state.flags, state.payload) if state.found else 0
+        if number is None:
+            raise WrongType("cannot increment: the value is not a number")
+        total = bounded(number + request.delta)
+        if state.found and (request.ttl_on_create or not (request.ttl_ms or namespace.default_ttl_ms)):
+            latest_ms = self.group.turn.now_ms + namespace.maximum_ttl_ms
+            is_too_long = namespace.maximum_ttl_ms and not 0 < state.expire_ms <= latest_ms
+            expire_ms = latest_ms if is_too_long else state.expire_ms
+        self._store(state, PAYLOAD_MSGPACK, msgpack.packb(total), expire_ms)
+        return total
+
+    def _store(self, state: State, flags: int, payload: bytes, expire_ms: int) -> None:
+        """When memory is full, a value can still be replaced by one no larger, and a counter can still count."""
+        if not state.found or (len(payload) > len(state.payload) and self.request.operation == SET):
+            self._require_room(_VALUES_SHARE)
+        state.write(flags, payload, expire_ms, self.group.turn.now_ms)
+
+    def _metadata(self, state: State) -> dict[str, Any]:
+        request, group = self.request, self.group
+        metadata: dict[str, Any] = {}
+        if request.flags & FLAG_METADATA and self.repeated_version:
+            metadata["c"] = _version(request.key, self.repeated_version)
+        elif request.flags & FLAG_METADATA and state.found:
+            metadata = {
+                "c": _version(request.key, state.version),
+                "t": state.version // 1000,
+                "b": state.created_ms,
+                "e": state.expire_ms,
+                "n": len(request.key) + len(state.payload),
+            }
+        if request.flags & FLAG_RECEIPT and group.configuration is not None:
+            asked = [each.node_id for each in group.connections(group.configuration).values()]
+            metadata["r"] = {"coordinator": group.cluster.node_id, "level": Level.STRONG, "asked": asked}
+        if request.seen is not None:
+            metadata["v"] = make_mark(group.turn.clock.last)
+        return metadata
+
+
+@attrs.define(eq=False)
+class LockOperation(_Answered):
+    """Acquires, renews or releases a lock. The register holds the owner, and its version is the fencing token."""
+
+    owner: bytes
+    lease_ms: int
+    """0 releases the lock."""
+    is_renewal: bool
+
+    def apply(self, state: State) -> Message:
+        """Answer with the fencing token, or with 0 if the caller does not hold the lock."""
+        now_ms = self.group.turn.now_ms
+        if state.found and state.payload == self.owner:
+            if self.lease_ms:
+                state.touch(max(state.expire_ms, now_ms + self.lease_ms))
+            else:
+                state.delete()
+        elif state.found or self.is_renewal or not self.lease_ms:
+            return NUMBER, self.rid, 0
+        else:
+            self._require_room(1.0)
+            state.write(PAYLOAD_RAW, self.owner, now_ms + self.lease_ms, now_ms)
+        return NUMBER, self.rid, state.version

@@ -1,0 +1,164 @@
+"""Receives the requests for strong namespaces and locks.
+
+A request goes to its key's first reachable owner in the ring, as clients route anyway. Any node could propose, but a
+single proposer per key avoids conflicts and can skip the prepare. Consistency levels have no effect here.
+"""
+
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.config.coordination import CoordinationConfig
+from dynacache.coordinator.dispatch.forward import Forwarder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder
+from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, parse
+from dynacache.coordinator.read.scan import scan_fields
+from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable, TimedOut
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import prefix, split
+from dynacache.namespaces.settings import NamespaceSettings
+from dynacache.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT
+from dynacache.strong.group import Group
+from dynacache.strong.operations import KeyOperation, LockOperation, check_request
+from dynacache.strong.proposer import Proposer
+from dynacache.strong.walks import Walk
+from dynacache.types import Level
+from dynacache.wire.cursors import pack_cursor, unpack_cursor
+from dynacache.wire.messages import CALL, FLAG_ONE_PARTITION, GET, PAYLOAD_SLIDING, SCANNED, USER_KEY_LIMIT_BYTES
+from dynacache.wire.patterns import compile_pattern
+
+__all__ = ["Finished", "Service", "unsupported"]
+
+Finished = Callable[[DynacacheError | None], None]
+
+_LOCK_FIELDS: Final = 7
+
+
+def unsupported(what: str) -> LevelNotAvailable:
+    """Return the error for a feature that strong namespaces lack."""
+    return LevelNotAvailable(f"a strong namespace does not support {what}; use a namespace of another mode")
+
+
+@attrs.define(eq=False)
+class Service:
+    """The entry points for clients. They raise ``DynacacheError`` with nothing changed."""
+
+    group: Group
+    proposer: Proposer
+    settings: CoordinationConfig
+    forwarder: Forwarder
+    key_order: KeyOrder
+
+    def serve(
+        self, connection: ConnectionId, message: Message, hops: int, follows: bool, namespace: NamespaceSettings
+    ) -> None:
+        """Serve a request on one key. ``follows``: the previous one on its key was forwarded, so this one is too."""
+        if message[0] == CALL:
+            raise unsupported("collections")
+        settings, is_read = self.settings, message[0] == GET
+        timeout_ms = settings.read_timeout_ms if is_read else settings.write_timeout_ms
+        request = parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
+        if request.tags or request.fill is not None or request.payload_flags & PAYLOAD_SLIDING:
+            raise unsupported("tags" if request.tags else "fill tokens" if request.fill else "sliding TTLs")
+        check_request(request)
+        key = request.key
+        partition = partition_of_key(key, self.group.cluster.partition_shift)
+        if follows or self.forwarder.earlier_owners(partition, hops):
+            self.forwarder.forward(connection, message, request.timeout_ms, hops)
+            self.key_order.begin(connection, request.rid, (key,), FORWARDED)
+            return
+        self.key_order.begin(connection, request.rid, (key,), READING if is_read else WRITING)
+        self.group.wake()
+        operation = KeyOperation(self.group, connection, request.rid, request, namespace)
+        self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)
+
+    def lock(self, connection: ConnectionId, message: Message, hops: int) -> None:
+        """Serve ``LOCK``. A lease lasts longer by the allowed clock skew, so that it never ends early."""
+        settings = self.settings
+        key, owner, ttl_ms, timeout_ms, is_renewal = _lock_fields(message, settings.longest_timeout_ms)
+        timeout_ms = timeout_ms or settings.write_timeout_ms
+        partition = partition_of_key(key, self.group.cluster.partition_shift)
+        if self.forwarder.earlier_owners(partition, hops):
+            self.forwarder.forward(connection, message, timeout_ms, hops)
+            return
+        self.group.wake()
+        lease_ms = ttl_ms and ttl_ms + settings.max_clock_skew_ms
+        operation = LockOperation(self.group, connection, message[1], owner, lease_ms, is_renewal)
+        self.proposer.submit(LOCK_FORM + pack_cursor(partition, key)[1:], operation, False, timeout_ms)
+
+    def scan(self, connection: ConnectionId, message: Message) -> None:
+        """Serve ``SCAN`` for a strong namespace."""
+        turn, partitions = self.group.turn, self.group.table().partition_count
+        rid, cursor, wanted, pattern, count, _, flags = scan_fields(message)
+        partition, after = unpack_cursor(cursor)
+        if partition >= partitions:
+            raise InvalidRequest(f"cursor: got partition {partition}, expected 0 to {partitions - 1}; restart the scan")
+        stop = partition + 1 if flags & FLAG_ONE_PARTITION else partitions
+        walk = Walk(self.proposer, pack_cursor(partition, after), pack_cursor(stop), wanted, count=count or PAGE_COUNT)
+        if pattern is not None:
+            walk.is_wanted = _matcher(pattern)
+
+        def finished(error: DynacacheError | None) -> None:
+            if error is not None:
+                turn.fail(connection, rid, error)
+                return
+            turn.counters.scans += 1
+            following = b"" if walk.after == pack_cursor(partitions) else walk.after
+            turn.effects.send(connection, (SCANNED, rid, following, [name[KEY_AT:] for name in walk.found]))
+
+        walk.step(finished)
+
+    def clear(self, namespace: str, pattern: bytes | None, timeout_ms: int, finished: Finished) -> None:
+        """Delete a namespace's keys, or those that match a pattern, one by one until the timeout."""
+        walk = self._walk(namespace)
+        walk.deletes = True
+        if pattern is not None:
+            walk.is_wanted = _matcher(pattern)
+        text = "not all keys of the strong namespace were deleted; repeat the request ({})"
+        self._run(walk, timeout_ms, lambda: None, lambda error: finished(error and TimedOut(text.format(error))))
+
+    def require_empty(self, namespace: str, timeout_ms: int, refusal: DynacacheError, finished: Finished) -> None:
+        """Finish with ``refusal`` if a namespace has a key."""
+        walk = self._walk(namespace)
+        self._run(walk, timeout_ms, lambda: refusal if walk.found else None, finished)
+
+    def _walk(self, namespace: str) -> Walk:
+        return Walk(self.proposer, pack_cursor(0), pack_cursor(self.group.table().partition_count), prefix(namespace))
+
+    def _run(self, walk: Walk, timeout_ms: int, check: Callable[[], DynacacheError | None], finished: Finished) -> None:
+        """Walk to the end, one page per turn, unless a page fails or ``check`` objects to it."""
+        turn = self.group.turn
+        deadline_s = turn.now_s + timeout_ms / 1000
+
+        def stepped(error: DynacacheError | None) -> None:
+            error = error or check()
+            if error is not None or walk.is_finished:
+                finished(error)
+            elif turn.now_s >= deadline_s:
+                finished(TimedOut("the namespace has too many keys for one request"))
+            else:
+                turn.call_at(turn.now_s, lambda: walk.step(stepped))
+
+        walk.step(stepped)
+
+
+def _matcher(pattern: bytes) -> Callable[[bytes], object]:
+    match = compile_pattern(pattern)
+    return lambda name: match(name[KEY_AT + 2 + name[KEY_AT + 1] :])
+
+
+def _lock_fields(message: Message, longest_timeout_ms: int) -> tuple[bytes, bytes, int, int, bool]:
+    given: list[Any] = [*message[2:], *(0, 0, 0, 0, False)[len(message) - 2 :]]
+    if len(message) > _LOCK_FIELDS:
+        raise InvalidRequest(f"lock: got {len(message)} fields, expected at most {_LOCK_FIELDS}")
+    key, owner, ttl_ms, timeout_ms, is_renewal = given
+    if type(key) is not bytes or not key or not 0 < len(split(key)[1]) <= USER_KEY_LIMIT_BYTES:
+        raise InvalidRequest(f"lock: name: got {key!r:.80}, expected 1 to {USER_KEY_LIMIT_BYTES} bytes")
+    if type(owner) is not bytes or not 0 < len(owner) <= OPERATION_ID_LIMIT_BYTES:
+        raise InvalidRequest(f"lock: owner: got {owner!r:.80}, expected 1 to {OPERATION_ID_LIMIT_BYTES} bytes")
+    for name, value, most in (("ttl_ms", ttl_ms, TTL_LIMIT_MS), ("timeout_ms", timeout_ms, longest_timeout_ms)):
+        if type(value) is not int or not 0 <= value <= most:
+            raise InvalidRequest(f"lock: {name}: got {value!r:.80}, expected a whole number from 0 to {most}")
+    return key, owner, ttl_ms, timeout_ms, bool(is_renewal)
