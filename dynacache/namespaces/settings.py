@@ -30,7 +30,8 @@ GROUPS_LIMIT: Final = 64
 NEVER_MS: Final = -1
 """As a write's time to live: it never ends, whatever the namespace's default is."""
 
-_MODES: Final = ("causal", "last_write_wins")
+_MODES: Final = ("causal", "last_write_wins", "strong")
+_NOT_FOR_STRONG: Final = ("sliding", "eviction", "memory_share", "key_events", "replication_factor")
 _LEVELS: Final = ("", "one", "quorum", "strict_quorum", "all")
 _POLICIES: Final = ("", "s3fifo", "lru", "lfu", "ttl", "random", "noeviction")
 _COMPRESSIONS: Final = ("", "zstandard")
@@ -53,7 +54,8 @@ class NamespaceSettings:
     """Settings of one namespace. Empty or 0 means: as the node is configured.
 
     ``mode``: "causal" keeps concurrent values as siblings; "last_write_wins" keeps the newest alone and loses the
-    others, counted. ``default_read_level``, ``default_write_level``: of requests that name none.
+    others, counted; "strong" makes every operation linearizable (``dynacache.strong``).
+    ``default_read_level``, ``default_write_level``: of requests that name none.
     ``default_ttl_ms``: of writes that name none. ``maximum_ttl_ms``: cuts longer lives. ``sliding``: a read extends the
     life. ``eviction``: the policy. ``memory_share``: at most this share of the entries' bytes (0: no cap of its own).
     ``key_events``: subscribers may follow changes. ``compression``: what clients do to large values.
@@ -80,11 +82,10 @@ class NamespaceSettings:
     write_level: int = attrs.field(init=False, eq=False, default=0)
     touches_writes: bool = attrs.field(init=False, eq=False, default=False)
     """Whether a write's time to live depends on these settings."""
+    is_strong: bool = attrs.field(init=False, eq=False, default=False)
 
     def __attrs_post_init__(self) -> None:
         """Check every field, and derive what requests ask for."""
-        if self.mode == "strong":
-            raise InvalidRequest("mode: 'strong' is not supported in this release, expected causal or last_write_wins")
         _one_of("mode", self.mode, _MODES)
         for level in ("default_read_level", "default_write_level"):
             _one_of(level, getattr(self, level), _LEVELS)
@@ -109,6 +110,9 @@ class NamespaceSettings:
             raise InvalidRequest(
                 f"default_ttl_ms: got {self.default_ttl_ms}, expected at most maximum_ttl_ms, {self.maximum_ttl_ms}"
             )
+        if self.mode == "strong" and (used := [name for name in _NOT_FOR_STRONG if getattr(self, name)]):
+            raise InvalidRequest(f"mode: a strong namespace does not support {', '.join(used)}")
+        object.__setattr__(self, "is_strong", self.mode == "strong")
         object.__setattr__(self, "read_level", _LEVELS.index(self.default_read_level))
         object.__setattr__(self, "write_level", _LEVELS.index(self.default_write_level))
         object.__setattr__(self, "touches_writes", bool(self.default_ttl_ms or self.maximum_ttl_ms or self.sliding))

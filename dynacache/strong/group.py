@@ -43,13 +43,14 @@ class _Round(Pending):
     finished: Callable[[Answers], None]
     waiting: dict[ConnectionId, Member] = attrs.field(factory=dict)
     answers: dict[Member, Any] = attrs.field(factory=dict)
+    usage: float = 0.0
     request_id: int = 0
     is_over: bool = False
 
     def replied(self, connection: ConnectionId, message: Message) -> bool:
         member = self.waiting.pop(connection, None)
         if member is not None and message[3] is not None:
-            self.answers[member], self.group.usage[member.node_id] = message[3], float(message[4])
+            self.answers[member], self.usage = message[3], max(self.usage, message[4])
             if link := self.group.cluster.links.by_connection.get(connection):
                 link.failures = 0
         return self.step()
@@ -70,6 +71,8 @@ class _Round(Pending):
             is_enough = self._is_enough(self.answers)
             if is_enough or not self._is_enough([*self.answers, *self.waiting.values()]):
                 self.is_over = True
+                if is_enough:
+                    self.group.usage = self.usage
                 self.group.in_flight.pending.pop(self.request_id, None)
                 self.finished(list(self.answers.values()) if is_enough else None)
         return self.is_over
@@ -96,8 +99,8 @@ class Group:
     changed: list[Callable[[], None]] = attrs.field(factory=list, init=False)
     """Called when there is news of the configuration or of a peer."""
     is_awake: bool = attrs.field(default=False, init=False)
-    usage: dict[NodeId, float] = attrs.field(factory=dict, init=False)
-    """The fraction of its memory limit that each acceptor last reported."""
+    usage: float = attrs.field(default=0.0, init=False)
+    """The largest fraction of its memory limit that an acceptor of the last quorum was using."""
     proposer: bytes = attrs.field(init=False)
     """Identifies this process in ballots."""
     _peers: dict[NodeId, tuple[int, int]] = attrs.field(factory=dict, init=False)
@@ -130,7 +133,6 @@ class Group:
         """Move to a configuration that has been decided, unless a later one is known."""
         if configuration.epoch > (self.configuration.epoch if self.configuration else 0):
             self.acceptor.adopt(configuration)
-            self.usage.clear()
             members = [each.node_id for each in configuration.members]
             previous = [each.node_id for each in configuration.previous]
             self.turn.note("strong.configuration", epoch=configuration.epoch, members=members, previous=previous)
@@ -146,9 +148,11 @@ class Group:
             if link.connection and self._told.get(node_id) != told:
                 self._told[node_id] = told
                 wire = configuration and configuration.to_wire()
-                self.turn.effects.send(link.connection, (PAXOS_STATUS, self.incarnation, self.acceptor.generation, wire))
+                self.turn.effects.send(
+                    link.connection, (PAXOS_STATUS, self.incarnation, self.acceptor.generation, wire)
+                )
 
-    def take_status(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
+    def take_status(self, node_id: NodeId, message: Message) -> None:
         """Handle a peer's ``PAXOS_STATUS``."""
         self._peers[node_id] = max(self._peers.get(node_id, (0, 0)), (int(message[1]), int(message[2])))
         self.wake()
@@ -282,12 +286,12 @@ class Group:
 
         self.ask(configuration, PREPARE, [(name, ballot) for name in names], prepared, needs_everyone)
 
-    def serve(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
+    def serve(self, connection: ConnectionId, message: Message) -> None:
         """Handle a peer's ``PAXOS``."""
         self.turn.clock.observe(message[2], self.turn.wall_ms)
         self._answer(message, lambda reply: self.turn.effects.send(connection, reply))
 
-    def _answer(self, message: Message, send: Callable[[Message], object]) -> None:
+    def _answer(self, message: Message, send: Callable[[Message], Any]) -> None:
         """Before the first configuration, the member tables must agree too, because they define the quorum."""
         _, request_id, _, epoch, generation, digest, phase, items = message[:8]
         acceptor, answer = self.acceptor, None

@@ -92,8 +92,7 @@ class _Answered(Operation):
             turn.counters.misses += 1
 
     def _require_room(self, share: float) -> None:
-        usage = self.group.usage
-        if usage and max(usage.values()) >= share:
+        if self.group.usage >= share:
             raise OutOfMemory(
                 "strong namespaces are full, and nothing in them is evicted; delete keys, or raise --memory or"
                 " memory.strong_share"

@@ -23,7 +23,7 @@ from dynacache.strong.acceptor import KEY_AT, LOCK_FORM, PAGE_COUNT
 from dynacache.strong.group import Group
 from dynacache.strong.operations import KeyOperation, LockOperation, check_request
 from dynacache.strong.proposer import Proposer
-from dynacache.strong.walks import Walk
+from dynacache.strong.walks import Visit, Walk
 from dynacache.types import Level
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.wire.messages import CALL, FLAG_ONE_PARTITION, GET, PAYLOAD_SLIDING, SCANNED, USER_KEY_LIMIT_BYTES
@@ -123,6 +123,12 @@ class Service:
         """Finish with ``refusal`` if a namespace has a key."""
         walk = self._walk(namespace)
         self._run(walk, timeout_ms, lambda: refusal if walk.found else None, finished)
+
+    def probe(self, timeout_ms: int, finished: Finished) -> None:
+        """Read a register that is never written, which creates the first configuration if there is none."""
+        self.group.wake()
+        visit = Visit(LOCK_FORM, False, lambda _, result: finished(None if isinstance(result, bool) else result))
+        self.proposer.submit(visit.name, visit, True, timeout_ms)
 
     def _walk(self, namespace: str) -> Walk:
         return Walk(self.proposer, pack_cursor(0), pack_cursor(self.group.table().partition_count), prefix(namespace))

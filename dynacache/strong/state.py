@@ -1,8 +1,8 @@
 """The value of a register: what the key holds, and what is needed to apply a repeated operation only once.
 
 Two kinds of repetition are recognised. A proposer that does not know whether its accept succeeded looks for its *mark*.
-A client's retry is found by its operation id among the key's latest writes. Both are kept for the operation id lifetime,
-and so is a deleted key.
+A client's retry is found by its operation id among the key's latest writes. Both are kept for the operation id
+lifetime, and so is a deleted key.
 """
 
 import struct

@@ -14,7 +14,7 @@ from dynacache.strong.group import Answers
 from dynacache.strong.proposer import Operation, Proposer
 from dynacache.strong.state import State
 
-__all__ = ["Walk"]
+__all__ = ["Visit", "Walk"]
 
 _PAGE_TIMEOUT_MS: Final = 5_000
 
@@ -77,12 +77,14 @@ class Walk:
 
         self._left = len(names) + 1
         for name in names:
-            self.proposer.submit(name, _Visit(name, self.deletes, visited), not self.deletes, _PAGE_TIMEOUT_MS)
+            self.proposer.submit(name, Visit(name, self.deletes, visited), not self.deletes, _PAGE_TIMEOUT_MS)
         visited(b"", False)
 
 
 @attrs.define(eq=False)
-class _Visit(Operation):
+class Visit(Operation):
+    """Finds out whether a register has a value, and may delete it."""
+
     name: bytes
     deletes: bool
     visited: Callable[[bytes, bool | DynacacheError], None]

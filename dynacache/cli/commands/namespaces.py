@@ -128,7 +128,7 @@ def configure(
     ----------
     mode
         Conflict resolution: causal keeps concurrent writes as siblings, last_write_wins keeps only the newest. strong
-        is not available yet.
+        makes every operation linearizable; the namespace must be empty and every node up.
     default_read_level
         Default consistency level of reads; "" for the node's default.
     default_write_level

@@ -150,6 +150,8 @@ class Namespaces:
         if settings == held and name in self.by_name:
             return (SETTINGS_KIND + name.encode(), self.version(name), held.to_value())  # a repeated request
         self._check_factor(name, held, settings)
+        if name == DEFAULT and settings.is_strong:
+            raise InvalidRequest("mode: the default namespace cannot be strong; create a named one")
         if name == DEFAULT and settings.memory_share:
             raise InvalidRequest(
                 f"memory_share: got {settings.memory_share}, expected 0: the default namespace has what others leave"

@@ -5,6 +5,7 @@ passes them on to its clients.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import attrs
@@ -15,10 +16,11 @@ from dynacache.cluster.placement.partitions import factor_in
 from dynacache.cluster.placement.table import FACTORS_LIMIT, FACTORS_PARTITION_LIMIT
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import InvalidRequest, Overloaded
+from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.namespaces.names import DEFAULT, bare, check_name, prefix
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node.members import Members
+from dynacache.node.strong import Strong
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.memory.census import Tenant
@@ -42,6 +44,8 @@ class Later:
     """A namespace to flush along with the entries."""
     awaits_reachable: bool = False
     """Also wait briefly for the reachable peers that the level does not need."""
+    before: Callable[[Callable[[DynacacheError | None], None]], None] | None = None
+    """Work that must succeed first. It is given what to call with its outcome."""
 
 
 @attrs.define(eq=False)
@@ -54,6 +58,7 @@ class NamespaceAdmin:
     catalogue: Catalogue
     engine: Engine
     members: Members
+    strong: Strong
     retention_ms: int
     """How long it is remembered that a namespace was dropped: as long as epochs are."""
     _told: tuple[dict[str, str], dict[str, int]] = attrs.field(factory=lambda: ({}, {}))
@@ -76,8 +81,13 @@ class NamespaceAdmin:
             if not isinstance(option, str):
                 raise InvalidRequest(f"option: got {option!r:.80}, expected its name")
         entry = self.namespaces.change(name, options, version, self.turn.timestamp())
-        if self._require_room(NamespaceSettings.from_value(entry[2]).replication_factor, name):
-            write_level = Level.ALL  # a node that does not know it yet writes to other partitions
+        settings = NamespaceSettings.from_value(entry[2])
+        if settings.is_strong != self.namespaces.named(name).is_strong:
+            check = self.strong.before_creating if settings.is_strong else self.strong.before_leaving
+            # The flush removes what was written to the store between the check and the change.
+            return Later((entry,), Level.ALL, lambda: self.one(name), name.encode(), before=partial(check, name))
+        if self._require_room(settings.replication_factor, name) or options.get("mode") == "strong":
+            write_level = Level.ALL  # a node that does not know it yet writes elsewhere
         return Later((entry,), write_level, lambda: self.one(name))
 
     def _require_room(self, factor: int, name: str) -> bool:
@@ -102,6 +112,9 @@ class NamespaceAdmin:
         """Set a namespace back to the defaults, and flush it."""
         self.namespaces.require_known()
         entry = self.namespaces.drop(name, version, self.turn.timestamp())
+        if self.namespaces.named(name).is_strong:
+            clear = partial(self.strong.before_dropping, name)
+            return Later((entry,), Level.ALL, lambda: self.one(name), name.encode(), before=clear)
         return Later((entry,), write_level, lambda: self.one(name), flushed=name.encode())
 
     def tick(self) -> None:
@@ -155,7 +168,7 @@ class NamespaceAdmin:
             entries - sum(tenant.entries for tenant in rest),
             size_bytes - sum(tenant.size_bytes for tenant in rest),
         )
-        return found
+        return found | self.strong.held()
 
     def _is_over(self, stamp: int, value: bytes) -> bool:
         return not value and self.turn.now_ms - (stamp >> 16) > self.retention_ms and not self.engine.stale

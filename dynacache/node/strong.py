@@ -1,0 +1,220 @@
+"""Connects ``dynacache.strong`` to a node: builds its parts, routes requests to them, and guards changes of mode."""
+
+from collections.abc import Callable
+from random import Random
+from typing import Any
+
+import attrs
+
+from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.config import Config
+from dynacache.coordinator.dispatch.forward import Forwarder
+from dynacache.coordinator.dispatch.gate import Handler
+from dynacache.coordinator.invalidate import parse_invalidation
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas
+from dynacache.events import ConnectionId, Message
+from dynacache.namespaces.names import namespace_of, prefix
+from dynacache.node.members import Members
+from dynacache.node.questions import Questions
+from dynacache.persistence.tables import DurableTables
+from dynacache.storage.engine import Engine
+from dynacache.strong.acceptor import Acceptor
+from dynacache.strong.group import CLUSTER_VERSION, Group
+from dynacache.strong.proposer import Proposer
+from dynacache.strong.reclamation import Reclamation
+from dynacache.strong.reconfiguration import Reconfiguration
+from dynacache.strong.service import Finished, Service, unsupported
+from dynacache.types import NodeId
+from dynacache.wire.epoch_names import TAG
+from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SCAN
+
+__all__ = ["Strong"]
+
+_COMMAND_TIMEOUT_MS = 800
+"""Less than a client's first attempt, so that it gets the reason for a failure."""
+
+
+@attrs.define(eq=False)
+class _Survey:
+    """Waits for every member to say that it holds no key of a namespace."""
+
+    name: str
+    left: int
+    finished: Finished
+    error: DynacacheError | None = None
+
+    def answered(self, message: Message) -> None:
+        self.count(_holds_data(self.name) if message[3] else None)
+
+    def failed(self) -> None:
+        self.count(NotEnoughReplicas("mode: a member did not answer; creating a strong namespace needs all of them"))
+
+    def count(self, error: DynacacheError | None) -> None:
+        self.error, self.left = self.error or error, self.left - 1
+        if not self.left:
+            self.finished(self.error)
+
+
+class Strong:
+    """Strong namespaces and locks on one node. It does nothing until they are first used in the cluster."""
+
+    def __init__(
+        self,
+        config: Config,
+        incarnation: int,
+        durable: DurableTables,
+        members: Members,
+        forwarder: Forwarder,
+        questions: Questions,
+        engine: Engine,
+        random: Random,
+    ) -> None:
+        self.members, self.questions, self.engine = members, questions, engine
+        self.namespaces: Namespaces = members.namespaces
+        settings, cluster = config.coordination, members.cluster
+        acceptor = Acceptor(cluster.node_id, members.table.cluster_id, incarnation, durable)
+        limit_bytes = int((config.memory.limit_bytes or config.storage.limit_bytes) * config.memory.strong_share)
+        self.group = group = Group(
+            members.turn, cluster, forwarder.in_flight, lambda: members.table, acceptor, incarnation,
+            max(limit_bytes, 1), int(settings.operation_id_lifetime_s * 1000),
+        )  # fmt: skip
+        self.proposer = proposer = Proposer(group, random, settings.pending_limit)
+        self.reconfiguration = Reconfiguration(group, proposer)
+        self.reclamation = Reclamation(group, lambda: self.reconfiguration.is_leading)
+        self.service = Service(group, proposer, settings, forwarder, forwarder.key_order)
+        if acceptor.configuration is not None:
+            group.wake()
+
+    def client_handlers(self, scan: Handler, invalidate: Handler) -> dict[int, Handler]:
+        """Return the handlers for requests without a key of their own, given those for other namespaces."""
+
+        def serve_scan(connection: ConnectionId, message: Message, hops: int) -> None:
+            start = message[3] if len(message) > 3 else None
+            if type(start) is bytes and len(start) > 2 and self.namespaces.named(namespace_of(start)).is_strong:
+                self.service.scan(connection, message)
+            else:
+                scan(connection, message, hops)
+
+        def serve_invalidate(connection: ConnectionId, message: Message, hops: int) -> None:
+            name = message[3] if len(message) > 3 else None
+            if type(name) is bytes and name:
+                self.namespaces.require_known()
+                if self.namespaces.named(name.decode(errors="replace")).is_strong:
+                    self._invalidate(connection, message)
+                    return
+            invalidate(connection, message, hops)
+
+        return {LOCK: self.service.lock, SCAN: serve_scan, INVALIDATE: serve_invalidate}
+
+    def peer_handlers(self) -> dict[int, Callable[..., None]]:
+        """Return the handlers for requests from peers."""
+        return {
+            PAXOS: lambda connection, peer, message, now: self.group.serve(connection, message),
+            PAXOS_STATUS: lambda connection, peer, message, now: self.group.take_status(peer.node_id, message),
+            HOLDS: lambda connection, peer, message, now: self._serve_holds(connection, message),
+        }
+
+    def _invalidate(self, connection: ConnectionId, message: Message) -> None:
+        turn, rid = self.group.turn, message[1]
+        request = parse_invalidation((*message[:5], 0, *message[6:]), self.service.settings)
+        if request.kind == TAG:
+            raise unsupported("tags")
+
+        def finished(error: DynacacheError | None) -> None:
+            if error is None:
+                turn.effects.send(connection, (DONE, rid, True))
+            else:
+                turn.fail(connection, rid, error)
+
+        self.service.clear(request.namespace.decode(), request.argument or None, request.timeout_ms // 2, finished)
+
+    # Changes of mode
+
+    def before_creating(self, name: str, finished: Finished) -> None:
+        """Check that no member holds a key of a namespace, and that the acceptors work."""
+        links, peers = self.members.cluster.links, self.members.peers
+        if self.members.cluster.version < CLUSTER_VERSION:
+            raise InvalidRequest("mode: strong is available once every member has been upgraded")
+        if missing := [peer for peer in peers if not links.usable(peer)]:
+            raise NotEnoughReplicas(f"mode: strong needs every member to be up; missing: {', '.join(missing)}")
+        survey = _Survey(name, len(peers) + 2, finished)
+        for peer in peers:
+            self.questions.ask(peer, HOLDS, (name,), survey, _COMMAND_TIMEOUT_MS)
+        self.service.probe(_COMMAND_TIMEOUT_MS, survey.count)
+        survey.count(_holds_data(name) if self._holds(name) else None)
+
+    def before_leaving(self, name: str, finished: Finished) -> None:
+        """Check that a strong namespace has no key."""
+        self.service.require_empty(name, _COMMAND_TIMEOUT_MS, _holds_data(name), finished)
+
+    def before_dropping(self, name: str, finished: Finished) -> None:
+        """Delete the keys of a strong namespace."""
+        self.service.clear(name, None, _COMMAND_TIMEOUT_MS // 2, finished)
+
+    def _serve_holds(self, connection: ConnectionId, message: Message) -> None:
+        turn = self.group.turn
+        turn.effects.send(connection, (PAXOS_REPLY, message[1], turn.clock.last, self._holds(message[3])))
+
+    def _holds(self, name: str) -> bool:
+        census = self.engine.census
+        tenant = census.tenants.get(prefix(name), census.other)
+        return tenant.entries > 0
+
+    # Reports
+
+    def held(self) -> dict[str, tuple[int, int]]:
+        """Return the keys and bytes that this node stores of each strong namespace."""
+        acceptor = self.group.acceptor
+        named = ((name.decode(errors="replace"), acceptor.values[name], size) for name, size in acceptor.sizes.items())
+        return {name: (count, size) for name, count, size in named if self.namespaces.named(name).is_strong}
+
+    def why_needed(self) -> str | None:
+        """Return what this node must wait for before it leaves the ring, or None."""
+        if not self.reconfiguration.is_needed():
+            return None
+        return f"strong namespaces and locks to move to other nodes {self.group.why_unavailable()}".strip()
+
+    def report(self) -> dict[str, Any]:
+        """Return the acceptors as this node sees them, and its own memory use."""
+        group, configuration = self.group, self.group.configuration
+        reachable = group.connections(configuration).values() if configuration else ()
+        acceptors: list[dict[str, NodeId]] = [
+            {
+                "node": each.node_id,
+                "state": "lost" if each in group.lost else "reachable" if each in reachable else "unreachable",
+                "role": "member" if configuration and each in configuration.members else "previous",
+            }
+            for each in (configuration.everyone if configuration else ())
+        ]
+        return {
+            "node": group.cluster.node_id,
+            "epoch": configuration.epoch if configuration else 0,
+            "available": not group.why_unavailable(),
+            "pending": self.reconfiguration.pending(),
+            "acceptors": acceptors,
+            "durable": group.acceptor.durable.is_enabled,
+            "used_bytes": group.acceptor.used_bytes,
+            "limit_bytes": group.limit_bytes,
+        }
+
+    def reset(self) -> dict[str, Any]:
+        """Run the operator's reset, and return the report with the surviving acceptors."""
+        return self.reconfiguration.reset() | self.report()
+
+    def statistics(self) -> dict[str, int]:
+        """Return counters and gauges."""
+        return {
+            "strong_operations": self.proposer.operations,
+            "strong_prepares": self.proposer.prepares,
+            "strong_retries": self.proposer.conflicts,
+            "strong_reclaimed": self.reclamation.reclaimed,
+            "strong_registers": len(self.group.acceptor.registers.entries),
+            "strong_bytes": self.group.acceptor.used_bytes,
+        }
+
+
+def _holds_data(name: str) -> InvalidRequest:
+    return InvalidRequest(
+        f"mode: namespace {name} holds data, so its mode cannot be changed to or from strong; use a new namespace, or"
+        " drop this one and wait until `namespaces show` reports no entries"
+    )
