@@ -67,7 +67,7 @@ def test_the_defaults_travel_as_nothing() -> None:
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        ({"mode": "strong"}, "mode: 'strong' is not supported in this release"),
+        ({"mode": "strong", "eviction": "lru"}, "mode: a strong namespace does not support eviction"),
         ({"mode": "x"}, "mode: got 'x', expected one of causal, last_write_wins"),
         ({"default_read_level": "strong"}, "default_read_level: got 'strong', expected one of"),
         ({"default_write_level": 2}, "default_write_level: got 2"),

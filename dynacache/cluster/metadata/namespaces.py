@@ -193,6 +193,10 @@ class Namespaces:
         factors = ((name, self.factor(name)) for name in sorted(self.by_name))
         return {name: factor for name, factor in factors if factor}
 
+    def strong_for_clients(self) -> list[str]:
+        """Return the strong namespaces, in which clients may retry any write."""
+        return sorted(name for name, each in self.by_name.items() if each.is_strong)
+
     def _next(self, name: str, seen: int | None, stamp: int) -> int:
         version = self.version(name)
         if seen is not None and seen != version:

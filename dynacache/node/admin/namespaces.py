@@ -61,7 +61,7 @@ class NamespaceAdmin:
     strong: Strong
     retention_ms: int
     """How long it is remembered that a namespace was dropped: as long as epochs are."""
-    _told: tuple[dict[str, str], dict[str, int]] = attrs.field(factory=lambda: ({}, {}))
+    _told: tuple[object, ...] = attrs.field(factory=lambda: ({}, {}, []))
     _groups: tuple[str, tuple[GroupSettings, ...]] | None = None
     _next_retire_s: float = 0.0
 
@@ -180,7 +180,7 @@ class NamespaceAdmin:
         if factor:
             self.members.add_factor(factor, namespaces.version(name) >> 16)
         self._group()
-        told = namespaces.for_clients(), namespaces.factors_for_clients()
+        told = namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients()
         if told != self._told:
             self._told = told
             self.members.topology_changed = True

@@ -1,0 +1,207 @@
+"""Distributed locks for threads and for tasks. The rules are in `dynacache.client.locks`."""
+
+import contextlib
+import math
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, Self
+
+import anyio
+
+from dynacache.client.calls import Call
+from dynacache.client.io.asynchronous.background import Background
+from dynacache.client.locks import Lease, lease_ms_of, wait_s_of
+from dynacache.client.options import Duration, checked_flag
+from dynacache.client.requests import Requests
+from dynacache.client.values import Key, encode_key
+from dynacache.errors import DynacacheError, InvalidRequest, LockTimeout
+
+__all__ = ["AsyncLock", "Lock"]
+
+_GIVING_UP_S: Final = 1.0
+"""How long an interrupted `acquire` tries to release what it may have got."""
+
+
+class _Lock:
+    """What the two kinds of lock share."""
+
+    def __init__(self, requests: Requests, name: Key, ttl: Duration, timeout: Duration | None, renew: bool) -> None:
+        self._requests, self._key, self._name = requests, encode_key(name, requests.head), f"{name!r:.80}"
+        self._ttl_ms, self._wait_s = lease_ms_of(ttl), wait_s_of(timeout)
+        self._renews = checked_flag("renew", renew)
+        self._in_use = threading.Lock()
+        self._lease: Lease | None = None
+
+    @property
+    def token(self) -> int | None:
+        """The fencing token, which is greater than that of every earlier holder. None unless acquired."""
+        return self._lease.token if self._lease else None
+
+    @property
+    def held(self) -> bool:
+        """Whether the lock is acquired and its TTL has not run out, by this machine's monotonic clock."""
+        lease = self._lease
+        return lease is not None and time.monotonic() < lease.ends_s
+
+    def _begin(self, timeout: Duration | None) -> tuple[Lease, float]:
+        """Return a new lease, and when to stop waiting for it."""
+        deadline_s = time.monotonic() + (self._wait_s if timeout is None else wait_s_of(timeout))
+        if not self._in_use.acquire(blocking=False):
+            raise InvalidRequest(f"lock {self._name} is not reentrant; call `lock` once for each thread or task")
+        return Lease(self._name, self._key, self._requests.next_id(), self._ttl_ms), deadline_s
+
+    def _current(self) -> Lease:
+        if self._lease is None:
+            raise InvalidRequest(f"lock {self._name} has not been acquired")
+        return self._lease
+
+    def _end(self) -> Lease:
+        lease, self._lease = self._current(), None
+        self._in_use.release()
+        return lease
+
+    def _abandon(self, lease: Lease, error: BaseException) -> Call[int] | None:
+        """End a failed `acquire`. Return the call that releases the lock if it may have been granted."""
+        self._in_use.release()
+        if isinstance(error, DynacacheError) and error.definite:
+            return None
+        call = lease.release()
+        call.timeout_s = _GIVING_UP_S
+        return call
+
+    def _timed_out(self) -> LockTimeout:
+        return LockTimeout(f"lock {self._name} is held by another client; waited {self._wait_s:g} s")
+
+
+class Lock(_Lock):
+    """A distributed lock, from a client's ``lock`` method. Use it in a ``with`` statement.
+
+    Entering raises LockTimeout if the wait times out. Leaving raises LockLost if the lock expired meanwhile.
+    """
+
+    def __init__(self, carry: Callable[[Call[int]], int], *arguments: Any) -> None:
+        """Use the client's ``lock`` method instead of calling this."""
+        super().__init__(*arguments)
+        self._carry = carry
+        self._released = threading.Event()
+
+    def acquire(self, timeout: Duration | None = None) -> bool:
+        """Wait for the lock, and return whether it was acquired. ``timeout`` overrides the lock's; 0 tries once."""
+        lease, deadline_s = self._begin(timeout)
+        try:
+            pauses = lease.pauses()
+            while not self._hold(lease):
+                if time.monotonic() >= deadline_s:
+                    self._in_use.release()
+                    return False
+                time.sleep(max(0.0, min(next(pauses), deadline_s - time.monotonic())))
+        except BaseException as error:
+            if call := self._abandon(lease, error):
+                with contextlib.suppress(DynacacheError):
+                    self._carry(call)
+            raise
+        self._lease, self._released = lease, threading.Event()
+        if self._renews:
+            threading.Thread(
+                target=self._keep, args=(lease, self._released), name="dynacache-lock", daemon=True
+            ).start()
+        return True
+
+    def renew(self) -> None:
+        """Restart the TTL. Raises LockLost if the lock has expired."""
+        if not self._hold(lease := self._current()):
+            raise lease.lost()
+
+    def release(self) -> None:
+        """Release the lock. Raises LockLost if it has expired, and never releases another holder's."""
+        self._released.set()
+        lease = self._end()
+        call = lease.release()
+        lease.released(call, self._carry(call), time.monotonic())
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise self._timed_out()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._lease is not None:
+            with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
+                self.release()
+
+    def _hold(self, lease: Lease) -> bool:
+        sent_s = time.monotonic()
+        return lease.held(self._carry(lease.hold()), sent_s)
+
+    def _keep(self, lease: Lease, released: threading.Event) -> None:
+        while lease.ends_s > -math.inf and not released.wait(min(lease.renewal_s, threading.TIMEOUT_MAX)):
+            with contextlib.suppress(DynacacheError):
+                self._hold(lease)
+
+
+class AsyncLock(_Lock):
+    """A distributed lock, from an asynchronous client's ``lock`` method. Use it in an ``async with`` statement.
+
+    Entering raises LockTimeout if the wait times out. Leaving raises LockLost if the lock expired meanwhile. A
+    cancelled task releases the lock.
+    """
+
+    def __init__(self, carry: Callable[[Call[int]], Awaitable[int]], *arguments: Any) -> None:
+        """Use the client's ``lock`` method instead of calling this."""
+        super().__init__(*arguments)
+        self._carry = carry
+        self._renewer: Background | None = None
+
+    async def acquire(self, timeout: Duration | None = None) -> bool:
+        """Wait for the lock, and return whether it was acquired. ``timeout`` overrides the lock's; 0 tries once."""
+        lease, deadline_s = self._begin(timeout)
+        try:
+            pauses = lease.pauses()
+            while not await self._hold(lease):
+                if time.monotonic() >= deadline_s:
+                    self._in_use.release()
+                    return False
+                await anyio.sleep(max(0.0, min(next(pauses), deadline_s - time.monotonic())))
+        except (Exception, anyio.get_cancelled_exc_class()) as error:
+            if call := self._abandon(lease, error):
+                with anyio.CancelScope(shield=True), contextlib.suppress(DynacacheError):
+                    await self._carry(call)
+            raise
+        self._lease = lease
+        self._renewer = Background(lambda _: self._keep(lease)) if self._renews else None
+        return True
+
+    async def renew(self) -> None:
+        """Restart the TTL. Raises LockLost if the lock has expired."""
+        if not await self._hold(lease := self._current()):
+            raise lease.lost()
+
+    async def release(self) -> None:
+        """Release the lock. Raises LockLost if it has expired, and never releases another holder's."""
+        lease = self._end()
+        with anyio.CancelScope(shield=True):
+            if self._renewer is not None:
+                await self._renewer.stop()
+            call = lease.release()
+            lease.released(call, await self._carry(call), time.monotonic())
+
+    async def __aenter__(self) -> Self:
+        if not await self.acquire():
+            raise self._timed_out()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._lease is not None:
+            with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
+                await self.release()
+
+    async def _hold(self, lease: Lease) -> bool:
+        sent_s = time.monotonic()
+        return lease.held(await self._carry(lease.hold()), sent_s)
+
+    async def _keep(self, lease: Lease) -> None:
+        while lease.ends_s > -math.inf:
+            await anyio.sleep(lease.renewal_s)
+            with contextlib.suppress(DynacacheError):
+                await self._hold(lease)

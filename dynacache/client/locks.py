@@ -1,0 +1,93 @@
+"""The rules of a lock, without I/O. `dynacache.client.io.locks` runs them in both clients.
+
+Each acquisition has an owner id of its own, which makes every request safe to repeat. The holder counts its lease from
+the moment it sent the request, so it always considers the lease over before the cluster does.
+"""
+
+import math
+from collections.abc import Iterator
+from random import Random
+from typing import Final
+
+import attrs
+
+from dynacache.client import results
+from dynacache.client.calls import Call
+from dynacache.client.options import Duration, seconds_of, ttl_ms_of
+from dynacache.errors import InvalidRequest, LockLost
+from dynacache.wire.messages import LOCK
+
+__all__ = ["Lease", "lease_ms_of", "wait_s_of"]
+
+_TIMEOUT_AT: Final = 5
+_FIRST_PAUSE_S: Final = 0.002
+_LONGEST_PAUSE_S: Final = 0.1
+_RENEWALS_PER_TTL: Final = 3
+
+
+def lease_ms_of(ttl: Duration) -> int:
+    """Return a lock's TTL in milliseconds. Raises InvalidRequest."""
+    ttl_ms = ttl_ms_of(ttl)
+    if ttl_ms <= 0:
+        raise InvalidRequest(f"ttl: got {ttl!r}, expected a finite duration, so that a crashed holder loses the lock")
+    return ttl_ms
+
+
+def wait_s_of(timeout: Duration | None) -> float:
+    """Return how long to wait for a lock. Raises InvalidRequest."""
+    seconds = math.inf if timeout is None else seconds_of(timeout)
+    if type(seconds) not in (int, float) or not seconds >= 0:
+        raise InvalidRequest(f"timeout: got {timeout!r:.80}, expected 0 or more seconds, or None to wait forever")
+    return float(seconds)
+
+
+@attrs.define(eq=False)
+class Lease:
+    """One acquisition of a lock. Times are monotonic seconds."""
+
+    name: str
+    key: bytes
+    owner: bytes
+    ttl_ms: int
+    token: int = 0
+    ends_s: float = -math.inf
+
+    @property
+    def renewal_s(self) -> float:
+        """The interval between renewals."""
+        return self.ttl_ms / 1000 / _RENEWALS_PER_TTL
+
+    def pauses(self) -> Iterator[float]:
+        """Yield the seconds to sleep between attempts to acquire the lock."""
+        random, pause_s = Random(self.owner), _FIRST_PAUSE_S
+        while True:
+            yield random.uniform(pause_s / 4, pause_s)
+            pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
+    def hold(self) -> Call[int]:
+        """Return the call that acquires the lock, or renews it once it has been acquired."""
+        return self._call(self.ttl_ms)
+
+    def release(self) -> Call[int]:
+        """Return the call that releases the lock."""
+        return self._call(0)
+
+    def held(self, token: int, sent_s: float) -> bool:
+        """Take the result of `hold`, and return whether the lock is held."""
+        self.token = self.token or token
+        is_held = 0 < token == self.token  # a delayed request can acquire the lock again, under another token
+        self.ends_s = max(self.ends_s, sent_s + self.ttl_ms / 1000) if is_held else -math.inf
+        return is_held
+
+    def released(self, call: Call[int], token: int, now_s: float) -> None:
+        """Take the result of `release`. Raises LockLost, unless an earlier attempt explains a refusal."""
+        if token != self.token and (call.uncertain is None or now_s >= self.ends_s):
+            raise self.lost()
+
+    def lost(self) -> LockLost:
+        """Return the error for a lease that ended early."""
+        return LockLost(f"lock {self.name} expired while it was held; another client may have acquired it")
+
+    def _call(self, ttl_ms: int) -> Call[int]:
+        message = [LOCK, 0, self.key, self.owner, ttl_ms, 0, bool(self.token)]
+        return Call(message, _TIMEOUT_AT, self.key, results.read_number, True, True)

@@ -1,0 +1,35 @@
+"""Makes a write to a strong namespace safe to retry.
+
+Such a namespace applies each operation id once, so even conditional writes and increments can be sent again. The write
+names level ``strong``. If the namespace has been dropped meanwhile, it is therefore refused instead of applied twice.
+"""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from dynacache.client.calls import Call
+from dynacache.types import Level
+from dynacache.wire.messages import FLAG_PREVIOUS
+from dynacache.wire.retries import WRITE_FIELDS
+
+__all__ = ["exactly_once", "is_strong"]
+
+_CallT = TypeVar("_CallT", bound=Call[Any])
+_STRONG = int(Level.STRONG)
+
+
+def exactly_once(call: _CallT, next_id: Callable[[], bytes]) -> _CallT:
+    """Give a write an operation id, unless it returns the previous value, which nodes do not remember."""
+    message = call.message
+    level, operation_id, flags = WRITE_FIELDS[message[0]]
+    message += [None] * (max(operation_id, flags) + 1 - len(message))
+    message[level] = _STRONG
+    if not (message[flags] or 0) & FLAG_PREVIOUS:
+        message[operation_id], call.repeatable = message[operation_id] or next_id(), True
+    return call
+
+
+def is_strong(call: Call[Any]) -> bool:
+    """Return whether a call is a write at level ``strong``."""
+    fields = WRITE_FIELDS.get(call.message[0])
+    return fields is not None and call.message[fields.level] == _STRONG
