@@ -26,8 +26,17 @@ from dynacache.strong.proposer import Proposer
 from dynacache.strong.walks import Visit, Walk
 from dynacache.types import Level
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
-from dynacache.wire.messages import CALL, FLAG_ONE_PARTITION, GET, PAYLOAD_SLIDING, SCANNED, USER_KEY_LIMIT_BYTES
+from dynacache.wire.messages import (
+    CALL,
+    FLAG_ONE_PARTITION,
+    FLAG_RECORD,
+    GET,
+    PAYLOAD_SLIDING,
+    SCANNED,
+    USER_KEY_LIMIT_BYTES,
+)
 from dynacache.wire.patterns import compile_pattern
+from dynacache.wire.retries import WRITE_FIELDS
 
 __all__ = ["Finished", "Service", "unsupported"]
 
@@ -55,11 +64,13 @@ class Service:
         self, connection: ConnectionId, message: Message, hops: int, follows: bool, namespace: NamespaceSettings
     ) -> None:
         """Serve a request on one key. ``follows``: the previous one on its key was forwarded, so this one is too."""
-        if message[0] == CALL:
-            raise unsupported("collections")
+        if message[0] != GET and message[0] not in WRITE_FIELDS:
+            raise unsupported("collections" if message[0] == CALL else "this request")
         settings, is_read = self.settings, message[0] == GET
         timeout_ms = settings.read_timeout_ms if is_read else settings.write_timeout_ms
         request = parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
+        if is_read and request.flags & FLAG_RECORD:
+            raise unsupported("the export of records")
         if request.tags or request.fill is not None or request.payload_flags & PAYLOAD_SLIDING:
             raise unsupported("tags" if request.tags else "fill tokens" if request.fill else "sliding TTLs")
         check_request(request)
