@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from dynacache.client.io.batches import AsyncBatch, Batch
     from dynacache.client.io.blocking.client import CacheSession, Client, Namespace
     from dynacache.client.io.blocking.subscription import Subscription
+    from dynacache.client.io.locks import AsyncLock, Lock
     from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
@@ -44,6 +45,8 @@ if TYPE_CHECKING:
         InvalidRequest,
         JustInvalidated,
         LevelNotAvailable,
+        LockLost,
+        LockTimeout,
         NotEnoughReplicas,
         NotReady,
         OutOfMemory,
@@ -68,6 +71,7 @@ __all__ = [
     "AsyncBatch",
     "AsyncCacheSession",
     "AsyncClient",
+    "AsyncLock",
     "AsyncNamespace",
     "AsyncPipeline",
     "AsyncSubscription",
@@ -97,6 +101,9 @@ __all__ = [
     "Level",
     "LevelNotAvailable",
     "List",
+    "Lock",
+    "LockLost",
+    "LockTimeout",
     "Message",
     "MissReason",
     "Namespace",
@@ -135,6 +142,7 @@ _HOMES = {
     "AsyncBatch": "dynacache.client.io.batches",
     "AsyncCacheSession": "dynacache.client.io.asynchronous.client",
     "AsyncClient": "dynacache.client.io.asynchronous.client",
+    "AsyncLock": "dynacache.client.io.locks",
     "AsyncNamespace": "dynacache.client.io.asynchronous.client",
     "AsyncPipeline": "dynacache.client.io.pipelines",
     "AsyncSubscription": "dynacache.client.io.asynchronous.subscription",
@@ -154,6 +162,7 @@ _HOMES = {
     "KeyEvent": "dynacache.client.watching",
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
+    "Lock": "dynacache.client.io.locks",
     "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
     "Namespace": "dynacache.client.io.blocking.client",

@@ -18,8 +18,10 @@
     │   ├── ClockUnsafe         the node's clock differs too much from its peers'
     │   ├── NeedsWhole          a replica needs the whole collection (between nodes only)
     │   ├── NotReady            the node has not joined yet, or is stopping
+    │   ├── LockTimeout         another client held a lock for the whole wait
     │   ├── SessionAhead        the session is too far ahead of the node's clock
     │   └── JustInvalidated     the write falls within an invalidation that is still in effect
+    ├── LockLost                a lock expired while it was held
     ├── UncertainError          the outcome is unknown; a write may have been applied
     │   ├── TimedOut            the deadline passed before enough replicas answered
     │   ├── ConnectionLost      the connection closed before the reply arrived
@@ -62,6 +64,8 @@ __all__ = [
     "InvalidRequest",
     "JustInvalidated",
     "LevelNotAvailable",
+    "LockLost",
+    "LockTimeout",
     "NeedsWhole",
     "NoSeedNorFounders",
     "NotEnoughReplicas",
@@ -202,6 +206,19 @@ class JustInvalidated(UnavailableError):
     """The write falls within an invalidation that is still in effect. It will succeed a moment later."""
 
     code = 38
+
+
+class LockTimeout(UnavailableError):
+    """Another client held a lock for the whole wait."""
+
+    code = 96
+
+
+class LockLost(DynacacheError):
+    """A lock expired while it was held, so another client may have acquired it."""
+
+    code = 97
+    fault = "network"
 
 
 class UncertainError(DynacacheError):

@@ -34,7 +34,7 @@ RANKS: dict[str, float] = {
     "persistence.tables": 4.5,
     **dict.fromkeys(("storage", "cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
     **dict.fromkeys(("observability", "client"), 5),
-    **dict.fromkeys(("repair.hints", "cluster.rebalance"), 5.5),
+    **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong"), 5.5),
     **dict.fromkeys(("node", "cluster"), 6),
     "persistence": 6.5,
     "entropy": 7,

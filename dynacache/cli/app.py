@@ -59,6 +59,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
     "Administration": {
         "cluster": (f"{_COMMANDS}.cluster:app", "Inspect the cluster, and add or remove nodes."),
         "namespaces": (f"{_COMMANDS}.namespaces:app", "Inspect and configure namespaces."),
+        "strong": (f"{_COMMANDS}.strong:app", "Inspect or reset the nodes that store strong namespaces and locks."),
         "tokens": (f"{_COMMANDS}.tokens:app", "Create, list and revoke access tokens."),
         "tls": (f"{_COMMANDS}.tls:app", "Create a private certificate authority and certificates."),
         "repair": (f"{_COMMANDS}.repair:repair", "Start or inspect anti-entropy repair."),

@@ -14,6 +14,7 @@ from typing import Any, Final
 from dynacache.client.calls import OPERATION_ID_AT, Call
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.routing import Router
+from dynacache.client.strong import is_strong
 from dynacache.errors import UncertainError
 from dynacache.wire.messages import DELETE, SET
 
@@ -82,6 +83,8 @@ def _drop_overtaken(sequence: Sequence[Call[Any]], retries: set[Call[Any]], now_
 def _overwrites(call: Call[Any]) -> bool:
     """Return whether a call leaves its key in the same state whatever the key held before."""
     kind = call.message[0]
+    if is_strong(call):  # repeating the calls behind it would apply them twice
+        return False
     return call.repeatable and (kind == SET or (kind == DELETE and call.message[_DELETE_VERSION_AT] is None))
 
 

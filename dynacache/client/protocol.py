@@ -50,7 +50,8 @@ class ClientProtocol:
     """The last (member table, states) that the node pushed. The reader resets it to None."""
     compressions: Any = attrs.field(default=None, init=False)
     factors: Any = attrs.field(default=None, init=False)
-    """The compression and replication factors of namespaces, pushed with the topology."""
+    strong: Any = attrs.field(default=None, init=False)
+    """The compression and replication factors of namespaces, and the strong ones, pushed with the topology."""
     refusal: DynacacheError | None = attrs.field(default=None, init=False)
     """Why the connection must be closed now: the node said so, or broke the protocol."""
     heard_s: float = attrs.field(default=0.0, init=False)
@@ -244,6 +245,7 @@ class ClientProtocol:
             self.topology = (message[2], message[3])
             self.compressions = message[5] if len(message) > 5 else None
             self.factors = message[6] if len(message) > 6 else None
+            self.strong = message[7] if len(message) > 7 else None
             if len(message) > 4:
                 self._learn_time(message[4], now_s)
         elif message[0] == TIME and len(message) >= 3:

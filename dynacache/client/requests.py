@@ -6,12 +6,13 @@ application.
 
 Reads, ``touch``, invalidations and unconditional sets and deletes are safe to repeat. The sets and deletes keep one
 operation id across attempts, so a coordinator that has seen one reuses its version. Increments, conditional writes and
-writes that return the previous value are never repeated when their outcome is unknown.
+writes that return the previous value are never repeated when their outcome is unknown, except in a strong
+namespace (`dynacache.client.strong`).
 """
 
 import itertools
 import math
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, Final
 
@@ -34,6 +35,7 @@ from dynacache.client.options import (
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
+from dynacache.client.strong import exactly_once
 from dynacache.client.tags import appendix, pattern_bytes, tag_bytes
 from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
@@ -115,6 +117,8 @@ class Requests:
     compressions: Mapping[str, str] = attrs.field(factory=dict, repr=False)
     """Compression by namespace, kept current by the router."""
     codec: Codec = attrs.field(default=BUILT_IN, repr=False)
+    strong: Collection[str] = attrs.field(default=(), repr=False)
+    """The strong namespaces, kept current by the router."""
     head: bytes = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -127,6 +131,9 @@ class Requests:
 
     def _key(self, key: Key) -> bytes:
         return encode_key(key, self.head)
+
+    def _write(self, call: Call[Any]) -> Call[Any]:
+        return exactly_once(call, self.next_id) if self.namespace in self.strong else call
 
     def _read(
         self,
@@ -255,7 +262,7 @@ class Requests:
         if tags != () or fill is not None:
             tail += appendix(tags, fill, conditional=len(tail) < _TAIL_FIELDS)
         message = [SET, 0, encoded, payload_flags, payload, write_level, 0, *tail]
-        return Call(
+        call: Call[Written] = Call(
             message,
             _SET_TIMEOUT,
             encoded,
@@ -264,6 +271,7 @@ class Requests:
             True,
             optional_timeout_s(timeout),
         )
+        return self._write(call) if self.strong else call
 
     def delete(
         self,
@@ -289,7 +297,7 @@ class Requests:
         repeatable = not condition and not previous and write_level != Level.STRONG
         tail = [flags, condition.value, version, self.next_id() if repeatable else None]
         message = [DELETE, 0, encoded, write_level, 0, *tail]
-        return Call(
+        call: Call[Written] = Call(
             message,
             _DELETE_TIMEOUT,
             encoded,
@@ -298,6 +306,7 @@ class Requests:
             True,
             optional_timeout_s(timeout),
         )
+        return self._write(call)
 
     def touch(
         self, key: Key, ttl: Duration | None, *, level: LevelName | None = None, timeout: Duration | None = None
@@ -309,7 +318,9 @@ class Requests:
         """
         encoded = self._key(key)
         message = [TOUCH, 0, encoded, ttl_ms_of(ttl), self.options.write(level), 0]
-        return Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, optional_timeout_s(timeout))
+        return self._write(
+            Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, optional_timeout_s(timeout))
+        )
 
     def persist(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[bool]:
         """Remove the TTL of a key; return False if the key does not exist. A namespace's maximum TTL still applies."""
@@ -347,7 +358,9 @@ class Requests:
             if ttl is None:
                 raise InvalidRequest("ttl_on_create: needs a ttl")
             message += [None, None, True]
-        return Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, optional_timeout_s(timeout))
+        return self._write(
+            Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, optional_timeout_s(timeout))
+        )
 
     def add(
         self,
@@ -445,7 +458,9 @@ class Requests:
         flags, payload = encode_value(value)
         ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
         message: list[Any] = [SET, 0, encoded, flags, payload, self.options.write(level), 0, ttl_ms, FLAG_APPEND]
-        return Call(message, _SET_TIMEOUT, encoded, results.read_number, False, True, optional_timeout_s(timeout))
+        return self._write(
+            Call(message, _SET_TIMEOUT, encoded, results.read_number, False, True, optional_timeout_s(timeout))
+        )
 
     def length(
         self,
@@ -510,7 +525,9 @@ class Requests:
             raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
         encoded = self._key(key)
         message = [DELETE, 0, encoded, self.options.write(level), 0, 0, 0, version, self.next_id()]
-        return Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, optional_timeout_s(timeout))
+        return self._write(
+            Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, optional_timeout_s(timeout))
+        )
 
     def invalidate_tag(
         self, tag: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None

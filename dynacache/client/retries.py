@@ -33,6 +33,7 @@ from dynacache.errors import (
     UnavailableError,
     UncertainError,
 )
+from dynacache.wire.retries import mark_retry
 
 __all__ = ["RetryPolicy", "attempt_deadline_s", "give_up", "settle", "settle_all"]
 
@@ -122,6 +123,8 @@ def _prepare_retry(call: Call[Any]) -> None:
             call.tried = (*call.tried, call.endpoint)
         elif call.address is not None:
             call.address = call.endpoint.address
+    if call.uncertain is not None:
+        mark_retry(call.message)
     call.reply = call.error = None
 
 

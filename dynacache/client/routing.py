@@ -44,6 +44,8 @@ class Router:
     """The only cluster to accept; empty for whichever the seeds lead to."""
     compressions: dict[str, str] = attrs.field(factory=dict)
     """Compression by namespace. Updated in place, because request builders share it."""
+    strong: set[str] = attrs.field(factory=set)
+    """The strong namespaces. Updated in place too."""
     endpoints: dict[Address, Endpoint] = attrs.field(factory=dict, init=False)
     """Seeds and members."""
     table: MemberTable | None = attrs.field(default=None, init=False)
@@ -68,7 +70,7 @@ class Router:
     def copy(self) -> "Router":
         """Return a router with the same topology and no connections or failures, for a forked process."""
         router = Router.from_seeds([seed.address for seed in self.seeds], self.pinned_cluster_id)
-        router.compressions, router._factors = self.compressions, self._factors
+        router.compressions, router.strong, router._factors = self.compressions, self.strong, self._factors
         for seed, original in zip(router.seeds, self.seeds, strict=True):
             seed.node_id, seed.shared = original.node_id, original.shared
         router._rebuild(self.table)
@@ -218,6 +220,12 @@ class Router:
             for name, factor in (factors.items() if isinstance(factors, dict) else ())
             if type(factor) is int and 0 < factor <= FACTOR_LIMIT and _is_name(name)
         }
+
+    def learn_strong(self, names: Any) -> None:
+        """Take the strong namespaces of a pushed topology. Other threads never see one missing that remains."""
+        known = set(filter(_is_name, names)) if isinstance(names, list | tuple) else set()
+        self.strong |= known
+        self.strong &= known
 
     def _is_new_cluster(self, endpoint: Endpoint | None, cluster_id: bytes) -> bool:
         """Return whether this cluster replaces the known one. Raises ClusterMismatch if it is not acceptable."""

@@ -41,6 +41,10 @@ class MemoryConfig:
     stalled clients are disconnected.
     """
 
+    strong_share: float = attrs.field(default=0.25, validator=_share)
+    """Fraction of the limit that strong namespaces and locks may use. Other entries are evicted to make room for them.
+    """
+
     floor_share: float = attrs.field(default=0.5, validator=_share)
     """The store never shrinks below this fraction of its initial size, even if resident memory stays too high. The node
     logs ``memory.floor`` instead.

@@ -34,7 +34,7 @@ from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
 from dynacache.wire.messages import DONE
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
 
-__all__ = ["PACED_PER_S", "EpochsPort", "Finished", "Invalidation", "Invalidator", "PeersPort"]
+__all__ = ["PACED_PER_S", "EpochsPort", "Finished", "Invalidation", "Invalidator", "PeersPort", "parse_invalidation"]
 
 PACED_PER_S = 5_000
 """Invalidations per second that a node starts while it holds more epochs than its limits allow."""
@@ -111,7 +111,7 @@ class Invalidator:
 
     def serve(self, connection: ConnectionId, message: Message, hops: int = 0) -> None:
         """Serve INVALIDATE. Raises ``DynacacheError`` with nothing changed."""
-        self.start(_parse(message, self.settings), partial(self._reply, connection, message[1]))
+        self.start(parse_invalidation(message, self.settings), partial(self._reply, connection, message[1]))
 
     def start(self, request: Invalidation, finished: Finished) -> None:
         """Begin an invalidation, and call ``finished`` once. Raises ``DynacacheError`` with nothing changed."""
@@ -190,7 +190,8 @@ class Invalidator:
             )
 
 
-def _parse(message: Message, settings: CoordinationConfig) -> Invalidation:
+def parse_invalidation(message: Message, settings: CoordinationConfig) -> Invalidation:
+    """Validate an INVALIDATE message. Raises ``InvalidRequest``."""
     if len(message) > _FIELDS_LIMIT:
         raise InvalidRequest(f"invalidate: got {len(message)} fields, expected at most {_FIELDS_LIMIT}")
     given = [*message[2:], *(None,) * (_FIELDS_LIMIT - len(message))]

@@ -70,6 +70,7 @@ from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.reports import Reports
 from dynacache.node.admin.tokens import TokenAdmin
+from dynacache.node.catalogue_change import GONE
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
 from dynacache.node.clock_watch import ClockWatch
@@ -86,6 +87,7 @@ from dynacache.node.quarantine import Quarantine
 from dynacache.node.questions import Questions
 from dynacache.node.rehoming import Rehoming
 from dynacache.node.repair_port import NodeRepairPort
+from dynacache.node.strong import Strong
 from dynacache.node.upkeep import Upkeep
 from dynacache.persistence.tables import DurableTables
 from dynacache.repair.anti_entropy.core import Exchange
@@ -99,7 +101,7 @@ from dynacache.storage.engine import Engine
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, INVALIDATE, REPORT, SCAN
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, REPORT
 
 __all__ = ["Node"]
 
@@ -162,13 +164,18 @@ class Node:
         self.observed = Observed(turn, cluster, self.namespaces, config.observability, self.engine, random)
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
+        self.strong = Strong(
+            config, incarnation, self.durable, self.members, self.forwarder, self.questions, self.engine, random
+        )
         self._build_repair()
         self._build_housekeeping(now)
         self.commands = self._build_admin()
         self._build_entry_points(self.commands)
         if not complete:
             self.transfer.start_empty()
-            self.namespaces.is_known = not table.factors
+            # Until it has the settings, it would serve a strong namespace as an ordinary one.
+            is_alone = all(each.node_id == node_id or each.state in GONE for each in table.entries.values())
+            self.namespaces.is_known = not table.factors and (self.durable.is_intact or is_alone)
         self._peers: dict[ConnectionId, Peer] = {}
         self._started = False
         self._next_tick_s = now.monotonic_s
@@ -223,8 +230,9 @@ class Node:
         engine.tombstones.confirmed, engine.tombstones.replicated_ms = exchange.is_clean, exchange.replicated_ms
         self.lag = LagWatch(turn, cluster, exchange.is_repaired, sync)
         self.ring = RingChange(
-            port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave
-        )
+            port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave,
+            self.strong.why_needed,
+        )  # fmt: skip
         touches = TouchDigests(turn, cluster, engine)
         cores: dict[str, Core] = {"transfer": self.transfer, "exchange": exchange, "ring": self.ring, "touch": touches}
         self.upkeep = Upkeep(turn, cluster, self.questions, self.members.refuse_stale, cores)
@@ -234,7 +242,7 @@ class Node:
         skew_ms = config.coordination.max_clock_skew_ms
         retention_ms = config.storage.gc_grace_max_ms + 2 * skew_ms  # a replica that was away for longer is stale
         self.namespace_admin = NamespaceAdmin(
-            turn, cluster, self.namespaces, self.catalogue, engine, self.members, retention_ms
+            turn, cluster, self.namespaces, self.catalogue, engine, self.members, self.strong, retention_ms
         )
         settings, sync, watch = config.coordination, self.catalogue_sync, ClockWatch.starting(skew_ms, now)
         self.retirement = Retirement(
@@ -266,7 +274,7 @@ class Node:
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
             self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.token_admin,
-            self.operations, backups, [source.statistics for source in sources],
+            self.operations, backups, [source.statistics for source in sources] + [self.strong.statistics],
         )  # fmt: skip
         return Commands(
             turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,
@@ -278,13 +286,12 @@ class Node:
         caller = Caller(turn, self.local, in_flight, settings, self.random, self.reader)
         scanner = Scanner(turn, cluster, self.engine, in_flight, settings, self.namespaces, self.forwarder)
         handlers: dict[int, Handler] = {
-            SCAN: scanner.serve,
-            INVALIDATE: self.invalidator.serve,
+            **self.strong.client_handlers(scanner.serve, self.invalidator.serve),
             **self.push.served(),
         }
         self.gate = Gate(
             turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,
-            self.updater, caller, self.forwarder, handlers, commands.run,
+            self.updater, caller, self.forwarder, handlers, commands.run, self.strong.service.serve,
         )  # fmt: skip
         pause_s = settings.max_message_age_ms / 1000
         screen = PeerScreen(turn, self.catalogue_sync, self.engine.invalidation.is_suspect, pause_s)
@@ -292,6 +299,7 @@ class Node:
             turn, cluster, in_flight, settings, self.members, self.replica, self.gate, self.upkeep, self.quarantine,
             self.catalogue_sync, self.lag, screen,
         )  # fmt: skip
+        self.peer_messages.handlers |= self.strong.peer_handlers()
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Take one turn's inputs and messages; return what to do. ``now`` never goes back on the monotonic clock."""
@@ -409,6 +417,7 @@ class Node:
                 self.turn.effects.send(item.connection, self.members.table_message())
                 self.members.links_changed()
                 self.catalogue_sync.linked(node_id)
+                self.strong.group.announce()
 
     def _disconnected(self, item: Disconnected) -> None:
         self.members.clients.discard(item.connection)

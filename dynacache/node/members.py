@@ -170,13 +170,13 @@ class Members:
 
     def topology_message(
         self,
-    ) -> tuple[int, int, object, dict[NodeId, int], int, dict[str, str], dict[str, int]]:
+    ) -> tuple[int, int, object, dict[NodeId, int], int, dict[str, str], dict[str, int], list[str]]:
         """Return the table, member states, monotonic time and namespace settings for a client."""
         states = self.states()
         if self.cluster.is_stopping:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
-        told = (namespaces.for_clients(), namespaces.factors_for_clients())
+        told = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
         return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told)
 
     def tell_stopping(self, stopping: bool) -> None:

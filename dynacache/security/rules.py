@@ -109,7 +109,7 @@ _OPERATOR: Final = Rule(ADMIN, EVERYTHING)
 KINDS: Final[dict[int, Rule]] = {
     **dict.fromkeys((kinds.PING, kinds.STAMP, SKIPPED), _ANY_TOKEN),
     kinds.GET: _READ_KEY,
-    **dict.fromkeys((kinds.SET, kinds.DELETE, kinds.TOUCH, kinds.INCREMENT), _WRITE_KEY),
+    **dict.fromkeys((kinds.SET, kinds.DELETE, kinds.TOUCH, kinds.INCREMENT, kinds.LOCK), _WRITE_KEY),
     kinds.CALL: _WRITE_KEY,  # unless the collection operation only reads
     kinds.BATCH: Rule(WRITE, _batch),
     kinds.INVALIDATE: Rule(WRITE, _invalidation),
@@ -122,7 +122,7 @@ KINDS: Final[dict[int, Rule]] = {
 
 REPORTS: Final[dict[str, Rule]] = {
     **dict.fromkeys(("alerts", "change", "handoff", "hints", "node", "ready", "repair"), _ANY_TOKEN),
-    **dict.fromkeys(("backup", "statistics", "status", "table"), _ANY_TOKEN),
+    **dict.fromkeys(("backup", "statistics", "status", "strong", "table"), _ANY_TOKEN),
     **dict.fromkeys(("explain", "owners"), Rule(READ, key_at(3))),
     **dict.fromkeys(("hot", "misses", "summary"), Rule(READ, EVERYTHING)),
     "namespaces": Rule(READ, _reported_namespace),
@@ -130,7 +130,7 @@ REPORTS: Final[dict[str, Rule]] = {
 }
 
 COMMANDS: Final[dict[str, Rule]] = {
-    **dict.fromkeys(("drain", "handoff_limit", "join", "leave", "remove", "repair"), _OPERATOR),
+    **dict.fromkeys(("drain", "handoff_limit", "join", "leave", "remove", "repair", "strong_reset"), _OPERATOR),
     **dict.fromkeys(("namespace_drop", "namespace_set"), Rule(ADMIN, _changed_namespace)),
     **dict.fromkeys(("backup_done", "token_create", "token_revoke"), _OPERATOR),
 }

@@ -26,8 +26,11 @@ SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, t
                       context=nil, operation_id=nil, tags=nil (list of 1 to 64), fill=nil (the token of a miss),
                       seen=nil
 DELETE                rid, key, level=0, timeout_ms=0, flags=0, condition=0, context=nil, operation_id=nil, seen=nil
-TOUCH                 rid, key, ttl_ms (0 removes the TTL), level=0, timeout_ms=0, seen=nil
-INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil, ttl_on_create=false
+TOUCH                 rid, key, ttl_ms (0 removes the TTL), level=0, timeout_ms=0, seen=nil, operation_id=nil, flags=0
+INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil, ttl_on_create=false,
+                      flags=0
+LOCK                  rid, name (qualified like a key), owner (1 to 32 bytes), ttl_ms=0 (0 releases), timeout_ms=0,
+                      whether only to renew=false; answered by NUMBER: the fencing token, or 0 (version 2)
 CALL                  rid, key, operation (a number of ``datatypes.operations``), [arguments], level=0, timeout_ms=0,
                       ttl_ms=0 (as the key has it), tags=nil, seen=nil
 BATCH                 rid, [[kind, key, ...], ...] (1 to 1,024 of SET, DELETE, TOUCH, INCREMENT and of CALLs that write,
@@ -75,8 +78,8 @@ HAPPENED              rid, number of the last event sent (nil: no such subscript
                       id, ...]; after TRACK [codes (u64s, see ``wire.change_codes``)] or []
 TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of itself while it serves no clients}, the
                       node's monotonic clock (ms), {namespace: how clients compress large values of it}={},
-                      {namespace: its replication factor, if not the cluster's}={}; pushed after the hello and at each
-                      change
+                      {namespace: its replication factor, if not the cluster's}={}, [strong namespace, ...]=[]; pushed
+                      after the hello and at each change
 TIME                  0, the node's monotonic clock (ms); answers a STAMP that asks, and one that made requests late
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
@@ -110,6 +113,11 @@ PULL                  request_id, clock, digest, [[partition, cursor (0 to begin
 PAGE                  request_id, clock, state, hints kept for the asker, [[partition, outcome (0 more follows, 1 that
                       is all, 2 begin again, 3 not now), cursor, [key, record, ...], ghosts, and true where the source
                       has forgotten evictions], ...], number of the source's newest change of its catalogue=0
+PAXOS                 request_id, clock, epoch, the acceptor's generation, digest, phase, items (``strong.acceptor``;
+                      version 2, like the next three)
+PAXOS_REPLY           request_id, clock, answers (nil: another epoch or generation), fraction of its memory in use
+PAXOS_STATUS          incarnation, generation, configuration ([epoch, members, previous members] or nil)
+HOLDS                 request_id, clock, namespace; answered by PAXOS_REPLY with whether the store has a key of it
 CLOCK                 number; asks what the answerer's wall clock shows
 CLOCKED               number, wall clock (ms)
 CATALOGUE             request_id (0: no answer is waited for), clock, incarnation, number of the change before, of the
@@ -189,6 +197,7 @@ __all__ = [
     "FLAG_PREVIOUS",
     "FLAG_RECEIPT",
     "FLAG_RECORD",
+    "FLAG_RETRY",
     "FLAG_SIBLINGS",
     "FORWARD",
     "FORWARD_REPLY",
@@ -197,17 +206,22 @@ __all__ = [
     "GROUP_LIMIT_KEYS",
     "HAPPENED",
     "HELLO",
+    "HOLDS",
     "INCREMENT",
     "INVALIDATE",
     "KEY_LIMIT_BYTES",
     "LAG",
     "LAG_REPLY",
     "LISTEN",
+    "LOCK",
     "MEMBERSHIP",
     "MESSAGE_LIMIT_COUNT",
     "MISS",
     "NUMBER",
     "PAGE",
+    "PAXOS",
+    "PAXOS_REPLY",
+    "PAXOS_STATUS",
     "PAYLOAD_COMPRESSED",
     "PAYLOAD_FLAGS",
     "PAYLOAD_MSGPACK",
@@ -358,14 +372,22 @@ SUBSCRIBED: Final = 77
 HAPPENED: Final = 78
 RESULT: Final = 79
 
+LOCK: Final = 88
+PAXOS: Final = 89
+PAXOS_REPLY: Final = 90
+PAXOS_STATUS: Final = 91
+HOLDS: Final = 92
+
 CLIENT_REQUESTS: Final = frozenset(
     {
         *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, RESTORE, INVALIDATE, BATCH, REPORT, PING, COMMAND),
+        LOCK,
         *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
     }
 )
 PEER_MESSAGES: Final = frozenset(
     {
+        *(PAXOS, PAXOS_REPLY, PAXOS_STATUS, HOLDS),
         *(WRITE, WRITE_ACK, READ, READ_REPLY, FORWARD, FORWARD_REPLY, STALE_TABLE, TABLE, MEMBERSHIP),
         *(FENCE, FENCED, COMPARE, COMPARED, ENTRIES, DIFFERENCES, RECORDS, PULL, PAGE),
         *(CLOCK, CLOCKED, CATALOGUE, CATALOGUE_TAKEN, CATALOGUE_PULL, CATALOGUE_PAGE, TOUCHED, LAG, LAG_REPLY),
@@ -389,6 +411,8 @@ FLAG_RECORD: Final = 32
 """Of a GET: answer by RESULT with the merged record, or nil (version 2)."""
 FLAG_EXPORT: Final = 64
 """Of a SCAN: the keys of all namespaces in the cursor's partition, with their records unless large (version 2)."""
+FLAG_RETRY: Final = 32
+"""Of a write with an operation id: an earlier attempt may have been applied."""
 FLAG_APPEND: Final = 64
 """Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""
 FLAG_LENGTH: Final = 128

@@ -99,7 +99,7 @@ class SimClient:
         self.router = Router.from_seeds(self.seeds)
         identity = self.draws.stream("client id", self.name).bits().to_bytes(8, "big")
         options = ClientOptions(timeout_s=self.timeout_s)
-        self.requests = Requests(options, identity, compressions=self.router.compressions)
+        self.requests = Requests(options, identity, compressions=self.router.compressions, strong=self.router.strong)
         self._random = self.draws.random("client", self.name)
 
     # Operations
@@ -348,6 +348,7 @@ class SimClient:
                 self.router.greeted(link.endpoint, link.dialled, peer.peer_cluster_id, peer.peer_node_id)
             if topology is not None:
                 self.router.update(*topology, self.heap.now_s, protocol.compressions, protocol.factors, link.endpoint)
+                self.router.learn_strong(protocol.strong)
         except DynacacheError as error:
             self._lose(link, error)
 

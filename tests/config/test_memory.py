@@ -40,6 +40,7 @@ def test_every_field_has_a_range_or_is_checked() -> None:
         "aim_share",
         "interval_s",
         "value_share",
+        "strong_share",
     }
 
 

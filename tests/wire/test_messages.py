@@ -68,6 +68,11 @@ KINDS = {
     "SUBSCRIBED": 77,
     "HAPPENED": 78,
     "RESULT": 79,
+    "LOCK": 88,
+    "PAXOS": 89,
+    "PAXOS_REPLY": 90,
+    "PAXOS_STATUS": 91,
+    "HOLDS": 92,
 }
 
 
@@ -93,4 +98,5 @@ def test_flags_are_single_bits() -> None:
     flags = {name: value for name, value in vars(messages).items() if name.startswith("FLAG_")}
     # All eight bits are taken, so a flag of GET shares one with a flag of SCAN, and one of SCAN with one of SET.
     assert (flags.pop("FLAG_RECORD"), flags.pop("FLAG_EXPORT")) == (flags["FLAG_ONE_PARTITION"], flags["FLAG_APPEND"])
+    assert flags.pop("FLAG_RETRY") == flags["FLAG_ONE_PARTITION"]  # of writes only
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]

@@ -39,7 +39,7 @@ def ready(context: Context, *, complete: Flag = False) -> Result:
     Parameters
     ----------
     complete
-        Also require that the node has received the data of all its partitions.
+        Also require that the node has received the data of all its partitions, and of strong namespaces and locks.
     """
     client = context.client
     try:
@@ -48,6 +48,8 @@ def ready(context: Context, *, complete: Flag = False) -> Result:
         return _not_ready(str(error), {"ready": False})
     if not report.get("ready"):
         return _not_ready(report.get("reason") or "the node is stopping", report)
+    if complete and report.get("strong_pending"):
+        return _not_ready(report["strong_pending"], report)
     warming = report.get("warming_partitions", 0)
     text = f"{plural(warming, 'partition')} warming"
     return _not_ready(text, report) if complete and warming else Result(report, text=f"ready, {text}")

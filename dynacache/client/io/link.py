@@ -277,6 +277,7 @@ class Link:
                 self.endpoint.connections += 1
             if topology is not None:
                 self.router.update(*topology, now_s, protocol.compressions, protocol.factors, self.endpoint)
+                self.router.learn_strong(protocol.strong)
         self.send()
         self.changed()
 

@@ -45,7 +45,9 @@ class OperationIds:
 
 def requests_for(settings: Settings, router: Router) -> Requests:
     """Return the request builder of a new client."""
-    return Requests(settings.options, OperationIds(), settings.namespace, router.compressions, settings.codec)
+    return Requests(
+        settings.options, OperationIds(), settings.namespace, router.compressions, settings.codec, router.strong
+    )
 
 
 def connect_error(links: Sequence[Link]) -> DynacacheError:

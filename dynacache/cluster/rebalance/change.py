@@ -69,6 +69,8 @@ class RingChange:
     copies: Copies
     departing: Callable[[], BitMap] = _no_partitions
     left: Callable[[], None] = lambda: None
+    why_needed: Callable[[], str | None] = lambda: None
+    """What else must happen before this node has left."""
     removals: Removals = attrs.field(init=False)
     confirmations: Confirmations = attrs.field(init=False)
     changes: int = 0
@@ -225,6 +227,9 @@ class RingChange:
         missing = {name for old in sets for name in old} - self.confirmations.confirmed
         return f"the previous owners to confirm; missing: {', '.join(sorted(missing))}"
 
+    def _why_not_gone(self, own: MemberEntry) -> str | None:
+        return self.why_needed() or self._why_not_old(own)
+
     def _why_not_retire(self, own: MemberEntry) -> str | None:
         """Whoever gains a partition must have filled it; then a majority must know."""
         placement, incomplete = self.port.placement, self.confirmations.incomplete
@@ -316,7 +321,7 @@ _WAITS = {
     MemberState.JOINING: RingChange._why_not_settle,
     MemberState.SETTLING: RingChange._why_not_normal,
     MemberState.LEAVING: RingChange._why_not_retire,
-    MemberState.RETIRING: RingChange._why_not_old,
+    MemberState.RETIRING: RingChange._why_not_gone,
 }
 """What tells why the step from a state has to wait."""
 

@@ -32,6 +32,7 @@ from dynacache.wire.messages import (
     SCAN,
     SET,
 )
+from dynacache.wire.retries import mark_retry
 
 __all__ = ["LOOPBACK", "Forwarder", "in_frames"]
 
@@ -148,6 +149,7 @@ class Forwarder:
             self.turn.fail(forwarded.client, forwarded.rid, error)
             return
         forwarded.uncertain = not is_read
+        mark_retry(message)
         try:
             self._send(forwarded)
         except NotEnoughReplicas as error:

@@ -42,7 +42,15 @@ from dynacache.coordinator.update.read_policy import needs_first_owner
 from dynacache.coordinator.update.updater import Updater
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.coordinator.write.writer import Writer
-from dynacache.errors import ClockUnsafe, DynacacheError, InvalidRequest, NotReady, Overloaded, error_from_code
+from dynacache.errors import (
+    ClockUnsafe,
+    DynacacheError,
+    InvalidRequest,
+    LevelNotAvailable,
+    NotReady,
+    Overloaded,
+    error_from_code,
+)
 from dynacache.events import Close, ConnectionId, Message
 from dynacache.namespaces.names import with_factor
 from dynacache.namespaces.settings import DEFAULTS, NEVER_MS, NamespaceSettings
@@ -56,6 +64,7 @@ from dynacache.wire.messages import (
     CALL,
     COMMAND,
     DENIED,
+    FLAG_RETRY,
     GET,
     INCREMENT,
     PING,
@@ -104,6 +113,8 @@ class Gate:
     """For the requests that name no key, by kind."""
     command: Callable[[ConnectionId, Message], None]
     """Runs an admin command."""
+    strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings], None]
+    """Serves a request on a key of a strong namespace."""
     batcher: Batcher = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -190,7 +201,7 @@ class Gate:
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
             or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or flags
+            or (flags and flags != FLAG_RETRY)
             or count > 6
             or cluster.is_stopping
             or not self.turn.clock_safe
@@ -200,6 +211,9 @@ class Gate:
         partition = key_hash(key) >> cluster.partition_shift
         if not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
+            if namespace.is_strong:
+                self.strong(connection, message, hops, False, namespace)
+                return
             if namespace.read_level and not (count > 3 and message[3]):
                 level = namespace.read_level
             if not key[0]:
@@ -249,6 +263,9 @@ class Gate:
         partition = key_hash(key) >> cluster.partition_shift
         if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
+            if namespace.is_strong:
+                self.strong(connection, message, hops, False, namespace)
+                return
             ttl_ms = namespace.lifetime_ms(ttl_ms)
             if namespace.sliding:
                 payload_flags |= SLIDING
@@ -312,6 +329,9 @@ class Gate:
             return
         reading = only_reads(message)
         namespace = self._namespace_of(message)
+        if namespace.is_strong:
+            self.strong(connection, message, hops, follows, namespace)
+            return
         placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
         request = self._parsed(placed, reading, namespace)
         partition = partition_of_key(request.key, self.cluster.partition_shift)
@@ -338,6 +358,8 @@ class Gate:
         if only_reads(message) or message[0] not in KEYED:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
+        if namespace.is_strong:
+            raise LevelNotAvailable("a strong namespace does not support atomic batches; write its keys one by one")
         if namespace.replication_factor:
             message = self._placed(message, namespace, hops)
         return message, self._parsed(message, False, namespace)

@@ -52,8 +52,8 @@ CONTEXT_LIMIT_BYTES = 8_192
 NOTHING_SLIDES = "sliding: a sliding value needs a TTL, from the request or from its namespace's default_ttl"
 
 NO_STRONG_LEVEL = (
-    "level strong supports only get, and set and delete without a condition; use strict_quorum for this operation,"
-    " which is not linearizable"
+    "level strong supports only get, and set and delete without a condition, in this namespace; for linearizable"
+    " conditional writes and counters, create one with `dynacache namespaces set NAME --mode strong`"
 )
 OPERATION_ID_LIMIT_BYTES = 32
 TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
@@ -76,8 +76,8 @@ _FIELDS: dict[int, tuple[str, ...]] = {
         "seen",
     ),
     DELETE: ("level", "timeout_ms", "flags", "condition", "context", "operation_id", "seen"),
-    TOUCH: ("ttl_ms", "level", "timeout_ms", "seen"),
-    INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create"),
+    TOUCH: ("ttl_ms", "level", "timeout_ms", "seen", "operation_id", "flags"),
+    INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create", "flags"),
     CALL: ("call", "arguments", "level", "timeout_ms", "ttl_ms", "tags", "seen"),
     RESTORE: ("entry", "level", "timeout_ms", "condition", "since"),
 }
@@ -130,8 +130,10 @@ class Request:
         return self.operation == GET and (bool(self.flags & FLAG_LENGTH) or self.part != (None, None))
 
 
-def parse(message: Message, default_level: int, default_timeout_ms: int, longest_timeout_ms: int) -> Request:
-    """Check a client's message field by field; raises ``InvalidRequest`` or ``LevelNotAvailable``."""
+def parse(
+    message: Message, default_level: int, default_timeout_ms: int, longest_timeout_ms: int, is_strong: bool = False
+) -> Request:
+    """Check a client's message; raises ``InvalidRequest`` or ``LevelNotAvailable``. ``is_strong``: its namespace is."""
     operation, rid = message[0], message[1]
     names = _FIELDS[operation]
     if not 3 <= len(message) <= 3 + len(names):
@@ -164,7 +166,7 @@ def parse(message: Message, default_level: int, default_timeout_ms: int, longest
     request = Request(operation, rid, key, level, timeout_ms, names_ttl=bool(fields.get("ttl_ms")), **fields)
     if request.condition == WriteCondition.IF_VERSION and request.context is None:
         raise InvalidRequest("context: got nothing, expected a version for this conditional write")
-    if level == Level.STRONG and operation != GET:
+    if level == Level.STRONG and operation != GET and not is_strong:
         _check_strong_write(request)
     return request
 

@@ -34,7 +34,7 @@ from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
 from dynacache.wire.patterns import compile_pattern, match_cost
 
-__all__ = ["EXPORT_LIMIT_BYTES", "LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner"]
+__all__ = ["EXPORT_LIMIT_BYTES", "LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner", "scan_fields"]
 
 PAGE_COUNT = 1_000
 """The default number of keys in a page."""
@@ -157,7 +157,7 @@ class Scanner:
         ``until_s`` is the deadline for waiting until the keys are sorted, 0 at first.
         """
         turn = self.turn
-        rid, cursor, prefix, pattern, count, timeout_ms, flags = _fields(message)
+        rid, cursor, prefix, pattern, count, timeout_ms, flags = scan_fields(message)
         partition, after = unpack_cursor(cursor)
         if exports := flags & FLAG_EXPORT:
             flags |= FLAG_ONE_PARTITION
@@ -234,7 +234,7 @@ class Scanner:
                 return pack_cursor(partition)
 
 
-def _fields(message: Message) -> tuple[int, bytes, bytes, bytes | None, int, int, int]:
+def scan_fields(message: Message) -> tuple[int, bytes, bytes, bytes | None, int, int, int]:
     """Return the fields of a request. The cursor and the pattern are validated by their parsers."""
     given: list[Any] = [*message[1:8], *(None,) * (8 - len(message))]
     rid, cursor, prefix, pattern, count, timeout_ms, flags = given

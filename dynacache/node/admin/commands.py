@@ -83,6 +83,7 @@ class Commands:
             ),
             "remove": _Command(self._remove, _NODE),
             "repair": _Command(self._repair, {}, {"partitions": list}),
+            "strong_reset": _Command(self.namespaces.strong.reset, {}),
             "token_create": _Command(
                 tokens.create, {"name": str, "role": str, "hash": str}, {"namespaces": list, "prefixes": list}
             ),
@@ -118,8 +119,18 @@ class Commands:
             else:
                 self.turn.fail(connection, rid, error)
 
+        def checked(error: DynacacheError | None) -> None:
+            try:
+                if error is not None:
+                    raise error
+                self._later(connection, rid, attrs.evolve(later, before=None))
+            except DynacacheError as refusal:
+                finished(refusal)
+
         timeout_ms = self.settings.write_timeout_ms
-        if later.awaits_reachable:
+        if later.before is not None:
+            later.before(checked)
+        elif later.awaits_reachable:
             self.catalogue_sync.announce(later.entries, later.level, timeout_ms, (), lambda error, _: finished(error))
         elif later.flushed is None:
             self.catalogue_sync.change(later.entries, later.level, timeout_ms, finished)

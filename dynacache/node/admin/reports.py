@@ -82,6 +82,7 @@ class Reports:
             "repair": self.repair,
             "statistics": self.statistics,
             "status": self.status,
+            "strong": self.namespaces.strong.report,
             "table": self.table,
             "tokens": self.tokens.report,
             **self.server_topics,
@@ -168,7 +169,9 @@ class Reports:
         """Return whether this node serves clients, why not, and how many of its partitions are warming."""
         warming = len(self.engine.warming & self.members.placement.owned_by(self.cluster.node_id))
         reason = self._why_closed()
-        return {"ready": reason is None, "warming_partitions": warming, "reason": reason}
+        report = {"ready": reason is None, "warming_partitions": warming, "reason": reason}
+        pending = self.namespaces.strong.reconfiguration.pending()
+        return report if pending is None else report | {"strong_pending": pending}
 
     def node_itself(self) -> dict[str, Any]:
         """Return the state that only this node knows: its partitions, clock, memory, drain and ring change."""

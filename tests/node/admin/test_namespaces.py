@@ -196,7 +196,7 @@ def test_an_order_that_misses_its_level_is_uncertain_and_kept() -> None:
     ("arguments", "said"),
     [
         ({"name": "Web", "options": {}}, "namespace: got 'Web'"),
-        ({"name": "web", "options": {"mode": "strong"}}, "mode: 'strong' is not supported"),
+        ({"name": "web", "options": {"mode": "strong", "sliding": True}}, "does not support sliding"),
         ({"name": "web", "options": {7: 1}}, "option: got 7, expected its name"),
         ({"name": "web", "options": {"replication_factor": 12}}, "replication_factor: got 12"),
         ({"name": "", "options": {"replication_factor": 2}}, "replication_factor: got 2, expected 0: the default"),

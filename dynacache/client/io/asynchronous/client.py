@@ -14,6 +14,7 @@ from dynacache.client.handles.typed import Typed
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
+from dynacache.client.io.locks import AsyncLock
 from dynacache.client.io.pipelines import AsyncPipeline
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
@@ -193,6 +194,17 @@ class AsyncOperations(Typed[Awaited]):
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
         return AsyncSubscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
+
+    def lock(
+        self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True
+    ) -> AsyncLock:
+        """Return a distributed lock, to use as ``async with cache.lock("name") as lock:``. It needs no setup.
+
+        The lock is released ``ttl`` seconds after its last renewal. With ``renew``, a background task renews it while
+        it is held. ``timeout`` is how long to wait for it: None for ever, 0 not at all. Lock names belong to the
+        namespace, and are separate from its keys.
+        """
+        return AsyncLock(self.carry, self.requests, name, ttl, timeout, renew)
 
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""

@@ -14,6 +14,7 @@ from dynacache.client.handles.typed import Typed
 from dynacache.client.io.batches import Batch
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
+from dynacache.client.io.locks import Lock
 from dynacache.client.io.pipelines import Pipeline
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
@@ -186,6 +187,15 @@ class Operations(Typed[AtOnce]):
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
         return Subscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
+
+    def lock(self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True) -> Lock:
+        """Return a distributed lock, to use as ``with cache.lock("name") as lock:``. It needs no setup.
+
+        The lock is released ``ttl`` seconds after its last renewal. With ``renew``, a background thread renews it while
+        it is held. ``timeout`` is how long to wait for it: None for ever, 0 not at all. Lock names belong to the
+        namespace, and are separate from its keys.
+        """
+        return Lock(self.carry, self.requests, name, ttl, timeout, renew)
 
     def pipeline(self) -> Pipeline:
         """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""
