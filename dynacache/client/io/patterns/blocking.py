@@ -1,0 +1,187 @@
+"""The caching patterns of the synchronous client. Background work runs in daemon threads, started on demand."""
+
+import atexit
+import contextvars
+import inspect
+import os
+import threading
+import time
+from collections.abc import Callable, Sequence
+from types import TracebackType
+from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
+
+from dynacache.client.calls import Call
+from dynacache.client.io.blocking.session import BlockingSession
+from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
+from dynacache.client.options import Duration
+from dynacache.client.requests import Requests
+from dynacache.client.values import Key
+from dynacache.errors import InvalidRequest
+from dynacache.patterns.backing import Backing
+from dynacache.patterns.loading import Load
+from dynacache.patterns.policy import LoadOptions, Policy
+from dynacache.patterns.steps import Invoke, Sleep, Step, Steps, perform
+from dynacache.patterns.stores import Store
+from dynacache.patterns.write_behind import WriteBehind
+
+__all__ = ["BackedCache", "BlockingRuntime", "backed_by", "carry_load"]
+
+K = TypeVar("K")
+V = TypeVar("V")
+T = TypeVar("T")
+
+
+class _Cache(Protocol):
+    requests: Requests
+
+    @property
+    def carrier(self) -> BlockingSession: ...
+
+    def run(self, calls: Sequence[Call[Any]]) -> None: ...
+
+    def carry(self, call: Call[T]) -> T: ...
+
+
+class BlockingRuntime(RealRuntime):
+    """Performs steps in the calling thread."""
+
+    def __init__(self, session: BlockingSession) -> None:
+        super().__init__(session.pool)
+        self._session = session
+        self._process = os.getpid()
+
+    @classmethod
+    def of(cls, cache: _Cache) -> "BlockingRuntime":
+        """Return the runtime of a client in this process."""
+        pool = cache.carrier.pool
+        runtime: BlockingRuntime | None = pool.runtime
+        if runtime is None:
+            with pool.lock:
+                runtime = pool.runtime = pool.runtime or cls(cache.carrier)
+        return runtime
+
+    def new_event(self) -> threading.Event:
+        """Return an event for `Sleep`."""
+        return threading.Event()
+
+    def start(self, steps: Steps[Any]) -> None:
+        """Run steps in a new thread, with the caller's context variables."""
+        arguments = _perform, self._session.run, steps
+        threading.Thread(target=contextvars.copy_context().run, args=arguments, name="dynacache", daemon=True).start()
+
+    def add_queue(self, owner: object, queue: Any) -> Any:
+        """Register a write-behind queue, which is flushed at exit unless the client is closed first."""
+        atexit.unregister(self._exit)
+        atexit.register(self._exit)
+        return super().add_queue(owner, queue)
+
+    def finish(self) -> None:
+        """Flush the write-behind queues."""
+        atexit.unregister(self._exit)
+        _perform(self._session.run, self.finish_queues())
+
+    def _exit(self) -> None:
+        if self._process == os.getpid():  # a forked process inherits the handler, but not the threads
+            try:
+                self.finish()
+            except Exception as error:
+                LOG.error("write-behind could not finish at exit: %r", error)
+
+
+def _perform(run: Callable[[Sequence[Call[Any]]], None], steps: Steps[T]) -> T:
+    def take(step: Step) -> Any:
+        if isinstance(step, Invoke):
+            return _invoke(step)
+        if isinstance(step, Sleep):
+            return (time.sleep if step.event is None else step.event.wait)(step.seconds)
+        return run(step)
+
+    return perform(steps, take)
+
+
+def _invoke(step: Invoke) -> Any:
+    token = LOADING.set((*LOADING.get(), step.key))
+    try:
+        result = step.function()
+    finally:
+        LOADING.reset(token)
+    if inspect.iscoroutine(result):
+        result.close()
+        raise InvalidRequest("an async function needs the asynchronous client, from dynacache.connect")
+    return result
+
+
+def carry_load(self: _Cache, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
+    """Return a key's cached or loaded value."""
+    return _perform(self.run, Load(BlockingRuntime.of(self), self.requests, key, Invoke(loader), policy, tags).run())
+
+
+def backed_by(
+    self: _Cache,
+    store: Store[K, V],
+    *,
+    prefix: str,
+    write_behind: WriteBehind | None = None,
+    **options: Unpack[LoadOptions],
+) -> "BackedCache[K, V]":
+    """Return a cache in front of a `Store`, whose rows are cached under ``prefix`` and their key.
+
+    Reads load missing rows as `get_or_load` does. Writes go to the store before they return, or through a queue if
+    ``write_behind`` is given.
+    """
+    return BackedCache(self, Backing(self.requests, store, prefix, Policy(**options), write_behind))
+
+
+class BackedCache(Generic[K, V]):
+    """A table behind a cache, from ``backed_by``. Threads can share it."""
+
+    def __init__(self, cache: _Cache, backing: Backing) -> None:
+        """Use the client's ``backed_by`` method instead of calling this."""
+        self._cache, self._backing = cache, backing
+
+    @property
+    def pending(self) -> int:
+        """The number of keys in this process's write-behind queue."""
+        return self._backing.pending(BlockingRuntime.of(self._cache))
+
+    @overload
+    def get(self, key: K) -> V | None: ...
+    @overload
+    def get(self, key: K, default: T) -> V | T: ...
+    def get(self, key: K, default: Any = None) -> Any:
+        """Return a row's value, or ``default`` if there is no such row."""
+        return self._run(self._backing.get, key, default)
+
+    def set(self, key: K, value: V) -> None:
+        """Write a row. Raises the store's error with write-through, and Overloaded if a write-behind queue stays full.
+
+        Raises UncertainError if the database has the row but the cache could not be reached.
+        """
+        self._run(self._backing.set, key, value)
+
+    def delete(self, key: K) -> None:
+        """Delete a row. Raises as `set` does."""
+        self._run(self._backing.set, key, None)
+
+    def invalidate(self, key: K) -> None:
+        """Remove a row from the cache, after something else has changed it in the database."""
+        self._cache.carry(self._cache.requests.delete(self._backing.cache_key(key)))
+
+    def flush(self, timeout: Duration | None = None) -> None:
+        """Wait until the changes made so far are in the database. After TimedOut they stay queued."""
+        self._run(self._backing.flush, timeout)
+
+    def close(self) -> None:
+        """Flush, and refuse further writes. After TimedOut, the rows that were left have gone to ``on_failure``."""
+        self._run(self._backing.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def _run(self, operation: Callable[..., Steps[T]], *arguments: Any) -> T:
+        return _perform(self._cache.run, operation(BlockingRuntime.of(self._cache), *arguments))

@@ -1,0 +1,67 @@
+"""What the runtimes of the two clients have in common: clocks, the log, and which loaders a caller is inside."""
+
+import logging
+import math
+import random
+import threading
+import time
+from contextvars import ContextVar
+from typing import Final
+
+from dynacache.client.io.pool import Pool
+from dynacache.errors import DynacacheError
+from dynacache.patterns.steps import Runtime, Steps
+from dynacache.patterns.stores import RowRefused
+
+__all__ = ["LOADING", "LOG", "RealRuntime"]
+
+LOG: Final = logging.getLogger("dynacache")
+LOADING: Final[ContextVar[tuple[bytes, ...]]] = ContextVar("dynacache.loading", default=())
+"""The keys whose loaders the current thread or task is inside."""
+
+_QUIET_S: Final = 10.0
+
+
+class RealRuntime(Runtime):
+    """The runtime of one connection pool. A forked process and a reopened client have a new pool."""
+
+    def __init__(self, pool: Pool) -> None:
+        super().__init__(threading.Lock(), random.Random())
+        self._pool = pool
+        self._warned_s: dict[str, float] = {}
+
+    @property
+    def closed(self) -> bool:
+        """Whether the client has been closed."""
+        return self._pool.closed
+
+    def now_s(self) -> float:
+        """Return the monotonic time."""
+        return time.monotonic()
+
+    def wall_ns(self) -> int:
+        """Return the nanoseconds since 1970."""
+        return time.time_ns()
+
+    def is_loading(self, key: bytes) -> bool:
+        """Return whether the caller is inside a loader of this key."""
+        return key in LOADING.get()
+
+    def warn(self, text: str, error: BaseException, key: object = None) -> None:
+        """Log each kind of warning at most every ten seconds, but every lost row."""
+        if key is not None:
+            LOG.error("%s: key %r: %r", text, key, error)
+        elif self.now_s() - self._warned_s.get(text, -math.inf) >= _QUIET_S:
+            self._warned_s[text] = self.now_s()
+            LOG.warning("%s: %r", text, error, exc_info=None if isinstance(error, DynacacheError) else error)
+
+    def finish_queues(self) -> Steps[None]:
+        """Flush every write-behind queue, because the client is closing. Raises the first error."""
+        errors = []
+        for backing in list(self.queues):
+            try:
+                yield from backing.finish(self)
+            except (DynacacheError, RowRefused) as error:
+                errors.append(error)
+        if errors:
+            raise errors[0]

@@ -1,0 +1,175 @@
+"""A Django cache backend: ``"BACKEND": "dynacache.contrib.django.DynacacheCache"``."""
+
+import atexit
+import hashlib
+import math
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final
+
+from asgiref.sync import sync_to_async
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.exceptions import ImproperlyConfigured
+
+from dynacache.client.io.blocking.client import Client
+from dynacache.client.many import raise_failed, set_calls
+from dynacache.client.results import TTL_MINIMUM_S
+from dynacache.errors import InvalidRequest, WrongType
+from dynacache.parsing import parse_target
+from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
+
+__all__ = ["DynacacheCache"]
+
+_NAMESPACE: Final = "django"
+_LONGEST_TTL_S: Final = 2.0**30
+
+_clients: Final[dict[str, Client]] = {}
+"""By their settings. Django makes a backend for each thread or task, and they share one client."""
+_clients_lock: Final = threading.Lock()
+
+
+def _client_for(location: Any, options: Mapping[str, Any]) -> Client:
+    name = repr((location, sorted(options.items())))
+    if name in _clients:
+        return _clients[name]
+    with _clients_lock:
+        if name not in _clients:
+            addresses = (location.replace(";", ",") if isinstance(location, str) else location) or "127.0.0.1:7400"
+            try:
+                target = parse_target(addresses, "LOCATION", InvalidRequest)
+                defaults = {"namespace": target.namespace or _NAMESPACE, "lazy": True, "serializer": "pickle"}
+                arguments: dict[str, Any] = {key: value for key, value in defaults.items() if key not in target.options}
+                _clients[name] = Client(addresses, **arguments | {key.lower(): value for key, value in options.items()})
+            except (InvalidRequest, TypeError) as error:
+                raise ImproperlyConfigured(f"dynacache: {error}") from error
+            atexit.register(_clients[name].close)
+        return _clients[name]
+
+
+def _in_thread(name: str, *, runs_user_code: bool = False) -> Callable[..., Any]:
+    """Return the async form of a method. Django's own are not atomic, or make one request for each key."""
+
+    async def method(self: "DynacacheCache", *args: Any, **kwargs: Any) -> Any:
+        return await sync_to_async(getattr(self, name), thread_sensitive=runs_user_code)(*args, **kwargs)
+
+    return method
+
+
+class DynacacheCache(BaseCache):  # type: ignore[misc]
+    """``LOCATION`` is one or more addresses, or a URL. ``OPTIONS`` are arguments of `dynacache.Client`.
+
+    By default, values are pickled and kept in the namespace ``django``, which `clear` flushes.
+    """
+
+    def __init__(self, location: Any, params: Mapping[str, Any]) -> None:
+        super().__init__(params)
+        options = dict(params.get("OPTIONS") or {})
+        for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):  # the nodes evict by memory
+            options.pop(name, None)
+        self.client = _client_for(location, options)
+        """The process's `dynacache.Client`, for everything beyond Django's interface."""
+
+    def get_backend_timeout(self, timeout: Any = DEFAULT_TIMEOUT) -> float:
+        """Return the TTL in seconds: infinity for no expiry, and 0 for a value that expires at once."""
+        if timeout is DEFAULT_TIMEOUT:
+            timeout = self.default_timeout
+        return math.inf if timeout is None or timeout > _LONGEST_TTL_S else max(float(timeout), 0.0)
+
+    def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        """Set a key that does not exist, and return whether it did not."""
+        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        return bool(self.client.add(name, value, ttl=ttl)) if ttl else not self.client.exists(name)
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        """Return a key's value, or ``default``."""
+        return self.client.get(self._key(key, version), default)
+
+    def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
+        """Set a key."""
+        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        if ttl:
+            self.client.set(name, value, ttl=ttl)
+        else:
+            self.client.delete(name)
+
+    def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        """Give a key a new timeout, and return whether it exists."""
+        name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
+        return self.client.touch(name, ttl) if ttl else bool(self.client.delete(name))
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        """Delete a key, and return whether it existed."""
+        return bool(self.client.delete(self._key(key, version)))
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        """Return whether a key exists."""
+        return self.client.exists(self._key(key, version))
+
+    def get_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
+        """Return a key's value, or set it to ``default``. Of a callable, one call runs in the whole cluster."""
+        ttl = self.get_backend_timeout(timeout)
+        if not callable(default) or not ttl:
+            return super().get_or_set(key, default, timeout, version)
+        return self.client.get_or_load(self._key(key, version), default, ttl=ttl)
+
+    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
+        """Add to a number atomically and keep its timeout. Raises ValueError if the key does not exist."""
+        name = self._key(key, version)
+        if self.client.exists(name):
+            try:
+                # If the key has gone since the check, the counter that this creates expires at once.
+                total = self.client.increment(name, delta, ttl=TTL_MINIMUM_S, ttl_on_create=True)
+            except WrongType as error:
+                raise TypeError(f"Key {key!r} does not hold a number") from error
+            if total != delta or (left_s := self.client.ttl(name)) is None or left_s > TTL_MINIMUM_S:
+                return total
+        raise ValueError(f"Key {key!r} not found")
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        """Return the keys that exist with their values."""
+        names = {key: self._key(key, version) for key in keys}
+        found = self.client.get_many(list(names.values()))
+        return {key: found[name] for key, name in names.items() if name in found}
+
+    def set_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        """Set several keys, and return those that failed. Raises the error if all did."""
+        ttl = self.get_backend_timeout(timeout)
+        if not ttl:
+            self.delete_many(data, version)
+            return []
+        keys = {self._key(key, version): key for key in data}
+        calls = set_calls(self.client.requests, {name: data[key] for name, key in keys.items()}, ttl, None, None)
+        self.client.run(calls)
+        failed = [key for key, call in zip(keys.values(), calls, strict=True) if call.error is not None]
+        if len(failed) == len(calls):
+            raise_failed(calls)
+        return failed
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        """Delete several keys."""
+        self.client.delete_many([self._key(key, version) for key in keys])
+
+    def clear(self) -> bool:
+        """Flush the namespace, whatever the keys' prefix and version."""
+        return self.client.flush()
+
+    aadd = _in_thread("add")
+    aget = _in_thread("get")
+    aset = _in_thread("set")
+    atouch = _in_thread("touch")
+    adelete = _in_thread("delete")
+    ahas_key = _in_thread("has_key")
+    aincr = _in_thread("incr")
+    aget_many = _in_thread("get_many")
+    aset_many = _in_thread("set_many")
+    adelete_many = _in_thread("delete_many")
+    aget_or_set = _in_thread("get_or_set", runs_user_code=True)
+
+    def _key(self, key: Any, version: int | None) -> bytes:
+        """Return the cache key. Django allows any length, so the end of a long one is replaced by a digest."""
+        name: bytes = self.make_and_validate_key(key, version=version).encode(errors="surrogatepass")
+        if len(name) < USER_KEY_LIMIT_BYTES:
+            return name
+        return name[: USER_KEY_LIMIT_BYTES - 64] + hashlib.sha256(name).hexdigest().encode()

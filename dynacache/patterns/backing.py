@@ -1,0 +1,174 @@
+"""A cache in front of a store: read-through, write-through and write-behind.
+
+Writers race each other and readers, so the order of their cache writes need not be the database's. One rule keeps the
+two in agreement: after every database write, the key's cache entry is removed, and only a load puts one back. The
+removal makes the fill of any earlier load fail.
+
+Write-behind also puts the new value in the cache at once, tagged with its queue. After its database write, a queue
+leaves an entry with another queue's tag alone, because that queue has still to write and remove it.
+"""
+
+import copy
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Any, Final
+from uuid import UUID
+
+import attrs
+
+from dynacache.client.many import raise_failed
+from dynacache.client.options import Duration
+from dynacache.client.requests import Requests
+from dynacache.client.values import Key
+from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
+from dynacache.patterns.exact import set_exactly
+from dynacache.patterns.loading import MISSING, Load, peek
+from dynacache.patterns.policy import TIMEOUT_S, Policy, checked_seconds
+from dynacache.patterns.steps import Invoke, Runtime, Steps
+from dynacache.patterns.stores import Change
+from dynacache.patterns.write_behind import Queue, WriteBehind
+from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
+
+__all__ = ["Backing"]
+
+_PENDING: Final = b"write-behind:"
+_PENDING_TTL_S: Final = 60.0
+"""How long the cache can show a value that was lost with its queue."""
+_FLAGS_AT: Final = 5
+
+
+@attrs.define(eq=False)
+class Backing:
+    """The operations of one backed cache. Each takes the runtime of the calling process."""
+
+    requests: Requests
+    store: Any
+    prefix: str
+    policy: Policy
+    behind: WriteBehind | None
+    is_closed: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        """Check the arguments."""
+        given: dict[str, object] = {"prefix": self.prefix, "write_behind": self.behind}
+        if not all(callable(getattr(self.store, name, None)) for name in ("load", "write")):
+            raise InvalidRequest(f"store: got {type(self.store).__name__}, expected an object with load and write")
+        if not isinstance(given["prefix"], str):
+            raise InvalidRequest(f"prefix: got {self.prefix!r:.80}, expected a string such as 'user:'")
+        if not isinstance(given["write_behind"], WriteBehind | None):
+            raise InvalidRequest(f"write_behind: got {self.behind!r:.80}, expected a WriteBehind or None")
+
+    def cache_key(self, key: object) -> Key:
+        """Return the cache key of a row. Raises InvalidRequest."""
+        if isinstance(key, bool) or not isinstance(key, str | int | UUID):
+            raise InvalidRequest(f"a row's key must be str, int or UUID, got {type(key).__name__}")
+        return f"{self.prefix}{key}"
+
+    def pending(self, runtime: Runtime) -> int:
+        """Return the number of keys in the write-behind queue."""
+        return len(runtime.queues[self].rows) if self in runtime.queues else 0
+
+    def get(self, runtime: Runtime, key: Any, default: Any) -> Steps[Any]:
+        """Return a row's value from the queue, the cache or the store."""
+        name = self.cache_key(key)
+        queue: Queue | None = runtime.queues.get(self)
+        row = queue.rows.get(str(key)) if queue is not None else None
+        if row is not None and not row.refusals:
+            value = copy.deepcopy(row.change.value)
+        elif (value := peek(self.requests, name, self.policy)) is MISSING:
+            loader = Invoke(partial(self.store.load, key), blocks=True)
+            value = yield from Load(runtime, self.requests, name, loader, self.policy).run()
+        return default if value is None else value
+
+    def set(self, runtime: Runtime, key: Any, value: Any) -> Steps[None]:
+        """Write a row, or delete it if the value is None."""
+        name = self.cache_key(key)
+        if self.is_closed:
+            raise UnavailableError("this backed cache is closed")
+        if self.behind is not None:
+            yield from self._enqueue(runtime, self.behind, key, value)
+            return
+        set_exactly(self.requests, name, value)  # a row that cannot be cached could not be read
+        try:
+            yield self._write([Change(key, value, runtime.wall_ns())])
+        except BaseException as error:  # the database may have committed it
+            if not isinstance(error, GeneratorExit):
+                yield [self.requests.delete(name, timeout=TIMEOUT_S)]
+            raise
+        removal = self.requests.delete(name)
+        yield [removal]
+        if removal.error is not None:
+            text = "the database has the change, but the cache may still hold the old value; repeat the write"
+            raise UncertainError(f"{text}: {removal.error}") from removal.error
+        if value is not None:
+            try:
+                yield from self.get(runtime, key, None)
+            except Exception as error:
+                runtime.warn("a written row could not be loaded into the cache", error)
+
+    def flush(self, runtime: Runtime, timeout: Duration | None) -> Steps[None]:
+        """Wait until the queued changes are in the database. Raises TimedOut."""
+        timeout_s = None if timeout is None else checked_seconds("timeout", timeout, high=math.inf)
+        queue: Queue | None = runtime.queues.get(self)
+        if queue is not None:
+            yield from queue.flush(queue.options.timeout if timeout_s is None else timeout_s)
+
+    def close(self, runtime: Runtime) -> Steps[None]:
+        """Refuse further writes and finish the queue."""
+        self.is_closed = True
+        yield from self.finish(runtime)
+
+    def finish(self, runtime: Runtime) -> Steps[None]:
+        """Flush the queue. If that times out, report the rows that are left and raise TimedOut."""
+        try:
+            yield from self.flush(runtime, None)
+        except TimedOut as error:
+            yield from runtime.queues[self].abandon(error)
+            raise
+        finally:
+            if self.is_closed and not self.pending(runtime):
+                runtime.queues.pop(self, None)
+
+    def _write(self, changes: Sequence[Change[Any, Any]]) -> Invoke:
+        return Invoke(partial(self.store.write, changes), blocks=True)
+
+    def _enqueue(self, runtime: Runtime, options: WriteBehind, key: Any, value: Any) -> Steps[None]:
+        queue: Queue | None = runtime.queues.get(self)
+        if queue is None:
+            tag = _PENDING + self.requests.next_id().hex().encode()
+            queue = runtime.add_queue(self, Queue(runtime, options, tag, self._write, self._settle))
+        value = copy.deepcopy(value)
+        ttl_s = min(self.policy.lifetime_s or math.inf, _PENDING_TTL_S)
+        call = set_exactly(self.requests, self.cache_key(key), value, ttl=ttl_s, tags=[queue.tag], timeout=TIMEOUT_S)
+        call.hurried = True
+        yield from queue.reserve(key)
+        try:
+            if not runtime.is_down:
+                yield [call]
+        finally:
+            queue.put(key, value)  # after the cache write, so that the removal cannot come before it
+        if call.error is not None:
+            runtime.warn("a queued row is not in the cache, so other processes see it later", call.error)
+
+    def _settle(self, tag: bytes, keys: Sequence[Any]) -> Steps[None]:
+        """Remove the cache entries of rows that a queue has written, except those that another queue has put there."""
+        if not keys:
+            return
+        names = [self.cache_key(key) for key in keys]
+        reads = [self.requests.fetch(name, level="quorum", timeout=TIMEOUT_S, max_staleness=0) for name in names]
+        for read in reads:
+            read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
+        yield reads
+        removals = [
+            self.requests.delete(name, timeout=TIMEOUT_S)
+            for name, read in zip(names, reads, strict=True)
+            if not any(each.startswith(_PENDING) and each != tag for each in _tags_in(read.reply))
+        ]
+        if removals:
+            yield removals
+            raise_failed(removals)
+
+
+def _tags_in(reply: Any) -> Sequence[bytes]:
+    return reply[-1].get("g", ()) if reply and reply[0] == VALUE and type(reply[-1]) is dict else ()

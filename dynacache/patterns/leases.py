@@ -1,0 +1,88 @@
+"""A client's side of a lease: the requests that take, renew and release it.
+
+One background loop renews the leases of all running loaders. A slow loader therefore keeps its lease, and a dead one
+loses it quickly. See `dynacache.coordinator.read.leases` for the node's side.
+"""
+
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client import results
+from dynacache.client.calls import Call
+from dynacache.patterns.steps import Runtime, Sleep, Steps
+from dynacache.types import Level
+from dynacache.wire.messages import LEASE
+
+__all__ = ["Lease", "keep_renewed"]
+
+_LEASE_AT: Final = 9
+"""The position of the lease in a GET."""
+_TIMEOUT_AT: Final = 5
+_TICK_S: Final = 0.1
+_RENEWALS: Final = 4
+"""Renewals within one lease time, so that a few can be late or lost."""
+
+
+@attrs.define(eq=False)
+class Lease:
+    """One caller's claim on a key."""
+
+    key: bytes
+    holder: bytes
+    lease_ms: int
+    timeout_s: float
+    renew_s: float = 0.0
+    """When the next renewal is due."""
+
+    def ask_with(self, read: Call[Any], refresh_share: float) -> None:
+        """Make a read ask for the lease if the value is missing, or within this last share of its lifetime."""
+        message = read.message
+        message += [None] * (_LEASE_AT + 1 - len(message))
+        message[_LEASE_AT] = [self.holder, self.lease_ms, refresh_share]
+
+    def renewal(self, now_s: float) -> Call[bool]:
+        """Return the call that renews the lease."""
+        self.postpone(now_s)
+        return self._call(self.lease_ms, 0, min(self.timeout_s, 2 * (self.renew_s - now_s)))
+
+    def postpone(self, now_s: float) -> None:
+        """Note that the lease has just been granted or renewed."""
+        self.renew_s = now_s + self.lease_ms / 1000 / _RENEWALS
+
+    def release(self) -> Call[bool]:
+        """Return the call that lets the next caller load."""
+        return self._call(0, 0, self.timeout_s)
+
+    def share(self) -> Call[bool]:
+        """Return the call that lets all callers load at once for one lease time, because no value will be stored."""
+        return self._call(self.lease_ms, 1, self.timeout_s)
+
+    def _call(self, lease_ms: int, shared: int, timeout_s: float) -> Call[bool]:
+        message = [LEASE, 0, self.key, [self.holder, lease_ms, 0], Level.ONE.value, 0, shared]
+        return Call(message, _TIMEOUT_AT, self.key, results.read_applied, True, False, timeout_s, hurried=True)
+
+
+def keep_renewed(runtime: Runtime, lease: Lease) -> None:
+    """Renew a lease until it is removed from ``runtime.renewals``."""
+    lease.postpone(runtime.now_s())
+    with runtime.lock:
+        runtime.renewals[lease.holder] = lease
+        was_renewing, runtime.is_renewing = runtime.is_renewing, True
+    if not was_renewing:
+        runtime.start(_renew(runtime))
+
+
+def _renew(runtime: Runtime) -> Steps[None]:
+    while True:
+        yield Sleep(_TICK_S)
+        with runtime.lock:
+            leases: list[Lease] = list(runtime.renewals.values())
+            if not leases or runtime.closed:
+                runtime.is_renewing = False
+                return
+        now_s = runtime.now_s()
+        if due := [lease for lease in leases if lease.renew_s <= now_s]:
+            yield [lease.renewal(now_s) for lease in due]
+        if ended := [lease for lease in due if lease.holder not in runtime.renewals]:
+            yield [lease.release() for lease in ended]  # the renewal may have arrived after the holder's release

@@ -1,0 +1,266 @@
+"""Cache-aside: read a key, and on a miss let one caller in the cluster load and store it.
+
+Every caller returns either a value that it read from the cache or the result of its own loader. Results are never
+handed from one caller to another, so a caller that arrives after an invalidation cannot get a value loaded before it.
+
+While another caller holds the lease, one caller per process and key polls the cluster and the rest wait for that one.
+A load never fails because the cache is unavailable. After a timeout, loads skip the cache until a node answers a ping.
+"""
+
+import functools
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.requests import Requests
+from dynacache.client.results import Reply
+from dynacache.client.tags import tags_field
+from dynacache.client.values import Key, encode_key
+from dynacache.errors import (
+    InvalidRequest,
+    LevelNotAvailable,
+    ProtocolError,
+    UnavailableError,
+    UncertainError,
+    WrongType,
+)
+from dynacache.patterns.exact import set_exactly
+from dynacache.patterns.leases import Lease, keep_renewed
+from dynacache.patterns.policy import TIMEOUT_S, Policy
+from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
+from dynacache.types import Level
+from dynacache.wire.messages import MISS, VALUE
+
+__all__ = ["MISSING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
+
+MISSING: Final[Any] = object()
+REFRESHES_LIMIT: Final = 32
+"""Loaders that one client runs in the background at a time."""
+
+_POLL_SHORTEST_S, _POLL_LONGEST_S = 0.005, 0.1
+_PING_PAUSE_S: Final = 0.2
+_ALWAYS: Final = 1.0
+"""The refresh share that asks for the lease whatever the value's age."""
+
+
+_policy = functools.lru_cache(maxsize=256, typed=True)(Policy)
+
+
+def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]) -> tuple[Policy, Sequence[Key]]:
+    """Return the policy and tags for the arguments of ``get_or_load``. Raises InvalidRequest."""
+    if not callable(loader):
+        raise InvalidRequest(f"loader: got {type(loader).__name__}, expected a function without arguments")
+    try:
+        policy = _policy(**options)
+    except TypeError:  # an unhashable option: let the check name it
+        policy = Policy(**options)
+    return policy, () if tags == () else tags_field(tags) or ()
+
+
+def peek(requests: Requests, key: Key, policy: Policy) -> Any:
+    """Return a fresh value from the near cache, or `MISSING`."""
+    near = getattr(requests, "near", None)
+    if near is None or policy.level is not None or policy.refresh_s:
+        return MISSING
+    return near.peek(key, MISSING)
+
+
+@attrs.define(eq=False)
+class _Found:
+    """What a lookup ended with."""
+
+    value: Any = MISSING
+    token: bytes | None = None
+    """The fill token, if the caller is to load and store."""
+    is_holder: bool = False
+    is_taken: bool = False
+    """Another caller holds the lease."""
+
+
+@attrs.define(eq=False)
+class Load:
+    """One call of ``get_or_load``."""
+
+    runtime: Runtime
+    requests: Requests
+    key: Key
+    loader: Invoke
+    policy: Policy
+    tags: Sequence[Key] = ()
+    _lease: Lease = attrs.field(init=False)
+    _share: float | None = attrs.field(init=False)
+    """The refresh share to ask with; None for a node of a release without leases."""
+
+    def __attrs_post_init__(self) -> None:
+        """Check the key."""
+        requests, policy = self.requests, self.policy
+        timeout_s = policy.timeout_s or min(TIMEOUT_S, requests.options.timeout_s)
+        self.loader.key = encode_key(self.key, requests.head)
+        self._lease = Lease(self.loader.key, requests.next_id(), policy.lease_ms, timeout_s)
+        self._share = policy.refresh_share
+
+    def run(self) -> Steps[Any]:
+        """Return the cached or the loaded value."""
+        runtime = self.runtime
+        found = _Found() if runtime.is_loading(self._lease.key) else (yield from self._look_up())
+        if found.value is MISSING:
+            return (yield from self._load(found))
+        if found.is_holder:
+            with runtime.lock:
+                has_room = runtime.refreshes < REFRESHES_LIMIT
+                runtime.refreshes += has_room
+            if has_room:
+                runtime.start(self._refresh(found))
+            else:
+                yield [self._lease.release()]
+        return found.value
+
+    def _look_up(self) -> Steps[_Found]:
+        """Read until there is a value, or this caller is to load it."""
+        runtime, key = self.runtime, self._lease.key
+        began_s = runtime.now_s()
+        own: Event | None = None
+        try:
+            while True:
+                found = yield from self._read()
+                if found.value is not MISSING or not found.is_taken:
+                    return found
+                waited_s = runtime.now_s() - began_s
+                left_s = self.policy.max_wait_s - waited_s
+                if left_s <= 0:
+                    return found
+                own = own or runtime.new_event()
+                poller = runtime.pollers.setdefault(key, own)
+                if poller is own:
+                    yield Sleep(min(max(waited_s / 4, _POLL_SHORTEST_S), _POLL_LONGEST_S, left_s))
+                else:
+                    yield Sleep(min(left_s, self.policy.lease_ms / 1000), poller)
+        finally:
+            if own is not None and runtime.pollers.get(key) is own:
+                del runtime.pollers[key]
+                own.set()
+
+    def _read(self) -> Steps[_Found]:
+        """Read once."""
+        if self.runtime.is_down:
+            return _Found()
+        call = self.requests.fetch(self.key, level=self.policy.level, timeout=self._lease.timeout_s)
+        call.hurried = True
+        if self._share is not None:
+            self._lease.ask_with(call, self._share)
+        yield (call,)
+        if isinstance(call.error, InvalidRequest) and self._share is not None:
+            self._share = None
+            return (yield from self._read())
+        if isinstance(call.error, UnavailableError | UncertainError):
+            self._failed("the cache is unavailable, so the loader runs without it", call)
+            return _Found()
+        if call.error is not None:
+            raise call.error
+        assert call.reply is not None
+        metadata = _metadata(call.reply)
+        grant = None if self._share is None else metadata.get("l", False)
+        found = _Found(MISSING, metadata.get("f"), grant is True, grant is False)
+        if call.reply[0] == VALUE:
+            try:
+                found.value = self.requests.codec.decode(call.reply[2], call.reply[3])
+            except ProtocolError as error:
+                self.runtime.warn("a cached value cannot be decoded, so it is loaded again", error)
+                if self._share not in (None, _ALWAYS):
+                    self._share = _ALWAYS
+                    return (yield from self._read())
+        return found
+
+    def _load(self, found: _Found) -> Steps[Any]:
+        """Run the loader and store its result."""
+        runtime, lease = self.runtime, self._lease
+        try:
+            if found.is_holder:
+                keep_renewed(runtime, lease)
+            try:
+                value = yield self.loader
+                fill = self._fill(value, found)
+            finally:
+                runtime.renewals.pop(lease.holder, None)
+        except BaseException as error:
+            # A failed refresh keeps its lease until that expires, which spaces out the attempts.
+            if found.is_holder and found.value is MISSING:
+                if isinstance(error, Exception):
+                    yield [lease.release()]
+                else:
+                    runtime.start(_send(lease.release()))
+            raise
+        if runtime.is_down:
+            return value
+        if fill is not None:
+            yield [fill, lease.release()] if found.is_holder else [fill]
+            if fill.error is None:
+                return value
+            self._failed("a loaded value was not stored", fill)
+        if found.is_holder and not runtime.is_down:
+            yield [lease.share()]
+        return value
+
+    def _refresh(self, found: _Found) -> Steps[None]:
+        try:
+            yield from self._load(found)
+        except Exception as error:
+            self.runtime.warn("a background refresh failed, so the old value stays", error)
+        finally:
+            with self.runtime.lock:
+                self.runtime.refreshes -= 1
+
+    def _fill(self, value: Any, found: _Found) -> Call[Any] | None:
+        """Return the write for a loader's result. Raises InvalidRequest for a value that cannot be encoded."""
+        ttl_s, timeout_s = self.policy.ttl_of(value, self.runtime.random), self._lease.timeout_s
+        if ttl_s == 0:
+            return None if found.value is MISSING else self.requests.delete(self.key, timeout=timeout_s)
+        if found.token is None:
+            return None
+        # A fill hides no other write and can be loaded again, so by default it need not wait for a quorum.
+        level = self.policy.level or Level(min(self.requests.options.write_level or Level.ONE, Level.ALL))
+        call = set_exactly(
+            self.requests, self.key, value, ttl=ttl_s, tags=self.tags, fill=found.token, level=level, timeout=timeout_s
+        )
+        call.hurried = True
+        return call
+
+    def _failed(self, text: str, call: Call[Any]) -> None:
+        runtime = self.runtime
+        assert call.error is not None
+        runtime.warn(text, call.error)
+        # A refusal is quick, so only silence is a reason to skip the cache.
+        if call.reply is None and runtime.now_s() > call.deadline_s - self._lease.timeout_s / 2:
+            with runtime.lock:
+                was_down, runtime.is_down = runtime.is_down, True
+            if not was_down:
+                runtime.start(_ping_until_answered(runtime, self.requests))
+
+
+def _metadata(reply: Reply) -> dict[str, Any]:
+    if reply[0] not in (VALUE, MISS):
+        raise ProtocolError(f"unexpected reply of kind {reply[0]!r}")
+    metadata: dict[str, Any] = reply[-1] if type(reply[-1]) is dict else {}
+    if "m" in metadata:
+        raise WrongType("the key holds a collection; read it with that type's operations")
+    if reply[0] == MISS and "f" not in metadata:
+        raise LevelNotAvailable("a strong namespace cannot cache loaded values; use another namespace")
+    return metadata
+
+
+def _send(call: Call[Any]) -> Steps[None]:
+    yield [call]
+
+
+def _ping_until_answered(runtime: Runtime, requests: Requests) -> Steps[None]:
+    try:
+        while not runtime.closed:
+            ping = requests.ping(timeout=TIMEOUT_S)
+            yield [ping]
+            if not isinstance(ping.error, UnavailableError | UncertainError):
+                return
+            yield Sleep(_PING_PAUSE_S)
+    finally:
+        runtime.is_down = False

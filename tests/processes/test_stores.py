@@ -1,0 +1,299 @@
+"""Read-through, write-through and write-behind on real nodes, with SQLite and PostgreSQL."""
+
+import contextlib
+import os
+import random
+import sqlite3
+import subprocess
+import sys
+import threading
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+import anyio
+import psycopg
+import pytest
+
+import dynacache
+from dynacache import Change, RowRefused, WriteBehind
+from dynacache.contrib.postgres import PostgresStore
+from dynacache.contrib.sqlite import SQLiteStore
+from tests.processes.nodes import HOST, ROOT, free_ports, until
+from tests.processes.postgres import running_postgres
+
+pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("patterns")]
+PATIENT = {"prefix": "row:", "ttl": 600, "timeout": 60}
+ROUNDS = int(os.environ.get("DYNACACHE_TEST_STORE_WRITES", "150"))
+
+
+@pytest.fixture(scope="module")
+def postgres(postgres_programs):
+    with running_postgres(postgres_programs) as server:
+        yield server
+
+
+@pytest.fixture
+def url(servers):
+    return f"dynacache://{','.join(servers)}/{uuid.uuid4().hex}?timeout=60s"
+
+
+@pytest.fixture
+def cache(url):
+    with dynacache.Client(url) as client:
+        yield client
+
+
+@pytest.fixture(params=["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
+def database(request, tmp_path):
+    """A function that opens a store, and one that runs a statement."""
+    with contextlib.ExitStack() as stack:
+        if request.param == "postgres":
+            server = request.getfixturevalue("postgres")
+            server.execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+            kind, place, execute = PostgresStore, server.url, server.execute
+        else:
+            kind, place = SQLiteStore, tmp_path / "app.db"
+            connection = stack.enter_context(contextlib.closing(sqlite3.connect(place, isolation_level=None)))
+            execute = lambda statement: connection.execute(statement).fetchall()  # noqa: E731
+        yield lambda *given, **named: stack.enter_context(kind(place, *given, **named)), execute
+
+
+class Table:
+    """A store in memory that can be down."""
+
+    def __init__(self):
+        self.rows, self.batches, self.loads, self.is_down = {}, [], 0, False
+
+    def load(self, key):
+        self.loads += 1
+        return self.rows.get(key)
+
+    def write(self, changes):
+        if self.is_down:
+            raise ConnectionError("down")
+        self.batches.append(len(changes))
+        self.rows.update((change.key, change.value) for change in changes)
+
+
+def test_write_through_to_a_table_of_ones_own(cache, database):
+    store, execute = database
+    execute("""CREATE TABLE "odd %s" (id INTEGER PRIMARY KEY, "a b" TEXT NOT NULL, other TEXT DEFAULT 'kept')""")
+    rows = cache.backed_by(store("odd %s", key="id", columns=["a b"]), **PATIENT)
+    assert rows.get(1, "none") == "none"
+    rows.set(1, {"a b": "'; DROP TABLE x; --"})
+    assert execute('SELECT * FROM "odd %s"') == [(1, "'; DROP TABLE x; --", "kept")]
+    assert cache.get("row:1") == rows.get(1) == {"a b": "'; DROP TABLE x; --"}
+    for bad in ({"a b": None}, {"c": 1}, "text"):
+        with pytest.raises(RowRefused):
+            rows.set(1, bad)
+    execute("""UPDATE "odd %s" SET "a b" = 'outside'""")
+    rows.invalidate(1)
+    assert rows.get(1) == {"a b": "outside"}
+    rows.delete(1)
+    assert (rows.get(1), execute('SELECT * FROM "odd %s"')) == (None, [])
+    with pytest.raises((sqlite3.Error, psycopg.Error), match="misspelt"):
+        store("odd %s", key="id", columns=["misspelt"]).load(1)
+
+
+def test_a_queued_change_does_not_undo_a_later_one(database):
+    store = database[0]()
+    store.write([Change("a", (1, b"x"), 20, True), Change("b", None, 20, True), Change("c", b"raw", 20, True)])
+    store.write([Change("a", "late", 10, True), Change("b", "late", 10, True)])
+    assert [store.load(key) for key in "abc"] == [(1, b"x"), None, b"raw"]
+    store.write([Change("a", "direct, with a slow clock", 5)])
+    store.write([Change("a", "repeated", 20, True)])
+    assert store.load("a") == "direct, with a slow clock"
+
+
+def test_a_refused_row_is_reported_and_holds_up_no_other(cache, database):
+    store, execute = database
+    execute("CREATE TABLE stock (id INTEGER PRIMARY KEY, count INTEGER CHECK (count >= 0))")
+    failed, stock = [], store("stock", key="id", columns=["count"])
+    behind = WriteBehind(delay=600, timeout=120, on_failure=lambda change, error: failed.append(change.key))
+    with cache.backed_by(stock, write_behind=behind, **PATIENT) as rows:
+        for number in range(10):
+            rows.set(number, {"count": -1 if number == 4 else 1})
+    assert (failed, execute("SELECT count(*) FROM stock"), rows.get(4)) == ([4], [(9,)], None)
+    unwatched = cache.backed_by(stock, write_behind=WriteBehind(attempts=1, timeout=120), **PATIENT)
+    unwatched.set(1, {"count": -1})
+    with pytest.raises(RowRefused, match="1 rows"):
+        unwatched.flush()
+    assert unwatched.get(1) == {"count": 1}
+
+
+def test_write_behind_coalesces_and_is_flushed_with_the_client(url):
+    table = Table()
+    with dynacache.Client(url) as cache, dynacache.Client(url) as other:
+        rows = cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT)
+        value = []
+        for number in range(30):
+            value.append(number)
+            rows.set(number % 3, value)
+        rows.delete(0)
+        assert (rows.pending, table.rows, rows.get(0)) == (3, {}, None)
+        assert other.backed_by(table, **PATIENT).get(1) == rows.get(1) == list(range(29))
+    assert (table.batches, table.loads) == ([3], 0)
+    assert table.rows == {0: None, 1: list(range(29)), 2: list(range(30))}
+
+
+def test_a_full_queue_refuses_and_an_outage_loses_nothing(cache):
+    table, failed = Table(), []
+    table.is_down = True
+    behind = WriteBehind(max_pending=4, batch_size=3, timeout=0.05, on_failure=lambda change, _: failed.append(change))
+    rows = cache.backed_by(table, write_behind=behind, **PATIENT)
+    for number in (0, 1, 2, 3, 0):
+        rows.set(number, "queued")
+    with pytest.raises(dynacache.Overloaded):
+        rows.set(4, "refused")
+    with pytest.raises(dynacache.TimedOut, match="4 rows are not in the database"):
+        rows.flush()
+    table.is_down = False
+    rows.flush(120)
+    assert (table.rows, rows.get(4), failed) == (dict.fromkeys(range(4), "queued"), None, [])
+    assert max(table.batches) <= 3
+    table.is_down = True
+    rows.set(0, "lost")
+    with pytest.raises(dynacache.TimedOut):
+        rows.close()
+    assert ([change.value for change in failed], rows.get(0)) == (["lost"], "queued")
+    with pytest.raises(dynacache.UnavailableError, match="closed"):
+        rows.set(0, "late")
+
+
+def test_a_write_without_the_cache_reaches_the_database_and_says_so():
+    table = Table()
+    with dynacache.Client(f"{HOST}:{free_ports(1)[0]}", lazy=True, fail_fast=True) as cache:
+        rows = cache.backed_by(table, prefix="row:")
+        with pytest.raises(dynacache.UncertainError, match="the database has the change"):
+            rows.set(1, "new")
+        assert rows.get(1) == "new"
+
+
+def test_the_queue_is_flushed_at_exit(url, tmp_path):
+    code = """
+import sys, dynacache, dynacache.contrib.sqlite as sqlite
+behind = dynacache.WriteBehind(delay=600)
+cache = dynacache.Client(sys.argv[1])
+cache.backed_by(sqlite.SQLiteStore(sys.argv[2]), prefix="r:", write_behind=behind).set(1, "kept")
+"""
+    subprocess.run([sys.executable, "-c", code, url, tmp_path / "app.db"], cwd=ROOT, check=True)
+    with SQLiteStore(tmp_path / "app.db") as store:
+        assert store.load(1) == "kept"
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_async_stores_and_cancelled_writes(backend, url):
+    table = Table()
+
+    async def main():
+        writing, may_finish = anyio.Event(), anyio.Event()
+
+        class Awaited:
+            async def load(self, key):
+                return table.load(key)
+
+            async def write(self, changes):
+                table.write(changes)
+                writing.set()
+                await may_finish.wait()
+
+        async with dynacache.connect(url) as cache:
+            rows = cache.backed_by(Awaited(), **PATIENT)
+            assert await rows.get(1) is None
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(rows.set, 1, "through")
+                await writing.wait()
+                tasks.cancel_scope.cancel()
+            may_finish.set()
+            while await rows.get(1) != "through":  # noqa: ASYNC110
+                await anyio.sleep(0.01)
+            queued = cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT)
+            await queued.set(2, "behind")
+            await queued.flush()
+            await queued.delete(1)
+            assert (await rows.get(1), queued.pending, table.rows) == (None, 1, {1: "through", 2: "behind"})
+
+    anyio.run(main, backend=backend)
+    assert table.rows == {1: None, 2: "behind"}
+
+
+@pytest.mark.slow
+def test_cache_and_database_agree_after_a_restart(url, postgres):
+    """Four clients race on a few shared keys. Each also counts up in a key of its own, which must lose nothing."""
+    halfway, is_back = threading.Barrier(5), threading.Event()
+
+    def work(number):
+        chance, last = random.Random(number), None
+        behind = WriteBehind(delay=0.01, timeout=120) if number % 2 else None
+        with dynacache.Client(url) as cache, PostgresStore(postgres.url, "raced") as store:
+            rows = cache.backed_by(store, write_behind=behind, **PATIENT)
+            step = since = 0
+            while since < ROUNDS // 3:
+                step, since = step + 1, since + is_back.is_set()
+                if step == ROUNDS // 3:
+                    halfway.wait(120)
+                try:
+                    rows.get(chance.randrange(8))
+                    rows.set(chance.randrange(8), None if chance.random() < 0.2 else (number, step))
+                    rows.set(f"own{number}", step)
+                    last = step
+                except psycopg.OperationalError:
+                    is_back.wait(0.05)
+            rows.close()
+        return last
+
+    with ThreadPoolExecutor(4) as threads:
+        running = [threads.submit(work, number) for number in range(4)]
+        try:
+            halfway.wait(120)
+            postgres.stop()
+            postgres.start()
+        finally:
+            is_back.set()
+        lasts = [each.result() for each in running]
+    with dynacache.Client(url) as cache, PostgresStore(postgres.url, "raced") as store:
+        assert [store.load(f"own{number}") for number in range(4)] == lasts
+        keys = [*range(8), *(f"own{number}" for number in range(4))]
+        rows = cache.backed_by(store, level="all", **PATIENT)
+        assert [rows.get(key) for key in keys] == [store.load(key) for key in keys]
+
+
+STAMPEDE = """
+import sys, threading, dynacache, psycopg
+from concurrent.futures import ThreadPoolExecutor
+
+cache = dynacache.Client(sys.argv[1])
+
+@cache.cached(key="report", ttl=600, timeout=60, max_wait=600, lease=float(sys.argv[3]))
+def report():
+    with psycopg.connect(sys.argv[2], autocommit=True) as database:
+        database.execute("INSERT INTO queries VALUES (%s)", [__import__("os").getpid()])
+        database.execute("SELECT pg_advisory_lock_shared(1)")
+        return "done"
+
+with ThreadPoolExecutor(25) as threads:
+    arrived = threading.Barrier(25, lambda: print("ready", flush=True))
+    print(list(threads.map(lambda _: (arrived.wait(), report())[1], range(25))).count("done"))
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kills", [0, 1])
+def test_200_callers_in_8_processes_make_one_query_and_one_more_after_a_kill(url, postgres, kills):
+    postgres.execute("DROP TABLE IF EXISTS queries; CREATE TABLE queries (process INTEGER)")
+    command = [sys.executable, "-c", STAMPEDE, url, postgres.url, "6" if kills else "60"]
+    with contextlib.ExitStack() as stack:
+        gate = stack.enter_context(psycopg.connect(postgres.url, autocommit=True))
+        gate.execute("SELECT pg_advisory_lock(1)")  # the query lasts until every caller has arrived
+        workers = {}
+        for _ in range(8):
+            worker = stack.enter_context(subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True))
+            stack.callback(worker.kill)
+            workers[worker.pid] = worker
+            assert worker.stdout.readline() == "ready\n"
+        ((loading,),) = until(lambda: postgres.execute("SELECT process FROM queries"), 120, "a query runs")
+        if kills:
+            workers.pop(loading).kill()
+        gate.execute("SELECT pg_advisory_unlock(1)")
+        assert [worker.stdout.read() for worker in workers.values()] == ["25\n"] * (8 - kills)
+    assert postgres.execute("SELECT count(*) FROM queries") == [(1 + kills,)]
