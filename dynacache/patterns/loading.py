@@ -62,9 +62,9 @@ def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]
 def peek(requests: Requests, key: Key, policy: Policy) -> Any:
     """Return a fresh value from the near cache, or `MISSING`."""
     near = getattr(requests, "near", None)
-    if near is None or policy.level is not None or policy.refresh_s:
+    if near is None or policy.level is not None:
         return MISSING
-    return near.peek(key, MISSING)
+    return near.peek(key, MISSING, policy.refresh_s)
 
 
 @attrs.define(eq=False)
