@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from dynacache.client.io.blocking.client import CacheSession, Client, Namespace
     from dynacache.client.io.blocking.subscription import Subscription
     from dynacache.client.io.locks import AsyncLock, Lock
+    from dynacache.client.io.patterns.asynchronous import AsyncBackedCache
+    from dynacache.client.io.patterns.blocking import BackedCache
     from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
@@ -65,23 +67,32 @@ if TYPE_CHECKING:
         VersionMismatch,
         WrongType,
     )
+    from dynacache.patterns.decorator import CachedFunction
+    from dynacache.patterns.policy import LoadOptions
+    from dynacache.patterns.stores import AsyncStore, Change, RowRefused, Store
+    from dynacache.patterns.write_behind import WriteBehind
     from dynacache.types import KeyChange, Level, MissReason
 
 __all__ = [
+    "AsyncBackedCache",
     "AsyncBatch",
     "AsyncCacheSession",
     "AsyncClient",
     "AsyncLock",
     "AsyncNamespace",
     "AsyncPipeline",
+    "AsyncStore",
     "AsyncSubscription",
     "AtOnce",
     "AuthenticationFailed",
     "Awaited",
+    "BackedCache",
     "Batch",
     "Bitmap",
     "Bits",
     "CacheSession",
+    "CachedFunction",
+    "Change",
     "Client",
     "ClockUnsafe",
     "ClusterMismatch",
@@ -101,6 +112,7 @@ __all__ = [
     "Level",
     "LevelNotAvailable",
     "List",
+    "LoadOptions",
     "Lock",
     "LockLost",
     "LockTimeout",
@@ -119,12 +131,14 @@ __all__ = [
     "ReplicasFull",
     "RequestError",
     "RetryPolicy",
+    "RowRefused",
     "ScanPage",
     "Serializer",
     "SessionAhead",
     "SetOf",
     "Sibling",
     "SortedSet",
+    "Store",
     "Subscription",
     "TimedOut",
     "TlsFailed",
@@ -133,25 +147,31 @@ __all__ = [
     "UncertainError",
     "Unconfirmed",
     "VersionMismatch",
+    "WriteBehind",
     "Written",
     "WrongType",
     "connect",
 ]
 
 _HOMES = {
+    "AsyncBackedCache": "dynacache.client.io.patterns.asynchronous",
     "AsyncBatch": "dynacache.client.io.batches",
     "AsyncCacheSession": "dynacache.client.io.asynchronous.client",
     "AsyncClient": "dynacache.client.io.asynchronous.client",
     "AsyncLock": "dynacache.client.io.locks",
     "AsyncNamespace": "dynacache.client.io.asynchronous.client",
     "AsyncPipeline": "dynacache.client.io.pipelines",
+    "AsyncStore": "dynacache.patterns.stores",
     "AsyncSubscription": "dynacache.client.io.asynchronous.subscription",
     "AtOnce": "dynacache.client.handles.base",
     "Awaited": "dynacache.client.handles.base",
+    "BackedCache": "dynacache.client.io.patterns.blocking",
     "Batch": "dynacache.client.io.batches",
     "Bitmap": "dynacache.client.handles.bitmaps",
     "Bits": "dynacache.client.handles.bitmaps",
     "CacheSession": "dynacache.client.io.blocking.client",
+    "CachedFunction": "dynacache.patterns.decorator",
+    "Change": "dynacache.patterns.stores",
     "Client": "dynacache.client.io.blocking.client",
     "Counter": "dynacache.client.handles.counters",
     "EventsLost": "dynacache.client.watching",
@@ -162,6 +182,7 @@ _HOMES = {
     "KeyEvent": "dynacache.client.watching",
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
+    "LoadOptions": "dynacache.patterns.policy",
     "Lock": "dynacache.client.io.locks",
     "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
@@ -170,12 +191,15 @@ _HOMES = {
     "Pipeline": "dynacache.client.io.pipelines",
     "Receipt": "dynacache.client.results",
     "RetryPolicy": "dynacache.client.retries",
+    "RowRefused": "dynacache.patterns.stores",
     "ScanPage": "dynacache.client.scanning",
     "Serializer": "dynacache.client.serializers",
     "SetOf": "dynacache.client.handles.sets",
     "Sibling": "dynacache.client.results",
     "SortedSet": "dynacache.client.handles.sorted_sets",
+    "Store": "dynacache.patterns.stores",
     "Subscription": "dynacache.client.io.blocking.subscription",
+    "WriteBehind": "dynacache.patterns.write_behind",
     "Written": "dynacache.client.results",
     "connect": "dynacache.client.io.asynchronous.client",
 }

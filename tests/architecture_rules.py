@@ -34,7 +34,7 @@ RANKS: dict[str, float] = {
     "persistence.tables": 4.5,
     **dict.fromkeys(("storage", "cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
     **dict.fromkeys(("observability", "client"), 5),
-    **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong"), 5.5),
+    **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong", "patterns"), 5.5),
     **dict.fromkeys(("node", "cluster"), 6),
     "persistence": 6.5,
     "entropy": 7,
@@ -43,12 +43,13 @@ RANKS: dict[str, float] = {
     "gateway": 7.6,
     "harness": 7.7,
     "backup": 7.8,
+    "contrib": 7.7,
     "cli": 8,
     "bench": 9,
 }
 """A module has the rank of the longest prefix of its name."""
 SHELLS = ("server", "client.io", "gateway")
-WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "backup", "cli", "bench")
+WORLDLY = ("entropy", "security.tls", *SHELLS, "harness", "contrib", "backup", "cli", "bench")
 SIMULATOR_RANK = 7
 """The simulator uses what is below: the cores, never a shell."""
 SIMULATOR_STAND_IN = "dynacache.simulator"

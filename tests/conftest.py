@@ -8,6 +8,7 @@ reason in pytest's summary, or fails where `DYNACACHE_TEST_REQUIRE` names it, as
 import gc
 import os
 import shutil
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -52,6 +53,14 @@ def redis_server_path(missing) -> str:
     """The redis-server executable that comparisons run against."""
     reason = "redis-server is not installed (Debian: apt-get install redis-server)"
     return shutil.which("redis-server") or missing("redis", reason)
+
+
+@pytest.fixture(scope="session")
+def postgres_programs(missing) -> Path:
+    """The folder with ``initdb`` and ``postgres``. Debian keeps it off the path."""
+    found = shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
+    reason = "PostgreSQL is not installed (Debian: apt-get install postgresql)"
+    return Path(found).resolve().parent if found else missing("postgres", reason)
 
 
 @pytest.fixture(scope="session")

@@ -52,6 +52,8 @@ class Call(Generic[ResultT]):
     """Never retried."""
     partition: int | None = None
     """The partition to route by, for a call without a key."""
+    hurried: bool = False
+    """The caller can do without it, so it is retried only at once, and about once for each node."""
 
     deadline_s: float = 0.0
     """Monotonic seconds; set when the call starts."""

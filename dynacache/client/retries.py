@@ -135,6 +135,8 @@ def _delay_s(
         return None
     if isinstance(error, AuthenticationFailed):  # another node may accept it, but waiting does not help
         return 0.0 if call.attempts <= addresses else None
+    if call.hurried:
+        return 0.0 if call.attempts <= addresses else None
     if policy.fail_fast and call.reply is None and type(error) is UnavailableError:
         return 0.0 if call.address is None and len({*call.tried, call.endpoint}) < addresses else None
     if call.attempts == 1 and not isinstance(error, NotEnoughReplicas | Overloaded | JustInvalidated):

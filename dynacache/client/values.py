@@ -33,6 +33,7 @@ __all__ = [
     "DEPTH_LIMIT",
     "INTEGER_MAX",
     "INTEGER_MIN",
+    "TUPLE",
     "Key",
     "checked_size",
     "decode_value",
@@ -40,6 +41,7 @@ __all__ = [
     "encode_key",
     "encode_value",
     "listed",
+    "pack_checked",
 ]
 
 T = TypeVar("T")
@@ -55,6 +57,8 @@ _TAG_OPENS: Final = ord("{")
 """A key that begins with this may have a hash tag, and is escaped."""
 _SET, _FROZENSET = 7, 8
 """Extension types."""
+TUPLE: Final = 9
+"""The extension type of a tuple in a loaded value (`dynacache.patterns.exact`)."""
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview, *EXTENDED_TYPES)
@@ -143,6 +147,11 @@ def decode_value(
         raise failure from error
 
 
+def pack_checked(value: object) -> bytes:
+    """Return the payload of a value that `encode_value` has accepted, and that may since contain extension values."""
+    return checked_size(_pack(value))
+
+
 def _pack(value: object) -> bytes:
     packed: bytes = msgpack.Packer(buf_size=256, default=_extended).pack(value)
     return packed
@@ -160,11 +169,13 @@ def _extended(value: object) -> msgpack.ExtType:
 
 
 def _extension(code: int, data: bytes, depth: int = 0, serializer: Any = None) -> Any:
-    if code not in (_SET, _FROZENSET):
+    if code not in (_SET, _FROZENSET, TUPLE):
         return decode_extension(code, data, serializer)
     if depth >= DEPTH_LIMIT:
-        raise ValueError("sets are nested too deeply")
+        raise ValueError("sets or tuples are nested too deeply")
     inner = functools.partial(_extension, depth=depth + 1)
+    if code == TUPLE:
+        return tuple(msgpack.unpackb(data, strict_map_key=False, ext_hook=inner))
     members = msgpack.unpackb(data, use_list=False, strict_map_key=False, ext_hook=inner)
     return set(members) if code == _SET else frozenset(members)
 

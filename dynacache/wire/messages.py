@@ -21,7 +21,10 @@ WELCOME               version, cluster id, node id, nonce, proof, proofs under f
 PROOF                 proof
 client to node
 GET                   rid, key, level=0, timeout_ms=0, flags=0, minimum_context=nil, seen=nil, part=nil ([from, to] of a
-                      text or of bytes, nil for its beginning or end, counted as in Python)
+                      text or of bytes, nil for its beginning or end, counted as in Python), lease=nil ([holder,
+                      lease_ms, the last share of a value's lifetime in which to grant it as for a miss])
+LEASE                 rid, key, [holder, lease_ms (0 releases), 0], level=0, timeout_ms=0, flags=0 (1 shares the lease
+                      with every client); answered by DONE, which says whether the holder had it
 SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
                       context=nil, operation_id=nil, tags=nil (list of 1 to 64), fill=nil (the token of a miss),
                       seen=nil
@@ -154,7 +157,8 @@ reads first where this copy is of another version, and so does an INCREMENT.
 never), ``n`` bytes of key and record in one copy, ``m`` of a collection its type and how many members it has, ``g``
 tags, ``f`` of a miss the token for a fill, ``s`` siblings [[flags, payload, time_ms], ...], ``p`` previous [flags,
 payload] or nil, ``v`` a mark for a session, ``r`` receipt (map: ``coordinator``, ``level``, ``asked``, ``stood_in``,
-and of a read also ``answered``, ``unknown``, ``unrepaired``, ``degraded``; nodes by their ids).
+and of a read also ``answered``, ``unknown``, ``unrepaired``, ``degraded``; nodes by their ids), ``l`` whether the
+lease was granted (nil: it is shared; unless false, ``f`` comes with a value too).
 """
 
 from typing import Final
@@ -212,6 +216,8 @@ __all__ = [
     "KEY_LIMIT_BYTES",
     "LAG",
     "LAG_REPLY",
+    "LEASE",
+    "LEASE_LIMIT_MS",
     "LISTEN",
     "LOCK",
     "MEMBERSHIP",
@@ -292,6 +298,8 @@ BATCH_LIMIT_COUNT: Final = 1_024
 """Requests of one batch."""
 BATCH_LIMIT_BYTES: Final = VALUE_LIMIT_BYTES + 1024 * 1024
 """Bytes of all records of one batch: they travel in one frame."""
+LEASE_LIMIT_MS: Final = 600_000
+"""The longest time for which a lease is granted or renewed."""
 WHOLE_GROUP: Final = -1
 """The position in a WRITE_ACK that stands for every key of its group."""
 TAKEN_UNCOUNTED: Final = 1
@@ -346,6 +354,7 @@ SCAN: Final = 40
 SUBSCRIBE: Final = 41
 EVENTS: Final = 42
 UNSUBSCRIBE: Final = 43
+LEASE: Final = 44
 REPORT: Final = 48
 PING: Final = 49
 COMMAND: Final = 50
@@ -383,6 +392,7 @@ CLIENT_REQUESTS: Final = frozenset(
         *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, RESTORE, INVALIDATE, BATCH, REPORT, PING, COMMAND),
         LOCK,
         *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
+        LEASE,
     }
 )
 PEER_MESSAGES: Final = frozenset(

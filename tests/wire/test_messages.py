@@ -57,6 +57,7 @@ KINDS = {
     "TOPOLOGY": 71,
     "TIME": 72,
     "SCAN": 40,
+    "LEASE": 44,
     "SUBSCRIBE": 41,
     "EVENTS": 42,
     "UNSUBSCRIBE": 43,

@@ -71,6 +71,8 @@ class Pool:
     router: Router
     lock: threading.RLock = attrs.field(factory=threading.RLock, init=False)
     closed: bool = attrs.field(default=False, init=False)
+    runtime: Any = attrs.field(default=None, init=False)
+    """The state of the caching patterns (`dynacache.client.io.patterns`), from their first use."""
     _random: random.Random = attrs.field(factory=random.Random, init=False)
 
     def start(self, calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:

@@ -29,6 +29,8 @@ from dynacache.wire.messages import (
     DELETE,
     ERROR,
     FORWARD,
+    GET,
+    LEASE,
     SCAN,
     SET,
 )
@@ -120,10 +122,16 @@ class Forwarder:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
         self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms))
 
-    def earlier_owners(self, partition: int, hops: int) -> list[ConnectionId]:
-        """Return the connections to the responsive owners that precede this node for a partition."""
-        found = []
-        for owner in self.cluster.routes.placement.owners(partition):
+    def earlier_owners(self, partition: int, hops: int, has_lease: bool = False) -> list[ConnectionId]:
+        """Return the connections to the responsive owners that precede this node for a partition.
+
+        For a lease, fallback nodes count too, so that one node grants it where no owner can be reached.
+        """
+        found, placement = [], self.cluster.routes.placement
+        nodes = placement.owners(partition)
+        if has_lease and self.cluster.node_id not in nodes:
+            nodes = placement.preference(partition)
+        for owner in nodes:
             if owner == self.cluster.node_id or hops >= self.settings.forward_hops:
                 break
             link = self.cluster.links.link(owner)
@@ -192,7 +200,10 @@ class Forwarder:
         key = message[2][0][1] if message[0] == BATCH else message[2]
         partition = partition_of_key(key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
-        return [*self.earlier_owners(partition, hops), LOOPBACK] if route.coordinates else list(route.forward_to)
+        if not route.coordinates:
+            return list(route.forward_to)
+        has_lease = message[0] == LEASE or (message[0] == GET and len(message) > 9 and message[9] is not None)
+        return [*self.earlier_owners(partition, hops, has_lease), LOOPBACK]
 
     def _send(self, forwarded: _Forwarded) -> None:
         choices = [each for each in self._choices(forwarded.message, forwarded.hops) if each not in forwarded.tried]

@@ -33,6 +33,8 @@ from dynacache.coordinator.dispatch.requests import (
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.collection_calls import Caller
+from dynacache.coordinator.read.leases import Leases
+from dynacache.coordinator.read.operation import Then
 from dynacache.coordinator.read.ranges import reply_with_part
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reply import reply_to_read
@@ -67,6 +69,7 @@ from dynacache.wire.messages import (
     FLAG_RETRY,
     GET,
     INCREMENT,
+    LEASE,
     PING,
     PONG,
     SET,
@@ -116,8 +119,10 @@ class Gate:
     strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings], None]
     """Serves a request on a key of a strong namespace."""
     batcher: Batcher = attrs.field(init=False)
+    leases: Leases = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
+        self.leases = Leases(self.turn, self.local)
         self.batcher = Batcher(
             self.turn, self.cluster, self.settings, self.key_order, self.updater, self.forwarder, self._read_one
         )
@@ -329,7 +334,7 @@ class Gate:
             return
         reading = only_reads(message)
         namespace = self._namespace_of(message)
-        if namespace.is_strong:
+        if namespace.is_strong and kind != LEASE:
             self.strong(connection, message, hops, follows, namespace)
             return
         placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
@@ -337,6 +342,9 @@ class Gate:
         partition = partition_of_key(request.key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
         is_exclusive = not reading and needs_first_owner(request)
+        if request.lease is not None and route.coordinates:
+            request, is_elsewhere = self._with_lease(request, partition, hops)
+            follows, is_exclusive = follows or is_elsewhere, False
         if follows or not route.coordinates or (is_exclusive and self.forwarder.earlier_owners(partition, hops)):
             self._forward(connection, message, request.key, request.timeout_ms, hops)
             return
@@ -347,15 +355,25 @@ class Gate:
             self.caller.read(connection, request, partition, route)
         elif reading:
             self._read(connection, request, partition, route)
+        elif kind == LEASE:
+            self.leases.serve(connection, request)
         else:
             self.turn.counters.writes += int(kind != SET)
             if request.seen is not None:
                 follow(self.turn, request.seen)
             self.updater.start(connection, request)
 
+    def _with_lease(self, request: Request, partition: int, hops: int) -> tuple[Request, bool]:
+        """Return a request with a lease, and whether another node grants it. Any owner may serve a fresh value."""
+        if self.cluster.version < 2 or not self.forwarder.earlier_owners(partition, hops, has_lease=True):
+            return request, False
+        if request.operation == LEASE or self.leases.is_needed(request, partition):
+            return request, True
+        return attrs.evolve(request, lease=None), False
+
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
         """Parse one write of a batch. Also return its message with the replication factor in the key."""
-        if only_reads(message) or message[0] not in KEYED:
+        if only_reads(message) or message[0] not in KEYED or message[0] == LEASE:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
         if namespace.is_strong:
@@ -411,7 +429,9 @@ class Gate:
         minimum: Context | None = None
         if request.context is not None:
             minimum = parse_context(request.context, fingerprint(request.key))
-        then = partial(reply_with_part, request) if request.wants_part else reply_to_read
+        then: Then = partial(reply_with_part, request) if request.wants_part else reply_to_read
+        if request.lease is not None:
+            then = self.leases.begin_read(request)
         level, flags = request.level, request.flags
         if request.seen is not None:
             digest = follow(self.turn, request.seen)

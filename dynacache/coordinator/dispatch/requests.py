@@ -26,6 +26,8 @@ from dynacache.wire.messages import (
     GET,
     INCREMENT,
     KEY_LIMIT_BYTES,
+    LEASE,
+    LEASE_LIMIT_MS,
     PAYLOAD_COMPRESSED,
     PAYLOAD_RAW,
     PAYLOAD_SLIDING,
@@ -60,7 +62,8 @@ TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
 """One hundred years, so that expiry times fit in 64 bits."""
 
 _FIELDS: dict[int, tuple[str, ...]] = {
-    GET: ("level", "timeout_ms", "flags", "context", "seen", "part"),
+    GET: ("level", "timeout_ms", "flags", "context", "seen", "part", "lease"),
+    LEASE: ("lease", "level", "timeout_ms", "flags"),
     SET: (
         "payload_flags",
         "payload",
@@ -123,6 +126,8 @@ class Request:
     entry: bytes = b""
     since: int | None = None
     """A restore yields to everything after this hybrid time."""
+    lease: Sequence[Any] | None = None
+    """The holder, the lease time in ms, and the last share of a value's lifetime in which a read gets the lease."""
 
     @property
     def wants_part(self) -> bool:
@@ -147,6 +152,8 @@ def parse(
         _CHECKS[name](name, value)
     if operation == SET and "payload" not in fields:
         raise InvalidRequest("payload: got nothing, expected bytes")
+    if operation == LEASE and "lease" not in fields:
+        raise InvalidRequest("lease: got nothing, expected a holder, a time and a share")
     if operation == INCREMENT and "delta" not in fields:
         raise InvalidRequest("delta: got nothing, expected a number")
     if operation == CALL:
@@ -242,6 +249,18 @@ def _part(name: str, value: Any) -> None:
         raise InvalidRequest(f"{name}: got {_shown(value)}, expected a start and an end")
 
 
+def _lease(name: str, value: Any) -> None:
+    holder, lease_ms, share = value if type(value) in (list, tuple) and len(value) == 3 else (None, None, None)
+    if (
+        type(holder) is not bytes
+        or not 0 < len(holder) <= OPERATION_ID_LIMIT_BYTES
+        or type(lease_ms) is not int
+        or not 0 <= lease_ms <= LEASE_LIMIT_MS
+        or type(share) not in (int, float)
+    ):
+        raise InvalidRequest(f"{name}: got {_shown(value)}, expected a holder, at most {LEASE_LIMIT_MS} ms and a share")
+
+
 def _payload_flags(name: str, value: Any) -> None:
     known = PAYLOAD_RAW | PAYLOAD_SLIDING | PAYLOAD_COMPRESSED
     if type(value) is not int or value & ~known:
@@ -268,6 +287,7 @@ _CHECKS: dict[str, Any] = {
     "fill": _bytes(CONTEXT_LIMIT_BYTES),
     "seen": lambda _, value: parse_mark(value),
     "part": _part,
+    "lease": _lease,
     "ttl_on_create": _boolean,
     "entry": _bytes(ENTRY_LIMIT_BYTES),
     "since": _whole(0, 2**63),

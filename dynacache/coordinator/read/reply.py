@@ -34,8 +34,8 @@ from dynacache.wire.messages import (
 __all__ = ["metadata_of", "note_miss", "reply_to_read"]
 
 
-def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
-    """Send the client its value, miss or error."""
+def reply_to_read(operation: ReadOperation, outcome: Concluded, extra: dict[str, Any] | None = None) -> None:
+    """Send the client its value, miss or error. ``extra`` is added to the metadata."""
     turn = operation.turn
     if outcome.error is not None:
         turn.fail(operation.connection, operation.rid, outcome.error)
@@ -45,6 +45,8 @@ def reply_to_read(operation: ReadOperation, outcome: Concluded) -> None:
         return
     view = read(outcome.record, turn.now_ms) if outcome.record is not None else None
     metadata = _metadata(operation, outcome, view)
+    if extra:
+        metadata = (metadata or {}) | extra
     message: Message
     if view is not None and view.collection and not operation.flags & (FLAG_NO_PAYLOAD | FLAG_METADATA):
         kind = TYPE_NAMES[view.collection].replace("_", " ")

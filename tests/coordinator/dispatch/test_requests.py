@@ -31,7 +31,7 @@ def test_every_field_is_taken() -> None:
         ([GET, 1, b"key", True], "level: got True"),
         ([GET, 1, b"key", 1, -5], "timeout_ms: got -5"),
         ([GET, 1, b"key", 1, 60_001], "timeout_ms: got 60001"),
-        ([GET, 1, b"key", 1, 0, 0, None, bytes(16), None, 1], "message 32: got 10 fields"),
+        ([GET, 1, b"key", 1, 0, 0, None, bytes(16), None, 1, 1, 1, 1, 1], "message 32: got 14 fields"),
         ([GET, 1, b"key", 1, 0, 0, None, None, 1], "part: got 1"),
         ([GET, 1, b"key", 1, 0, 0, None, 1], "seen: got int, expected 16 bytes"),
         ([SET, 1, b"key", 1], "payload: got nothing"),

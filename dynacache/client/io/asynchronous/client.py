@@ -15,6 +15,7 @@ from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
 from dynacache.client.io.locks import AsyncLock
+from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncPipeline
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
@@ -134,6 +135,9 @@ class AsyncOperations(Typed[Awaited]):
     get_many = _bulk(many.get_many)
     set_many = _bulk(many.set_many)
     delete_many = _bulk(many.delete_many)
+    get_or_load = patterns.get_or_load
+    cached = patterns.cached
+    backed_by = patterns.backed_by
 
     def scan(
         self,

@@ -6,7 +6,7 @@ all of them, so fifty tasks that were woken together cost one system call.
 
 import math
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 import anyio
@@ -42,6 +42,7 @@ class AsyncPool(Pool):
     background: Background = attrs.field(init=False)
     _tasks: anyio.abc.TaskGroup | None = attrs.field(default=None, init=False)
     """None until the background task has started."""
+    _early: list[Callable[[], Coroutine[Any, Any, None]]] = attrs.field(factory=list, init=False)
     _links: dict[Endpoint, list[AsyncLink]] = attrs.field(factory=dict, init=False)
     _dirty: dict[AsyncLink, None] = attrs.field(factory=dict, init=False)
     is_gathering: bool = attrs.field(default=False, init=False)
@@ -87,6 +88,13 @@ class AsyncPool(Pool):
         for link in dirty:
             link.send()
 
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Run ``work``, which must raise nothing, in a task that is cancelled when the client closes."""
+        if self._tasks is None:
+            self._early.append(work)
+        else:
+            self._tasks.start_soon(work)
+
     async def close(self) -> None:
         """Fail all calls in flight and close all connections."""
         self.closed = True
@@ -97,6 +105,8 @@ class AsyncPool(Pool):
 
     async def _watch(self, tasks: anyio.abc.TaskGroup) -> None:
         self._tasks = tasks
+        while self._early:
+            tasks.start_soon(self._early.pop(0))
         for link in self._all_links():
             tasks.start_soon(link.run)
         try:

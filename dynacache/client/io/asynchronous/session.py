@@ -77,10 +77,17 @@ class AsyncSession:
         return self
 
     async def aclose(self) -> None:
-        """Close all connections. Calls in flight fail at once. The client can be opened again."""
-        pool, self._pool, self._opens_on_use = self._pool, None, False
-        if pool is not None:
-            await pool.close()
+        """Close all connections. Calls in flight fail at once. The client can be opened again.
+
+        Write-behind queues are flushed before that.
+        """
+        try:
+            if self._pool is not None and self._pool.runtime is not None and not self._pool.closed:
+                await self._pool.runtime.finish()
+        finally:
+            pool, self._pool, self._opens_on_use = self._pool, None, False
+            if pool is not None:
+                await pool.close()
 
     async def __aenter__(self) -> Self:
         return await self.open()

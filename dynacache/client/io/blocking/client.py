@@ -15,6 +15,7 @@ from dynacache.client.io.batches import Batch
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
 from dynacache.client.io.locks import Lock
+from dynacache.client.io.patterns import blocking as patterns
 from dynacache.client.io.pipelines import Pipeline
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
@@ -26,6 +27,7 @@ from dynacache.client.settings import parse_settings
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
+from dynacache.patterns import cache_aside
 from dynacache.types import KeyChange, Level
 
 __all__ = ["CacheSession", "Client", "Namespace", "Operations"]
@@ -128,6 +130,10 @@ class Operations(Typed[AtOnce]):
     get_many = _bulk(many.get_many)
     set_many = _bulk(many.set_many)
     delete_many = _bulk(many.delete_many)
+    get_or_load = cache_aside.get_or_load
+    cached = cache_aside.cached
+    carry_load = patterns.carry_load
+    backed_by = patterns.backed_by
 
     def scan(
         self,

@@ -56,8 +56,16 @@ class BlockingSession:
         return self
 
     def close(self) -> None:
-        """Close all connections. A request that another thread has already sent is completed first."""
-        self.pool.close()
+        """Close all connections. A request that another thread has already sent is completed first.
+
+        Write-behind queues are flushed before that.
+        """
+        pool = self.pool
+        try:
+            if pool.runtime is not None:
+                pool.runtime.finish()
+        finally:
+            pool.close()
 
     def __enter__(self) -> Self:
         return self
