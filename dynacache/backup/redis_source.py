@@ -15,6 +15,7 @@ import attrs
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
 from dynacache.backup.format import Item
 from dynacache.client.members import encode_member
+from dynacache.client.values import encode_element
 from dynacache.datatypes.arguments import MEMBER_LIMIT_BYTES, PAYLOAD_LIMIT_BYTES
 from dynacache.datatypes.operations import HASH, LIST, SET, SORTED_SET
 from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
@@ -51,7 +52,11 @@ class _Type:
 _TYPES: Final = {
     b"string": _Type(PLAIN, lambda pipeline, key: pipeline.get(key)),
     b"set": _Type(SET, lambda pipeline, key: pipeline.smembers(key), lambda found: [(_member(m), b"") for m in found]),
-    b"list": _Type(LIST, lambda pipeline, key: pipeline.lrange(key, 0, -1), lambda found: [(b"", v) for v in found]),
+    b"list": _Type(
+        LIST,
+        lambda pipeline, key: pipeline.lrange(key, 0, -1),
+        lambda found: [(b"", encode_element(value)) for value in found],
+    ),
     b"hash": _Type(
         HASH,
         lambda pipeline, key: pipeline.hgetall(key),

@@ -346,3 +346,27 @@ def test_after_random_changes_a_restore_changes_nothing_and_an_overwrite_undoes_
     assert _state(cache.back_up()) == _state(changed) != _state(backup)
     cache.restore(backup, overwrite=True)
     assert _state(cache.back_up()) == _state(changed) | _state(backup)
+
+
+def test_strong_namespaces_are_included_and_a_deleted_key_stays_deleted(monkeypatch):
+    source, cache = VirtualClient(), later(5)
+    monkeypatch.setattr("dynacache.backup.loader.wall_ms_now", lambda: 0)
+    strong = source.namespace("config")
+    strong.configure({"mode": "strong"})
+    strong.set_many({"kept": 1, "deleted": b"2"})
+    strong.set("expiring", 3, ttl=1_000)
+    strong.set("short", 4, ttl=5)
+    strong.increment("counter", 5)
+    backup = source.back_up()
+
+    assert cache.restore(backup) == {"restored": 4, "expired": 1}
+    restored = cache.namespace("config")
+    assert restored.settings()["settings"]["mode"] == "strong"
+    assert restored.get_many(["kept", "deleted", "expiring"]) == {"kept": 1, "deleted": b"2", "expiring": 3}
+    assert abs(cache.expiry_ms("expiring", "config") - source.expiry_ms("expiring", "config")) < 1_000
+    assert restored.increment("counter") == 6
+    restored.delete("deleted")
+    assert cache.restore(backup) == {"kept": 3, "unsure": 1, "expired": 1}
+    assert cache.restore(backup, undelete=True) == {"kept": 3, "restored": 1, "expired": 1}
+    assert cache.restore(backup, overwrite=True) == {"restored": 4, "expired": 1}
+    assert restored.get("counter") == 5

@@ -34,12 +34,12 @@ _Endpoint = Annotated[
 ]
 _LEVELS = {"one": Level.ONE, "quorum": Level.STRICT_QUORUM, "all": Level.ALL}
 _SKIPPED = {
-    KEPT: "already exist",
-    EXPIRED: "have expired",
-    DELETED: "were deleted since",
-    INVALIDATED: "were invalidated since",
-    UNSURE: "may have been changed or deleted since",
-    REFUSED: "were refused",
+    KEPT: "already in the cluster",
+    EXPIRED: "expired",
+    DELETED: "deleted since the backup",
+    INVALIDATED: "invalidated since the backup",
+    UNSURE: "possibly changed or deleted since the backup",
+    REFUSED: "refused by the cluster",
 }
 
 app = App(name="backup")
@@ -277,7 +277,7 @@ def _size(manifest: Manifest) -> str:
 
 
 def _skip_notes(outcomes: Mapping[str, int]) -> list[str]:
-    return [f"skipped {outcomes[reason]}: they {text}" for reason, text in _SKIPPED.items() if outcomes[reason]]
+    return [f"skipped {outcomes[reason]}: {text}" for reason, text in _SKIPPED.items() if outcomes[reason]]
 
 
 def _refusals(loader: Loader) -> dict[str, Any]:
