@@ -417,7 +417,7 @@ FLAG_PREVIOUS: Final = 16
 
 FLAG_ONE_PARTITION: Final = 32
 """Scan the cursor's own partition only, and whatever this copy may lack."""
-FLAG_RECORD: Final = 32
+FLAG_RECORD: Final = 64
 """Of a GET: answer by RESULT with the merged record, or nil (version 2)."""
 FLAG_EXPORT: Final = 64
 """Of a SCAN: the keys of all namespaces in the cursor's partition, with their records unless large (version 2)."""

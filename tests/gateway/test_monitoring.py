@@ -76,6 +76,13 @@ def test_a_full_evicting_node_counts_everything_and_raises_no_alert(nodes, alert
     assert stats["nodes"][f"{HOST}:{node.port}"].items() <= stats.items()
 
     until(lambda: web("GET", "/api/v1/cluster").json["totals"]["requests"] == 209, 60, "the snapshot has caught up")
+    assert web("GET", "/api/v1/cluster").json["totals"]["last_backup_age_s"] is None
+    assert metric(node, "last_backup_timestamp_seconds") == 0
+    with Client(f"{HOST}:{node.port}", timeout=30) as client:
+        client.command("backup_done", {"keys": 3, "size_bytes": 99})
+    assert (metric(node, "last_backup_keys"), metric(node, "last_backup_bytes")) == (3, 99)
+    assert metric(node, "last_backup_timestamp_seconds") > 0
+    until(lambda: web("GET", "/api/v1/cluster").json["totals"]["last_backup_age_s"] is not None, 60, "a backup's age")
     assert alerts(node) == (0, [])
 
 

@@ -97,7 +97,7 @@ def test_the_largest_values_fit_a_frame_in_pairs() -> None:
 
 def test_flags_are_single_bits() -> None:
     flags = {name: value for name, value in vars(messages).items() if name.startswith("FLAG_")}
-    # All eight bits are taken, so a flag of GET shares one with a flag of SCAN, and one of SCAN with one of SET.
-    assert (flags.pop("FLAG_RECORD"), flags.pop("FLAG_EXPORT")) == (flags["FLAG_ONE_PARTITION"], flags["FLAG_APPEND"])
+    # All eight bits are taken, so some flags of different requests share one.
+    assert flags.pop("FLAG_RECORD") == flags.pop("FLAG_EXPORT") == flags["FLAG_APPEND"]  # of GET, SCAN and SET
     assert flags.pop("FLAG_RETRY") == flags["FLAG_ONE_PARTITION"]  # of writes only
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]
