@@ -175,8 +175,8 @@ def parse_token(token: object) -> SessionMemory:
 
 
 def requests_of_session(requests: Requests) -> Requests:
-    """Return a request builder without the client's default levels and staleness, which a session overrides."""
-    return attrs.evolve(requests, options=Options(timeout_s=requests.options.timeout_s))
+    """Return a request builder without the client's default levels, staleness and near cache."""
+    return attrs.evolve(requests, options=Options(timeout_s=requests.options.timeout_s), near_store=None)
 
 
 def _text_of(packed: bytes) -> str:

@@ -20,6 +20,7 @@ import attrs
 
 from dynacache.datatypes.operations import is_read
 from dynacache.events import Message
+from dynacache.observability.busy_keys import BusyKeys
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.wire.messages import CALL, GET
 
@@ -57,6 +58,8 @@ class HotKeys:
     countdown: int = 1
     sampled: int = 0
     """Requests looked at."""
+    busy: BusyKeys | None = None
+    """Also gets the sampled reads."""
     _table: SpaceSaving[bytes] = attrs.field(init=False, factory=lambda: SpaceSaving(HOT_KEYS_LIMIT))
     _weyl: int = attrs.field(init=False, default=0)
     _window_s: float = attrs.field(init=False, default=0.0)
@@ -71,12 +74,16 @@ class HotKeys:
             self.sampled += 1
             if _reads(message):
                 self._table.add(message[2])
+                if self.busy is not None:
+                    self.busy.add(message[2])
             self._weyl = weyl = self._weyl + _WEYL & 0xFFFFFFFF
             place += 1 + (weyl * _STRIDES >> 32)
         self.countdown = place - count + 1
 
     def tick(self, now_s: float) -> None:
         """Halve what was counted, when it is time."""
+        if self.busy is not None:
+            self.busy.tick(now_s)
         elapsed_s = now_s - self.started_s
         if elapsed_s >= HALVING_S:
             self._table.halve()

@@ -88,6 +88,11 @@ class AsyncSubscription(Generic[ItemT]):
     ) -> None:
         await self._close()
 
+    @property
+    def nodes(self) -> list[str]:
+        """The nodes that have accepted the subscription."""
+        return self._conversations.subscribed
+
     async def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
         """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
         with anyio.move_on_after(None if timeout is None else seconds_of(timeout)):

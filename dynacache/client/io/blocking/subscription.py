@@ -91,6 +91,11 @@ class Subscription(Generic[ItemT]):
             self.close()
             raise
 
+    @property
+    def nodes(self) -> list[str]:
+        """The nodes that have accepted the subscription."""
+        return self._conversations.subscribed
+
     def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
         """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
         until_s = float("inf") if timeout is None else time.monotonic() + seconds_of(timeout)

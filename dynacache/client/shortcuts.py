@@ -1,0 +1,99 @@
+"""Puts the near cache and the spreading of reads around a client's calls, and shows both the client's own writes.
+
+A batch of calls that contains a write takes no shortcut, so the order within it holds. While ``is_active`` is false,
+a client skips all this.
+"""
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from typing import Any
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.near import Fill, NearStore
+from dynacache.client.spreading import Spreader, Trial
+from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
+from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH
+
+__all__ = ["Plan", "Shortcuts"]
+
+
+@attrs.define(eq=False)
+class Plan:
+    """One batch of calls. ``todo`` are those to run now."""
+
+    calls: Sequence[Call[Any]]
+    todo: Sequence[Call[Any]]
+    trials: Sequence[Trial] = ()
+    fill: Fill | None = None
+
+
+@attrs.define(eq=False, slots=False)
+class Shortcuts:
+    """Use it as: `begin`, then run ``todo`` and call `advance` until it is empty, and always call `end`."""
+
+    clock: Callable[[], float]
+    lock: AbstractContextManager[Any]
+    near: NearStore | None = None
+    spreader: Spreader = attrs.field(factory=Spreader)
+    is_active: bool = attrs.field(default=attrs.Factory(lambda self: self.near is not None, takes_self=True))
+    _hot: dict[str, list[int]] = attrs.field(factory=dict)
+
+    def begin(self, calls: Sequence[Call[Any]]) -> Plan:
+        """Answer what the near cache can, and choose replicas for the other reads."""
+        plan, near = Plan(calls, calls), self.near
+        for call in calls:
+            if call.changes:
+                return plan
+        if near is not None:
+            plan.todo = [call for call in calls if not near.answer(call)]
+        with self.lock:
+            self.is_active = True
+            plan.trials = self.spreader.begin(plan.todo, self.clock())
+        plan.fill = None if near is None else near.begin(plan.todo)
+        return plan
+
+    def advance(self, plan: Plan) -> None:
+        """Replace the finished calls of ``todo`` by those that must run again."""
+        if plan.trials:
+            with self.lock:
+                plan.trials = self.spreader.check(plan.trials, self.clock())
+        plan.todo = [trial.call for trial in plan.trials]
+
+    def end(self, plan: Plan) -> None:
+        """Keep what was read, and forget what may have been written."""
+        if plan.fill is not None and self.near is not None:
+            self.near.end(plan.fill)
+        self.wrote(plan.calls)
+
+    def wrote(self, calls: Sequence[Call[Any]]) -> None:
+        """Forget all that these calls may have changed, whatever their outcome."""
+        keys: list[bytes] = []
+        codes: list[int] = []
+        for call in calls:
+            message = call.message
+            if not call.changes or message[0] == PUBLISH:
+                continue
+            if message[0] == BATCH:
+                keys += [item[1] for item in message[2]]
+            elif call.key is not None:
+                keys.append(call.key)
+            else:
+                codes.append(epoch_code(*message[2:5]) if message[0] == INVALIDATE else EVERYTHING)
+        if keys or codes:
+            with self.lock:
+                self.spreader.forget(None if codes else keys)
+            if self.near is not None:
+                self.near.drop([*codes, *map(key_code, keys)])
+
+    def set_hot(self, node: str, hashes: object) -> None:
+        """Take the hot keys of a node's topology push."""
+        given = [each for each in hashes if type(each) is int] if isinstance(hashes, list) else []
+        if given != self._hot.get(node, []):
+            with self.lock:
+                self._hot = {name: keys for name, keys in (self._hot | {node: given}).items() if keys}
+                self.spreader.hot = frozenset().union(*self._hot.values())
+                self.is_active = self.near is not None or bool(self._hot)
+                if not self.is_active:
+                    self.spreader.forget(None)

@@ -1,0 +1,133 @@
+"""Lets any replica answer a read of a hot key, or one with ``max_staleness``, without weakening it.
+
+Both start as ordinary reads: a hot key at its first owner, and ``max_staleness`` at ``strict_quorum``. The client
+remembers a hash of the answer. Repeats of the read then rotate among the owners, and a replica's answer is accepted
+only if it is the same. Any other answer is discarded, and the ordinary read is made again.
+
+So a lagging replica cannot return anything that the ordinary read has not returned. The remembered answer is dropped
+when this client writes the key, and for ``max_staleness`` once it is that old. While answers keep changing, reads are
+not spread, since they would all be made twice.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+import msgpack
+
+from dynacache.client.calls import Call
+from dynacache.client.results import Reply
+from dynacache.cluster.placement.partitions import fingerprint, key_hash
+from dynacache.types import Level
+from dynacache.wire.messages import CALL, FLAG_NEAR, GET
+
+__all__ = ["KEYS_LIMIT", "READS_LIMIT", "Spreader", "Trial"]
+
+KEYS_LIMIT: Final = 4_096
+"""The most recently read keys whose answers are remembered."""
+READS_LIMIT: Final = 16
+"""Different reads of one key, such as the fields of a hash."""
+
+_LEVEL_AT: Final = {GET: 3, CALL: 5}
+"""The timeout follows the level."""
+_PLAIN_LENGTH: Final = 9
+"""A longer request asks for something that only the first owner can give, or belongs to a session."""
+_ONE, _STRONG = int(Level.ONE), int(Level.STRONG)
+
+
+@attrs.define(eq=False)
+class _Answer:
+    digest: int | None = None
+    asked_s: float = 0.0
+    is_steady: bool = False
+    rotation: int = 0
+
+
+@attrs.define(eq=False)
+class Trial:
+    """One read in flight. ``expected`` is the digest that a replica must match, or None for the ordinary read."""
+
+    call: Call[Any]
+    answer: _Answer
+    asked_s: float
+    level: int
+    expected: int | None = None
+
+
+@attrs.define(eq=False, slots=False)
+class Spreader:
+    """The remembered answers of one client. ``hot`` has the hashes of the keys that nodes report as hot."""
+
+    hot: frozenset[int] = frozenset()
+    _answers: OrderedDict[bytes, dict[int, _Answer]] = attrs.field(factory=OrderedDict)
+
+    def begin(self, calls: Iterable[Call[Any]], now_s: float) -> list[Trial]:
+        """Send reads to other replicas where possible. Pass the result to `check` when they have finished."""
+        trials = []
+        for call in calls:
+            key, message = call.key, call.message
+            if key is None or not (call.staleness_s or key_hash(key) in self.hot) or not _may_spread(message):
+                continue
+            at = _LEVEL_AT[message[0]]
+            answer = self._answer(key, fingerprint(msgpack.packb((message[3 : at + 1], message[at + 2 :]))))
+            trial = Trial(call, answer, now_s, message[at])
+            trials.append(trial)
+            if answer.is_steady and not 0 < call.staleness_s <= now_s - answer.asked_s:
+                answer.rotation += 1
+                trial.expected, call.spread = answer.digest, answer.rotation
+                if call.staleness_s:
+                    message[at] = _ONE
+        return trials
+
+    def check(self, trials: Iterable[Trial], now_s: float) -> list[Trial]:
+        """Learn from finished reads. Return those that must be made again, as ordinary reads."""
+        again = []
+        for trial in trials:
+            call, answer = trial.call, trial.answer
+            if call.reply is None:
+                continue
+            digest = _digest(call.reply) if call.error is None else None
+            if trial.expected is None:
+                if trial.asked_s >= answer.asked_s:
+                    answer.is_steady = digest is not None and answer.digest in (None, digest)
+                    answer.digest, answer.asked_s = digest, trial.asked_s
+            elif digest != trial.expected:
+                call.message[_LEVEL_AT[call.message[0]]] = trial.level
+                call.reply = call.error = None
+                call.spread, call.attempts, call.tried = 0, 0, ()
+                again.append(Trial(call, answer, now_s, trial.level))
+        return again
+
+    def forget(self, keys: Iterable[bytes] | None) -> None:
+        """Drop the answers for some keys, or for all. Reads in flight then have nowhere to record theirs."""
+        if keys is None:
+            self._answers.clear()
+        for key in keys or ():
+            self._answers.pop(key, None)
+
+    def _answer(self, key: bytes, read: int) -> _Answer:
+        answers = self._answers.setdefault(key, {})
+        self._answers.move_to_end(key)
+        if len(self._answers) > KEYS_LIMIT:
+            self._answers.popitem(last=False)
+        if read not in answers:
+            if len(answers) >= READS_LIMIT:
+                del answers[next(iter(answers))]
+            answers[read] = _Answer()
+        return answers[read]
+
+
+def _may_spread(message: list[Any]) -> bool:
+    at = _LEVEL_AT.get(message[0])
+    if at is None or message[at] == _STRONG or len(message) > _PLAIN_LENGTH:
+        return False
+    return message[0] != GET or not message[5] & FLAG_NEAR
+
+
+def _digest(reply: Reply) -> int:
+    """Hash a reply without its request id and receipt."""
+    last = reply[-1]
+    if type(last) is dict and "r" in last:
+        last = {name: value for name, value in last.items() if name != "r"}
+    return fingerprint(msgpack.packb((reply[0], reply[2:-1], last)))

@@ -1,0 +1,128 @@
+"""Hot keys and ``max_staleness`` against whole nodes: reads spread, and a lagging replica changes no result."""
+
+import pytest
+
+from dynacache.client import spreading
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.config import Config
+from dynacache.config.observability import ObservabilityConfig
+from dynacache.errors import NotEnoughReplicas
+from dynacache.observability.busy_keys import BUSY_LIMIT, KEPT_S, BusyKeys
+from dynacache.wire.messages import GET
+from tests.client.shortcut_client import ShortcutClient
+from tests.fake_cluster import FakeCluster
+
+
+@pytest.fixture
+def cluster():
+    return FakeCluster()
+
+
+@pytest.fixture
+def client(cluster):
+    client = ShortcutClient(cluster)
+    client.set("k", "old")
+    client.asked.clear()
+    return client
+
+
+def isolate_last_owner(cluster):
+    *rest, last = cluster.owners(b"k")
+    for name in rest:
+        cluster.cut_link(last, name)
+    return last
+
+
+def test_a_node_announces_a_hot_key_until_it_cools(cluster):
+    members = cluster.nodes["n1"].members
+    cluster.ask_many("n1", [[GET, b"k%d" % number] for number in range(2000)])
+    assert members.topology_message()[7] == []
+    cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
+    assert members.topology_message()[7] == [key_hash(b"k")]
+    cluster.run(KEPT_S + 2)
+    assert members.topology_message()[7] == []
+
+
+def test_detection_can_be_turned_off():
+    cluster = FakeCluster(config=Config(observability=ObservabilityConfig(hot_key_reads_per_s=0)))
+    cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
+    assert cluster.nodes["n1"].members.hot == []
+
+
+def test_the_list_is_bounded_and_announced_at_most_twice_a_second():
+    announced = []
+    busy = BusyKeys(2, lambda _: True, announced.append)
+    for second in range(1, 21):
+        for number in range(40):
+            busy.add(b"%d:%d" % (second, number // 2))
+        busy.tick(second)
+        assert len(announced) <= 2 * second
+    assert len(announced[-1]) == BUSY_LIMIT
+
+
+def test_hot_keys_read_in_turn_each_use_every_replica(client):
+    keys = [b"a", b"b", b"c"]
+    client.shortcuts.set_hot("n1", [key_hash(key) for key in keys])
+    for key in keys:
+        client.set(key, 1)
+    seen = {(key, client.fetch(key, receipt=True).receipt.coordinator) for _ in range(4) for key in keys}
+    assert len(seen) == 9
+
+
+def test_a_hot_key_shows_own_writes_beside_an_isolated_replica(cluster, client):
+    client.shortcuts.set_hot("n1", [key_hash(b"k")])
+    assert [client.get("k") for _ in range(4)] == ["old"] * 4
+    last = isolate_last_owner(cluster)
+    for value in ("new", "newer"):
+        client.set("k", value)
+        client.asked.clear()
+        assert [client.get("k") for _ in range(6)] == [value] * 6
+        assert client.asked[last]
+
+
+def test_a_read_that_an_own_write_overtakes_is_not_remembered(cluster, client):
+    client.shortcuts.set_hot("n1", [key_hash(b"k")])
+    isolate_last_owner(cluster)
+    assert client.run(client.requests.get("k"), meanwhile=lambda: client.set("k", "new")) == "old"
+    client.avoided = set(cluster.owners(b"k")[1:2])
+    assert [client.get("k") for _ in range(4)] == ["new"] * 4
+
+
+def test_strong_reads_and_changing_answers_are_not_spread(cluster, client):
+    client.shortcuts.set_hot("n1", [key_hash(b"k")])
+    writer = ShortcutClient(cluster, number=2)
+    for number in range(10):
+        writer.set("k", number)
+        assert client.get("k") == client.get("k", level="strong") == number
+    assert client.asked.total() == 21
+
+
+def test_bounded_reads_use_one_replica_each(cluster, client):
+    for _ in range(31):
+        client.get("k", max_staleness=5)
+    assert sorted(client.asked.values()) == [10, 10, 11]
+    assert client.fetch("k", max_staleness=5, receipt=True).receipt.level.name == "STRICT_QUORUM"
+    assert client.fetch("k", max_staleness=5, receipt=True).receipt.level.name == "ONE"
+
+
+def test_an_isolated_replica_answers_only_within_the_bound(cluster, client):
+    assert client.get("k", max_staleness=1) == "old"
+    last = isolate_last_owner(cluster)
+    ShortcutClient(cluster, number=2).set("k", "new")
+    client.avoided = set(cluster.nodes) - {last}
+    assert client.get("k", max_staleness=1) == "old"
+    cluster.run(1)
+    with pytest.raises(NotEnoughReplicas):
+        client.get("k", max_staleness=1)
+    client.avoided.clear()
+    assert [client.get("k", max_staleness=1) for _ in range(6)] == ["new"] * 6
+
+
+def test_remembered_answers_are_bounded(client, monkeypatch):
+    monkeypatch.setattr(spreading, "KEYS_LIMIT", 3)
+    monkeypatch.setattr(spreading, "READS_LIMIT", 2)
+    for number in range(5):
+        client.get(f"k{number}", max_staleness=1)
+        client.range("k", number, max_staleness=1)
+    answers = client.shortcuts.spreader._answers
+    assert (len(answers), len(answers[b"k"])) == (3, 2)
