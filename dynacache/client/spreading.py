@@ -31,8 +31,10 @@ READS_LIMIT: Final = 16
 
 _LEVEL_AT: Final = {GET: 3, CALL: 5}
 """The timeout follows the level."""
-_PLAIN_LENGTH: Final = 9
-"""A longer request asks for something that only the first owner can give, or belongs to a session."""
+_MARK_AT: Final = {GET: 7, CALL: 9}
+"""Where a session puts its mark."""
+_LEASE_AT: Final = 9
+"""Only the first owner grants leases."""
 _ONE, _STRONG = int(Level.ONE), int(Level.STRONG)
 
 
@@ -120,9 +122,12 @@ class Spreader:
 
 def _may_spread(message: list[Any]) -> bool:
     at = _LEVEL_AT.get(message[0])
-    if at is None or message[at] == _STRONG or len(message) > _PLAIN_LENGTH:
+    if at is None or message[at] == _STRONG:
         return False
-    return message[0] != GET or not message[5] & FLAG_NEAR
+    mark_at = _MARK_AT[message[0]]
+    if len(message) > mark_at and message[mark_at] is not None:
+        return False
+    return message[0] != GET or (len(message) <= _LEASE_AT and not message[5] & FLAG_NEAR)
 
 
 def _digest(reply: Reply) -> int:

@@ -112,7 +112,9 @@ def test_namespaces_are_apart(near, other):
 
 def test_own_batches_and_pipelines_are_seen(near, other):
     filled(near, other, ["{b}1", "k"])
-    near.run(batch_call(near.requests.options, [near.requests.set("{b}0", 0), near.requests.set("{b}1", "new")], None, None))
+    near.run(
+        batch_call(near.requests.options, [near.requests.set("{b}0", 0), near.requests.set("{b}1", "new")], None, None)
+    )
     assert near.get("{b}1") == "new"
     assert near.run(near.requests.set("k", "new"), near.requests.get("k")) == "new"
 

@@ -36,11 +36,11 @@ def isolate_last_owner(cluster):
 def test_a_node_announces_a_hot_key_until_it_cools(cluster):
     members = cluster.nodes["n1"].members
     cluster.ask_many("n1", [[GET, b"k%d" % number] for number in range(2000)])
-    assert members.topology_message()[7] == []
+    assert members.topology_message()[8] == []
     cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
-    assert members.topology_message()[7] == [key_hash(b"k")]
+    assert members.topology_message()[8] == [key_hash(b"k")]
     cluster.run(KEPT_S + 2)
-    assert members.topology_message()[7] == []
+    assert members.topology_message()[8] == []
 
 
 def test_detection_can_be_turned_off():

@@ -55,7 +55,7 @@ class AsyncNearFeed:
             while True:
                 try:
                     with contextlib.suppress(DynacacheError):
-                        async with AsyncSubscription(session, tracking, timeout_s) as feed:
+                        async with AsyncSubscription(session, tracking, timeout_s, session.run) as feed:
                             async for item in feed:
                                 store.take(item)
                                 if not settled.is_set() and store.heard_s.keys() >= set(feed.nodes):

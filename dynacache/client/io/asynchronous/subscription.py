@@ -6,15 +6,16 @@ back the next polls, and queues overflow at the nodes, which report it. Each tas
 
 import contextlib
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar
 
 import anyio
 import anyio.abc
 import attrs
 from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
+from dynacache.client.calls import Call
 from dynacache.client.channels import changed_interest
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.session import AsyncSession
@@ -47,6 +48,8 @@ class AsyncSubscription(Generic[ItemT]):
     _session: AsyncSession
     _interest: Interest[ItemT]
     _timeout_s: float
+    _run: Callable[[Sequence[Call[Any]]], Awaitable[None]]
+    """Sends the subscription's requests. A gateway checks them against its caller's token there."""
     _conversations: Conversations[ItemT] = attrs.field(init=False)
     _scopes: dict[Conversation[ItemT], anyio.CancelScope] = attrs.field(init=False, factory=dict)
     _ready: deque[ItemT | EventsLost] = attrs.field(init=False, factory=deque)
@@ -111,7 +114,7 @@ class AsyncSubscription(Generic[ItemT]):
 
     async def _change(self, interest: Interest[ItemT]) -> DynacacheError | None:
         calls = self._conversations.change(interest)
-        await self._session.run(list(calls.values()))
+        await self._run(list(calls.values()))
         return self._conversations.changed(calls)
 
     def __aiter__(self) -> Self:
@@ -155,7 +158,7 @@ class AsyncSubscription(Generic[ItemT]):
             try:
                 while True:
                     call = one.next_call()
-                    await self._session.run((call,))
+                    await self._run((call,))
                     items = one.answered(call, wall_ms_now())
                     self._move()
                     if items:
