@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from dynacache.client.io.patterns.asynchronous import AsyncBackedCache
     from dynacache.client.io.patterns.blocking import BackedCache
     from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
+    from dynacache.client.near import NearCache, NearCacheStatistics
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
     from dynacache.client.scanning import ScanPage
@@ -119,6 +120,8 @@ __all__ = [
     "Message",
     "MissReason",
     "Namespace",
+    "NearCache",
+    "NearCacheStatistics",
     "NotEnoughReplicas",
     "NotReady",
     "Noted",
@@ -187,6 +190,8 @@ _HOMES = {
     "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
     "Namespace": "dynacache.client.io.blocking.client",
+    "NearCache": "dynacache.client.near",
+    "NearCacheStatistics": "dynacache.client.near",
     "Noted": "dynacache.client.handles.base",
     "Pipeline": "dynacache.client.io.pipelines",
     "Receipt": "dynacache.client.results",

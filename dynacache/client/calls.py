@@ -43,8 +43,8 @@ class Call(Generic[ResultT]):
     """Whether it may write."""
     timeout_s: float | None = None
     """None for the client's timeout."""
-    spread: bool = False
-    """Any owner may serve it."""
+    staleness_s: float = 0.0
+    """How old the answer to a read may be."""
     default: Any = None
     address: Address | None = None
     """The only node to ask; None for the best one."""
@@ -55,6 +55,8 @@ class Call(Generic[ResultT]):
     hurried: bool = False
     """The caller can do without it, so it is retried only at once, and about once for each node."""
 
+    spread: int = 0
+    """How many of the key's owners to skip, in rotation."""
     deadline_s: float = 0.0
     """Monotonic seconds; set when the call starts."""
     attempts: int = 0
@@ -79,9 +81,9 @@ class Call(Generic[ResultT]):
     def for_keys(self, keys: list[bytes]) -> "list[Call[ResultT]]":
         """Return a copy of this new read for each of some keys. Copying costs half as much as building."""
         (kind, _, _, *fields), position, decode = self.message, self.timeout_position, self.decode
-        timeout_s, spread, default = self.timeout_s, self.spread, self.default
+        timeout_s, staleness_s, default = self.timeout_s, self.staleness_s, self.default
         return [
-            Call([kind, 0, key, *fields], position, key, decode, True, False, timeout_s, spread, default)
+            Call([kind, 0, key, *fields], position, key, decode, True, False, timeout_s, staleness_s, default)
             for key in keys
         ]
 

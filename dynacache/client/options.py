@@ -1,8 +1,7 @@
 """A client's default consistency levels, timeout and staleness, and the checks for their per-call overrides.
 
-``max_staleness`` is how old a value the caller accepts, in seconds. With None or 0, the consistency level decides and a
-read goes to the node that coordinates the key's writes. Above 0, reads use level ONE and rotate among the owners. The
-bound itself is not enforced: a replica can lag for as long as replication, hinted handoff and repair take.
+``max_staleness`` is how old a value the caller accepts, in seconds. With None or 0, the consistency level decides.
+Above 0, a read returns what a ``strict_quorum`` read returned at most that long ago: see `dynacache.client.spreading`.
 Level ``strong`` ignores it.
 """
 
@@ -109,14 +108,17 @@ class Options:
         """Check the staleness."""
         _check_staleness(self.max_staleness)
 
-    def read(self, level: Level | str | None, max_staleness: Duration | None) -> tuple[int, bool]:
-        """Return the wire level of a read, and whether any owner may serve it."""
+    def read(self, level: Level | str | None, max_staleness: Duration | None) -> tuple[int, float]:
+        """Return the wire level of a read, and the staleness that it allows in seconds."""
         if max_staleness is None:
             max_staleness = self.max_staleness
         else:
-            _check_staleness(seconds_of(max_staleness))
+            max_staleness = seconds_of(max_staleness)
+            _check_staleness(max_staleness)
         chosen = self.read_level if level is None else level_of(level)
-        return (Level.ONE.value, True) if max_staleness and chosen != Level.STRONG else (chosen, False)
+        if not max_staleness or chosen == Level.STRONG:
+            return chosen, 0.0
+        return chosen if chosen == Level.ALL else Level.STRICT_QUORUM.value, seconds_of(max_staleness)
 
     def write(self, level: Level | str | None) -> int:
         """Return the wire level of a write."""

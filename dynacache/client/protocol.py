@@ -52,6 +52,8 @@ class ClientProtocol:
     factors: Any = attrs.field(default=None, init=False)
     strong: Any = attrs.field(default=None, init=False)
     """The compression and replication factors of namespaces, and the strong ones, pushed with the topology."""
+    hot: Any = attrs.field(default=None, init=False)
+    """The hashes of the node's hot keys, pushed with the topology."""
     refusal: DynacacheError | None = attrs.field(default=None, init=False)
     """Why the connection must be closed now: the node said so, or broke the protocol."""
     heard_s: float = attrs.field(default=0.0, init=False)
@@ -246,6 +248,7 @@ class ClientProtocol:
             self.compressions = message[5] if len(message) > 5 else None
             self.factors = message[6] if len(message) > 6 else None
             self.strong = message[7] if len(message) > 7 else None
+            self.hot = message[8] if len(message) > 8 else None
             if len(message) > 4:
                 self._learn_time(message[4], now_s)
         elif message[0] == TIME and len(message) >= 3:

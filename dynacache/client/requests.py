@@ -23,6 +23,7 @@ from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.client.channels import publication
 from dynacache.client.compression import compress
+from dynacache.client.near import NearStore, NearView
 from dynacache.client.options import (
     Duration,
     Options,
@@ -49,6 +50,7 @@ from dynacache.wire.messages import (
     FLAG_APPEND,
     FLAG_LENGTH,
     FLAG_METADATA,
+    FLAG_NEAR,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
     FLAG_RECEIPT,
@@ -119,11 +121,15 @@ class Requests:
     codec: Codec = attrs.field(default=BUILT_IN, repr=False)
     strong: Collection[str] = attrs.field(default=(), repr=False)
     """The strong namespaces, kept current by the router."""
+    near_store: NearStore | None = attrs.field(default=None, repr=False, kw_only=True)
     head: bytes = attrs.field(init=False, repr=False)
+    near: NearView | None = attrs.field(init=False, repr=False)
+    """The near cache, for this namespace."""
 
     def __attrs_post_init__(self) -> None:
         """Compute the namespace's key prefix."""
         self.head = prefix(self.namespace)
+        self.near = None if self.near_store is None else NearView(self.near_store, self.head, self.codec.decode)
 
     def of_namespace(self, name: str) -> "Requests":
         """Return a builder for the same client in another namespace. Raises InvalidRequest for a bad name."""
@@ -146,9 +152,11 @@ class Requests:
         max_staleness: Duration | None,
     ) -> Call[Any]:
         encoded = encode_key(key, self.head)
-        wire_level, spread = self.options.read(level, max_staleness)
+        wire_level, stale_s = self.options.read(level, max_staleness)
+        if self.near is not None and level is None and not flags & FLAG_NO_PAYLOAD:
+            flags |= FLAG_NEAR if max_staleness is None or stale_s >= self.near.store.settings.max_staleness else 0
         message = [GET, 0, encoded, wire_level, 0, flags]
-        return Call(message, _GET_TIMEOUT, encoded, decode, True, False, optional_timeout_s(timeout), spread, default)
+        return Call(message, _GET_TIMEOUT, encoded, decode, True, False, optional_timeout_s(timeout), stale_s, default)
 
     def get(
         self,

@@ -2,7 +2,7 @@
 
 A `Router` knows the configured addresses (seeds) and, once a node has pushed its topology, every member and the owners
 of each partition. It prefers the first reachable owner of a key, which saves a hop and lets a client read where it
-wrote. A read that may be stale rotates among the owners. When nothing better is left, failed and dead nodes are tried
+wrote. A read that is spread starts at a later owner. When nothing better is left, failed and dead nodes are tried
 too: routing never refuses. Member tables merge, so pushes from several nodes may arrive in any order.
 
 A seed is used for the node that answered there, because it may be the only way to reach that node (NAT, port mapping).
@@ -12,7 +12,7 @@ Nodes of another cluster are refused, with one exception: when no member can be 
 cluster the client uses. That is how a client survives the restart of every node. Pinning a cluster id disables it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import attrs
@@ -46,6 +46,8 @@ class Router:
     """Compression by namespace. Updated in place, because request builders share it."""
     strong: set[str] = attrs.field(factory=set)
     """The strong namespaces. Updated in place too."""
+    on_hot: Callable[[str, Any], None] = lambda node, hashes: None
+    """Gets the hot keys of each topology push."""
     endpoints: dict[Address, Endpoint] = attrs.field(factory=dict, init=False)
     """Seeds and members."""
     table: MemberTable | None = attrs.field(default=None, init=False)
@@ -71,13 +73,14 @@ class Router:
         """Return a router with the same topology and no connections or failures, for a forked process."""
         router = Router.from_seeds([seed.address for seed in self.seeds], self.pinned_cluster_id)
         router.compressions, router.strong, router._factors = self.compressions, self.strong, self._factors
+        router.on_hot = self.on_hot
         for seed, original in zip(router.seeds, self.seeds, strict=True):
             seed.node_id, seed.shared = original.node_id, original.shared
         router._rebuild(self.table)
         return router
 
     def choose(
-        self, key: bytes | None, spread: bool, now_s: float, tried: tuple[Endpoint, ...] = (), probe: bool = True
+        self, key: bytes | None, spread: int, now_s: float, tried: tuple[Endpoint, ...] = (), probe: bool = True
     ) -> Endpoint:
         """Return the best endpoint for a key; a ``tried`` one only when nothing else is left.
 
@@ -89,7 +92,7 @@ class Router:
             partition = key_hash(key) >> self._shift if key[0] else self._numbered(key)
             owners = self._partitions[partition]
             if spread and len(owners) > 1:
-                self._turn = turn = (self._turn + 1) % len(owners)
+                turn = spread % len(owners)
                 owners = owners[turn:] + owners[:turn]
             first = owners[0] if owners else None
             if first is not None and not first.failures and first.usable(now_s) and first not in tried:

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.near import NearCache
 from dynacache.client.options import Options, checked_flag
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.serializers import Codec, codec_of
@@ -34,6 +35,7 @@ class Settings:
     lazy: bool
     cluster_id: bytes
     codec: Codec
+    near_cache: NearCache | None = attrs.field(default=None, kw_only=True)
     tls: Any = None
     """The ``tls`` argument, or None. A pool replaces it by an ``ssl.SSLContext``."""
 
@@ -63,6 +65,7 @@ def parse_settings(addresses: object, connections: int, connections_limit: int, 
         lazy=checked_flag("lazy", given.get("lazy", False)),
         cluster_id=_cluster_id(given.get("cluster_id")),
         codec=codec_of(given.get("serializer")),
+        near_cache=_near_cache(given.get("near_cache")),
         tls=_tls(given),
     )
 
@@ -90,6 +93,12 @@ def _secret(secret: object) -> str | None:
     if secret and re.search("[\ud800-\udc7f\udd00-\udfff]", secret):
         raise InvalidRequest("secret: must be valid Unicode")
     return secret
+
+
+def _near_cache(given: object) -> NearCache | None:
+    if not isinstance(given, NearCache | None):
+        raise InvalidRequest(f"near_cache: got {given!r:.80}, expected a NearCache")
+    return given
 
 
 def _cluster_id(text: object) -> bytes:
@@ -128,6 +137,7 @@ _URL_OPTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "fail_fast": parse_bool,
     "cluster_id": _text,
     "serializer": _serializer,
+    "near_cache": lambda *given: NearCache(parse_duration(*given)),
     "tls": parse_bool,
     "tls_ca": _text,
 }

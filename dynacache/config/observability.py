@@ -30,8 +30,15 @@ class ObservabilityConfig:
     namespace_labels: int = 20
     """Namespaces that get their own label in ``/metrics``, in order of first use. The rest share ``(other)``."""
 
+    hot_key_reads_per_s: int = 250
+    """Reads per second at one node from which clients spread a key's reads over its replicas. 0 turns this off."""
+
     def __attrs_post_init__(self) -> None:
         """Check ranges."""
+        if self.hot_key_reads_per_s < 0:
+            raise InvalidOption(
+                f"observability.hot_key_reads_per_s: got {self.hot_key_reads_per_s}, expected 0 or more"
+            )
         if not 0 <= self.namespace_labels <= _NAMESPACES_LIMIT:
             expected = f"0 to {_NAMESPACES_LIMIT}"
             raise InvalidOption(f"observability.namespace_labels: got {self.namespace_labels}, expected {expected}")

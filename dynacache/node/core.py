@@ -161,7 +161,9 @@ class Node:
             turn, cluster, self.in_flight, self.questions, self.members, self.catalogue, self.namespaces,
             self.epoch_log, lambda: self.retirement.catch_up(),
         )  # fmt: skip
-        self.observed = Observed(turn, cluster, self.namespaces, config.observability, self.engine, random)
+        self.observed = Observed(
+            turn, cluster, self.namespaces, config.observability, self.engine, random, self.members.set_hot
+        )
         self.push = Push(turn, cluster, self.engine, self.catalogue, self.observed.key_events)
         self._build_coordinator(founded_ms=now.wall_ms if complete else 0)
         self.strong = Strong(

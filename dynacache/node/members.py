@@ -51,6 +51,8 @@ class Members:
     inbound: dict[NodeId, ConnectionId] = attrs.field(factory=dict)
     versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
+    hot: list[int] = attrs.field(factory=list)
+    """The hashes of the keys whose reads clients should spread."""
     swim_due_s: float = float("-inf")
     """SWIM's next deadline, cached after each call."""
 
@@ -168,16 +170,18 @@ class Members:
         if self.clients:
             self.turn.effects.shared.append((tuple(sorted(self.clients)), self.topology_message()))
 
-    def topology_message(
-        self,
-    ) -> tuple[int, int, object, dict[NodeId, int], int, dict[str, str], dict[str, int], list[str]]:
+    def set_hot(self, hashes: list[int]) -> None:
+        """Tell clients which keys are hot."""
+        self.hot, self.topology_changed = hashes, True
+
+    def topology_message(self) -> Message:
         """Return the table, member states, monotonic time and namespace settings for a client."""
         states = self.states()
         if self.cluster.is_stopping:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
         told = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
-        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told)
+        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told, self.hot)
 
     def tell_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""

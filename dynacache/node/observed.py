@@ -11,9 +11,11 @@ from dynacache.config.observability import ObservabilityConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.turn import Turn
+from dynacache.errors import InvalidRequest
 from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
-from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, HotKeys
+from dynacache.observability.busy_keys import BusyKeys
+from dynacache.observability.hot_keys import HOT_KEYS_LIMIT, SAMPLED_ONE_IN, HotKeys
 from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
@@ -35,12 +37,15 @@ class Observed:
     settings: ObservabilityConfig
     engine: Engine
     random: Random
+    announce_hot: Callable[[list[int]], None]
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.hot_keys = HotKeys(self.turn.now_s)
+        if rate := self.settings.hot_key_reads_per_s:
+            self.hot_keys.busy = BusyKeys(rate / SAMPLED_ONE_IN, self._may_spread, self.announce_hot)
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
         self.key_events = KeyEvents(
             self.turn, self.cluster, self.engine, self.random, self._may_subscribe, self._listen
@@ -91,6 +96,12 @@ class Observed:
             ],
             "other": named(other),
         }
+
+    def _may_spread(self, key: bytes) -> bool:
+        try:
+            return bool(key) and not self.namespaces.of(key).is_strong
+        except InvalidRequest:
+            return False
 
     def _listen(self, tell: Callable[[int, bytes, int], None] | None) -> None:
         self.engine.listen("key events", None if tell is None else departures(tell))

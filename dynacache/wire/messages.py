@@ -81,8 +81,8 @@ HAPPENED              rid, number of the last event sent (nil: no such subscript
                       id, ...]; after TRACK [codes (u64s, see ``wire.change_codes``)] or []
 TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of itself while it serves no clients}, the
                       node's monotonic clock (ms), {namespace: how clients compress large values of it}={},
-                      {namespace: its replication factor, if not the cluster's}={}, [strong namespace, ...]=[]; pushed
-                      after the hello and at each change
+                      {namespace: its replication factor, if not the cluster's}={}, [strong namespace, ...]=[],
+                      [hash of a hot key, ...]=[]; pushed after the hello and at each change
 TIME                  0, the node's monotonic clock (ms); answers a STAMP that asks, and one that made requests late
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
@@ -158,7 +158,8 @@ never), ``n`` bytes of key and record in one copy, ``m`` of a collection its typ
 tags, ``f`` of a miss the token for a fill, ``s`` siblings [[flags, payload, time_ms], ...], ``p`` previous [flags,
 payload] or nil, ``v`` a mark for a session, ``r`` receipt (map: ``coordinator``, ``level``, ``asked``, ``stood_in``,
 and of a read also ``answered``, ``unknown``, ``unrepaired``, ``degraded``; nodes by their ids), ``l`` whether the
-lease was granted (nil: it is shared; unless false, ``f`` comes with a value too).
+lease was granted (nil: it is shared; unless false, ``f`` comes with a value too), ``h`` for a near cache [nodes that
+vouch for the answer, ms for which to use it, TTL in ms (0 none), tags].
 """
 
 from typing import Final
@@ -196,6 +197,7 @@ __all__ = [
     "FLAG_EXPORT",
     "FLAG_LENGTH",
     "FLAG_METADATA",
+    "FLAG_NEAR",
     "FLAG_NO_PAYLOAD",
     "FLAG_ONE_PARTITION",
     "FLAG_PREVIOUS",
@@ -423,6 +425,8 @@ FLAG_EXPORT: Final = 64
 """Of a SCAN: the keys of all namespaces in the cursor's partition, with their records unless large (version 2)."""
 FLAG_RETRY: Final = 32
 """Of a write with an operation id: an earlier attempt may have been applied."""
+FLAG_NEAR: Final = 64
+"""Of a GET, for a near cache: read at least a quorum, and answer with ``h``. Version 1 ignores it."""
 FLAG_APPEND: Final = 64
 """Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""
 FLAG_LENGTH: Final = 128

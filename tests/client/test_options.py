@@ -67,12 +67,12 @@ def test_a_call_overrides_its_client() -> None:
     [
         (None, None, (Level.QUORUM, False)),
         (None, 0, (Level.QUORUM, False)),
-        (None, 0.5, (Level.ONE, True)),
-        (2.0, None, (Level.ONE, True)),
+        (None, 0.5, (Level.STRICT_QUORUM, 0.5)),
+        (2.0, None, (Level.STRICT_QUORUM, 2.0)),
         (2.0, 0, (Level.QUORUM, False)),
     ],
 )
-def test_staleness_above_zero_reads_at_one(
+def test_staleness_above_zero_starts_at_strict_quorum(
     of_client: float | None, of_call: float | None, expected: tuple[int, bool]
 ) -> None:
     assert Options("quorum", None, 1.0, of_client).read(None, of_call) == expected

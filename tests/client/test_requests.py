@@ -114,10 +114,10 @@ def test_a_report_may_be_of_one_node() -> None:
         REQUESTS.status(address="a:x")
 
 
-def test_reads_that_may_be_stale_go_to_any_owner() -> None:
-    assert not REQUESTS.get("k").spread
-    assert not REQUESTS.get("k", level="one").spread
-    assert REQUESTS.get("k", level="quorum", max_staleness=1.0).spread
+def test_reads_that_may_be_stale_carry_their_bound() -> None:
+    assert not REQUESTS.get("k").staleness_s
+    assert not REQUESTS.get("k", level="one").staleness_s
+    assert REQUESTS.get("k", level="quorum", max_staleness=1.0).staleness_s
 
 
 def test_a_command_may_be_for_one_node_and_is_repeated() -> None:

@@ -68,7 +68,7 @@ def test_the_first_owner_is_kept() -> None:
 
 def test_spread_reads_go_round_the_owners() -> None:
     router = router_of()
-    chosen = [router.choose(KEYS[0], True, 0.0).node_id for _ in range(300)]
+    chosen = [router.choose(KEYS[0], turn, 0.0).node_id for turn in range(300)]
     assert {name: chosen.count(name) for name in owners_of(KEYS[0])} == dict.fromkeys(owners_of(KEYS[0]), 100)
 
 

@@ -123,7 +123,7 @@ def test_what_was_asked_for_at_a_lower_level_is_not_remembered() -> None:
     assert read(memory, "k", 9, level="all") == 0
     assert read(memory, "k", 9) == 9
     assert read(memory, "k", 9, max_staleness=1.0) == 0
-    assert read(memory, "k", 9) == 0
+    assert read(memory, "k", 9) == 9  # That was a read at strict_quorum.
 
 
 def test_calls_that_overlap_on_a_key_leave_it_forgotten() -> None:

@@ -44,8 +44,8 @@ def test_clients_are_told_the_table_and_every_change() -> None:
     cluster.pushed.clear()
     cluster.join("n4")
     cluster.run(1.0)
-    kind, rid, table, states, clock_ms, compressions, factors, strong = cluster.pushed[-1]
-    assert strong == []
+    kind, rid, table, states, clock_ms, compressions, factors, strong, hot = cluster.pushed[-1]
+    assert strong == hot == []
     assert compressions == {}
     assert factors == {}
     assert (kind, rid) == (TOPOLOGY, 0)

@@ -229,7 +229,7 @@ class Handle(Generic[ModeT]):
         requests = self._carrier.requests
         encoded = encode_key(self.key if key is None else key, requests.head)
         writes = operation.writes
-        wire_level, spread = (requests.options.write(level), False) if writes else requests.options.read(level, None)
+        wire_level, staleness_s = (requests.options.write(level), 0.0) if writes else requests.options.read(level, None)
         message = [CALL, 0, encoded, operation.number, list(arguments), wire_level, 0]
         words = tags_field(tags)
         if ttl is not None or words:
@@ -239,4 +239,4 @@ class Handle(Generic[ModeT]):
         if words:
             message.append(words)
         timeout_s = optional_timeout_s(timeout)
-        return Call(message, _TIMEOUT_POSITION, encoded, decode, not writes, writes, timeout_s, spread, default)
+        return Call(message, _TIMEOUT_POSITION, encoded, decode, not writes, writes, timeout_s, staleness_s, default)

@@ -278,6 +278,7 @@ class Link:
             if topology is not None:
                 self.router.update(*topology, now_s, protocol.compressions, protocol.factors, self.endpoint)
                 self.router.learn_strong(protocol.strong)
+                self.router.on_hot(peer.peer_node_id, protocol.hot)
         self.send()
         self.changed()
 

@@ -13,6 +13,7 @@ import attrs
 from dynacache.client.calls import Call, chunks
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.link import Link
+from dynacache.client.near import NearStore
 from dynacache.client.ordering import route
 from dynacache.client.requests import CLIENT_ID_BYTES, Requests
 from dynacache.client.retries import give_up, settle_all
@@ -43,10 +44,16 @@ class OperationIds:
         return self._prefix + next(self._sequence).to_bytes(8, "big")
 
 
-def requests_for(settings: Settings, router: Router) -> Requests:
+def requests_for(settings: Settings, router: Router, near: NearStore | None = None) -> Requests:
     """Return the request builder of a new client."""
     return Requests(
-        settings.options, OperationIds(), settings.namespace, router.compressions, settings.codec, router.strong
+        settings.options,
+        OperationIds(),
+        settings.namespace,
+        router.compressions,
+        settings.codec,
+        router.strong,
+        near_store=near,
     )
 
 

@@ -6,6 +6,7 @@ A receipt says which nodes were asked, which answered, and where the result is w
 from typing import Any
 
 from dynacache.cluster.placement.partitions import fingerprint
+from dynacache.coordinator.push.witnesses import near_terms
 from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.sessions import FLAG_MARK, mark_of
 from dynacache.coordinator.update.fills import fill_token
@@ -21,6 +22,7 @@ from dynacache.versioning.kernel import EXPIRED, SLIDING
 from dynacache.versioning.packed import wire
 from dynacache.wire.messages import (
     FLAG_METADATA,
+    FLAG_NEAR,
     FLAG_NO_PAYLOAD,
     FLAG_RECEIPT,
     FLAG_RECORD,
@@ -126,7 +128,7 @@ def metadata_of(record: bytes, view: View, key: bytes) -> dict[str, Any]:
 
 def _metadata(operation: ReadOperation, outcome: Concluded, view: View | None) -> dict[str, Any] | None:
     flags = operation.flags
-    if not flags & (FLAG_METADATA | FLAG_RECEIPT | FLAG_SIBLINGS | FLAG_MARK):
+    if not flags & (FLAG_METADATA | FLAG_RECEIPT | FLAG_SIBLINGS | FLAG_MARK | FLAG_NEAR):
         return None
     metadata: dict[str, Any] = {}
     if outcome.record is not None and view is not None and flags & FLAG_METADATA:
@@ -139,6 +141,8 @@ def _metadata(operation: ReadOperation, outcome: Concluded, view: View | None) -
         metadata["r"] = _receipt(operation, outcome)
     if flags & FLAG_MARK:
         metadata["v"] = mark_of(operation.turn, outcome.record)
+    if flags & FLAG_NEAR and (terms := near_terms(operation, outcome, view)):
+        metadata["h"] = terms
     return metadata
 
 

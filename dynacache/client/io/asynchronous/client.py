@@ -4,26 +4,28 @@ import functools
 import os
 import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, cast
 
 from dynacache.client import many
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
+from dynacache.client.io.asynchronous.near_feed import AsyncNearFeed
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
 from dynacache.client.io.locks import AsyncLock
 from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncPipeline
+from dynacache.client.near import NearCache, NearCacheStatistics
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
-from dynacache.client.settings import parse_settings
+from dynacache.client.settings import Settings, parse_settings
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
@@ -34,6 +36,7 @@ __all__ = ["AsyncCacheSession", "AsyncClient", "AsyncNamespace", "AsyncOperation
 P = ParamSpec("P")
 R = TypeVar("R")
 
+_ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 1, 64
 
 
@@ -47,6 +50,20 @@ def _awaited(
 
     functools.update_wrapper(operation, build)
     return operation
+
+
+def _near_first(
+    build: Callable[Concatenate[Requests, P], Call[R]],
+) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
+    """Make ``get``, whose hits in the near cache build no call."""
+
+    async def operation(self: "AsyncOperations", /, key: Key, default: Any = None, **options: Any) -> Any:
+        requests = self.requests
+        if requests.near is not None and not options and (value := requests.near.peek(key, _ABSENT)) is not _ABSENT:
+            return value
+        return await self.carry(requests.get(key, default, **options) if options else requests.get(key, default))
+
+    return cast(Any, functools.update_wrapper(operation, build))  # type: ignore[no-any-return]
 
 
 def _bulk(
@@ -100,7 +117,7 @@ class AsyncOperations(Typed[Awaited]):
             await self.run(calls)
             results = [call.result(wall_ms_now()) for call in calls]
 
-    get = _awaited(Requests.get)
+    get = _near_first(Requests.get)
     fetch = _awaited(Requests.fetch)
     entry = _awaited(Requests.entry)
     exists = _awaited(Requests.exists)
@@ -186,6 +203,7 @@ class AsyncOperations(Typed[Awaited]):
             self.carrier,
             watch(self.requests.head, prefix, changes),
             checked_timeout_s(timeout or self.requests.options.timeout_s),
+            self.run,
         )
 
     def listen(
@@ -197,7 +215,8 @@ class AsyncOperations(Typed[Awaited]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        return AsyncSubscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
+        timeout_s = checked_timeout_s(timeout or self.requests.options.timeout_s)
+        return AsyncSubscription(self.carrier, interest, timeout_s, self.run)
 
     def lock(
         self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True
@@ -209,6 +228,11 @@ class AsyncOperations(Typed[Awaited]):
         namespace, and are separate from its keys.
         """
         return AsyncLock(self.carry, self.requests, name, ttl, timeout, renew)
+
+    def near_cache_statistics(self) -> NearCacheStatistics | None:
+        """Return the hits, misses and size of the client's near cache, or None if it has none."""
+        store = self.carrier.shortcuts.near
+        return None if store is None else store.statistics()
 
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""
@@ -266,7 +290,7 @@ class AsyncCacheSession(AsyncOperations):
     """A client's operations with read-your-writes and monotonic reads for one user.
 
     Operations use level "strict_quorum", but a single replica may answer a read if it has exactly the version that the
-    session saw last. A call with a lower ``level`` or a ``max_staleness`` is outside the guarantee. Tasks can share a
+    session saw last. A call with a lower ``level`` is outside the guarantee. Tasks can share a
     session, and `namespace` extends it to other namespaces.
     """
 
@@ -306,6 +330,33 @@ class AsyncClient(AsyncSession, AsyncOperations):
     true, nothing was changed.
     """
 
+    def __init__(self, settings: Settings) -> None:
+        """Create a closed client. Use `dynacache.connect` instead of calling this."""
+        super().__init__(settings)
+        self._feed: AsyncNearFeed | None = None
+        if (store := self.shortcuts.near) is not None:
+            self._feed = AsyncNearFeed(settings, store)
+            store.on_miss = self._feed.start
+
+    async def open(self) -> Self:
+        """Open the client in the running event loop, as ``async with`` does. Any task may call `aclose` later."""
+        await super().open()
+        if self._feed is not None and not self.config.lazy:
+            try:
+                await self._feed.wait_settled()
+            except BaseException:
+                await self.aclose()
+                raise
+        return self
+
+    async def aclose(self) -> None:
+        """Close all connections. Calls in flight fail at once. The client can be opened again."""
+        try:
+            await super().aclose()
+        finally:
+            if self._feed is not None:
+                await self._feed.stop()
+
 
 def connect(
     addresses: str | Iterable[str],
@@ -324,6 +375,7 @@ def connect(
     fail_fast: bool | None = None,
     cluster_id: str | None = None,
     serializer: Serializer | Literal["json", "pickle"] | None = None,
+    near_cache: NearCache | None = None,
 ) -> AsyncClient:
     """Return a client for asyncio or Trio. Open it with ``async with`` or `AsyncClient.open`.
 
@@ -338,7 +390,8 @@ def connect(
         "strong"). By default, the namespace's.
     :param write_level: The same for writes.
     :param timeout: Seconds for one operation, including name lookups and retries. The default is 5.
-    :param max_staleness: Any value above 0 lets reads use level ONE on any replica. The bound is not enforced.
+    :param max_staleness: Seconds by which a read may lag behind a ``strict_quorum`` read. Repeated reads then use any
+        one replica.
     :param connections_per_node: The most connections to one node. The default is 1, which any number of tasks share.
     :param retries: A `RetryPolicy`.
     :param namespace: The namespace of the client's operations.
@@ -349,28 +402,15 @@ def connect(
         to a new cluster once no member of the old one can be reached, as after a restart of every node.
     :param serializer: How to store other types: ``"json"``, ``"pickle"`` or a `Serializer`. Loading a pickle runs
         code, so use it only if everyone who can write to the cache is trusted.
+    :param near_cache: A `NearCache`, to answer repeated reads in this process.
 
     Raises InvalidRequest for a bad argument. Opening raises UnavailableError if no address can be reached, and
     AuthenticationFailed for a wrong secret, token or certificate.
     """
-    return AsyncClient(
-        parse_settings(
-            addresses,
-            _CONNECTIONS,
-            _CONNECTIONS_LIMIT,
-            secret=secret,
-            token=token,
-            tls=tls,
-            read_level=read_level,
-            write_level=write_level,
-            timeout=timeout,
-            max_staleness=max_staleness,
-            connections_per_node=connections_per_node,
-            retries=retries,
-            namespace=namespace,
-            lazy=lazy,
-            fail_fast=fail_fast,
-            cluster_id=cluster_id,
-            serializer=serializer,
-        )
-    )
+    settings = parse_settings(
+        addresses, _CONNECTIONS, _CONNECTIONS_LIMIT, secret=secret, token=token, tls=tls, read_level=read_level,
+        write_level=write_level, timeout=timeout, max_staleness=max_staleness,
+        connections_per_node=connections_per_node, retries=retries, namespace=namespace, lazy=lazy, fail_fast=fail_fast,
+        cluster_id=cluster_id, serializer=serializer, near_cache=near_cache,
+    )  # fmt: skip
+    return AsyncClient(settings)

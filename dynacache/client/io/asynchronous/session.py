@@ -11,6 +11,7 @@ from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.link import AsyncLink
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.pool import connect_error, requests_for
+from dynacache.client.io.shortcuts import shortcuts_for
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import InvalidRequest, ProtocolError, UnavailableError
@@ -28,7 +29,8 @@ class AsyncSession:
         """Create a closed client. Use `dynacache.connect` instead of calling this."""
         self.config = settings
         self.router = Router.from_seeds(settings.addresses, settings.cluster_id)
-        self.requests = requests_for(settings, self.router)
+        self.shortcuts = shortcuts_for(settings, self.router)
+        self.requests = requests_for(settings, self.router, self.shortcuts.near)
         self._pool: AsyncPool | None = None
         self._opens_on_use = settings.lazy
         """True for a lazy client until `open` or `aclose` is called."""
@@ -99,7 +101,22 @@ class AsyncSession:
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
-        pool = self.pool
+        pool, shortcuts = self.pool, self.shortcuts
+        is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
+        if is_plain:
+            await self._run(pool, calls)
+            if shortcuts.is_active:  # a key became hot meanwhile
+                shortcuts.wrote(calls)
+            return
+        plan = shortcuts.begin(calls)
+        try:
+            while plan.todo:
+                await self._run(pool, plan.todo)
+                shortcuts.advance(plan)
+        finally:
+            shortcuts.end(plan)
+
+    async def _run(self, pool: AsyncPool, calls: Sequence[Call[Any]]) -> None:
         for todo in pool.start(calls):
             while todo and not pool.closed:
                 now_s, waiter = time.monotonic(), pool.waiter(len(todo))

@@ -3,8 +3,9 @@
 import functools
 import os
 import ssl
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Concatenate, Literal, ParamSpec, TypeVar
+from typing import Any, Concatenate, Literal, ParamSpec, TypeVar, cast
 
 from dynacache.client import many
 from dynacache.client.calls import Call
@@ -12,11 +13,13 @@ from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.io.batches import Batch
+from dynacache.client.io.blocking.near_feed import NearFeed
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
 from dynacache.client.io.locks import Lock
 from dynacache.client.io.patterns import blocking as patterns
 from dynacache.client.io.pipelines import Pipeline
+from dynacache.client.near import NearCache, NearCacheStatistics
 from dynacache.client.options import Duration, checked_timeout_s
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
@@ -35,6 +38,7 @@ __all__ = ["CacheSession", "Client", "Namespace", "Operations"]
 P = ParamSpec("P")
 R = TypeVar("R")
 
+_ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 16, 1024
 
 
@@ -48,6 +52,18 @@ def _carried_out(
 
     functools.update_wrapper(operation, build)
     return operation
+
+
+def _near_first(build: Callable[Concatenate[Requests, P], Call[R]]) -> Callable[Concatenate["Operations", P], R]:
+    """Make ``get``, whose hits in the near cache build no call."""
+
+    def operation(self: "Operations", /, key: Key, default: Any = None, **options: Any) -> Any:
+        requests = self.requests
+        if requests.near is not None and not options and (value := requests.near.peek(key, _ABSENT)) is not _ABSENT:
+            return value
+        return self.carry(requests.get(key, default, **options) if options else requests.get(key, default))
+
+    return cast(Any, functools.update_wrapper(operation, build))  # type: ignore[no-any-return]
 
 
 def _bulk(build: Callable[Concatenate[Requests, P], many.Bulk[R]]) -> Callable[Concatenate["Operations", P], R]:
@@ -95,7 +111,7 @@ class Operations(Typed[AtOnce]):
             self.run(calls)
             results = [call.result(wall_ms_now()) for call in calls]
 
-    get = _carried_out(Requests.get)
+    get = _near_first(Requests.get)
     fetch = _carried_out(Requests.fetch)
     entry = _carried_out(Requests.entry)
     exists = _carried_out(Requests.exists)
@@ -203,6 +219,11 @@ class Operations(Typed[AtOnce]):
         """
         return Lock(self.carry, self.requests, name, ttl, timeout, renew)
 
+    def near_cache_statistics(self) -> NearCacheStatistics | None:
+        """Return the hits, misses and size of the client's near cache, or None if it has none."""
+        store = self.carrier.shortcuts.near
+        return None if store is None else store.statistics()
+
     def pipeline(self) -> Pipeline:
         """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""
         return Pipeline(self.requests, self.run)
@@ -259,7 +280,7 @@ class CacheSession(Operations):
     """A client's operations with read-your-writes and monotonic reads for one user.
 
     Operations use level "strict_quorum", but a single replica may answer a read if it has exactly the version that the
-    session saw last. A call with a lower ``level`` or a ``max_staleness`` is outside the guarantee. Threads can share a
+    session saw last. A call with a lower ``level`` is outside the guarantee. Threads can share a
     session, and `namespace` extends it to other namespaces.
     """
 
@@ -320,6 +341,7 @@ class Client(BlockingSession, Operations):
         fail_fast: bool | None = None,
         cluster_id: str | None = None,
         serializer: Serializer | Literal["json", "pickle"] | None = None,
+        near_cache: NearCache | None = None,
     ) -> None:
         """Connect to the first address that answers.
 
@@ -348,5 +370,19 @@ class Client(BlockingSession, Operations):
                 fail_fast=fail_fast,
                 cluster_id=cluster_id,
                 serializer=serializer,
+                near_cache=near_cache,
             )
         )
+        self._feed: NearFeed | None = None
+        if (store := self.shortcuts.near) is not None:
+            self._feed = feed = NearFeed(self.pool.settings, self.shortcuts, store)
+            store.on_miss = feed.start
+            weakref.finalize(self, feed.stop)
+            if not feed.settings.lazy:
+                feed.wait_settled()
+
+    def close(self) -> None:
+        """Close all connections. A request that another thread has already sent is completed first."""
+        super().close()
+        if self._feed is not None:
+            self._feed.stop(wait=True)

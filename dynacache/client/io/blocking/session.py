@@ -11,6 +11,7 @@ from dynacache.client.io.blocking.link import exchange, poll
 from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.link import Link
 from dynacache.client.io.pool import connect_error, requests_for
+from dynacache.client.io.shortcuts import shortcuts_for
 from dynacache.client.retries import attempt_deadline_s
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
@@ -26,7 +27,8 @@ class BlockingSession:
     def __init__(self, settings: Settings) -> None:
         """Connect to one node unless the client is lazy, so that a wrong address or secret is reported at once."""
         self._pool = pool = BlockingPool(settings, Router.from_seeds(settings.addresses, settings.cluster_id))
-        self.requests = requests_for(settings, pool.router)
+        self.shortcuts = shortcuts_for(settings, pool.router)
+        self.requests = requests_for(settings, pool.router, self.shortcuts.near)
         if not settings.lazy:
             lease = Lease()
             try:
@@ -77,7 +79,22 @@ class BlockingSession:
 
     def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
-        pool = self.pool
+        pool, shortcuts = self.pool, self.shortcuts
+        is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
+        if is_plain:
+            self._run(pool, calls)
+            if shortcuts.is_active:  # a key became hot meanwhile
+                shortcuts.wrote(calls)
+            return
+        plan = shortcuts.begin(calls)
+        try:
+            while plan.todo:
+                self._run(pool, plan.todo)
+                shortcuts.advance(plan)
+        finally:
+            shortcuts.end(plan)
+
+    def _run(self, pool: BlockingPool, calls: Sequence[Call[Any]]) -> None:
         if len(calls) != 1 or pool.closed:
             for todo in pool.start(calls):
                 _finish(pool, todo, 0.0)

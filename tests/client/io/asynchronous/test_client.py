@@ -168,7 +168,7 @@ def test_level_timeout_and_staleness_reach_the_wire(shell: str, cluster: FakeClu
     run(shell, cluster.addresses, scenario, read_level="quorum", write_level="strict_quorum", timeout=2.0)
     requests = sorted(cluster.requests, key=lambda request: request[0])
     levels = [request[3] if request[0] == GET else request[5] for request in requests]
-    assert sorted(levels[:3]) == [Level.ONE, Level.QUORUM, Level.ALL]
+    assert sorted(levels[:3]) == [Level.QUORUM, Level.STRICT_QUORUM, Level.ALL]
     assert sorted(levels[3:]) == [Level.ONE, Level.STRICT_QUORUM]
     timeouts = [request[4] if request[0] == GET else request[6] for request in requests]
     assert all(0 < timeout_ms <= 1000 for timeout_ms in timeouts), "an attempt gets a slice of the time"
