@@ -135,7 +135,7 @@ def _runs(calls: _Calls, opened: Callable[[], Any]) -> dict[str, _Run]:
 
 def _repeat(call: Callable[[], object], seconds: float) -> tuple[int, float]:
     count, began_s = 0, time.perf_counter()
-    while (spent_s := time.perf_counter() - began_s) < seconds:
+    while (spent_s := time.perf_counter() - began_s) < seconds or not count:
         call()
         count += 1
     return count, spent_s
@@ -146,7 +146,7 @@ async def _in_tasks(opened: Any, seconds: float) -> tuple[int, float]:
 
     async def work() -> int:
         count = 0
-        while time.perf_counter() - began_s < seconds:
+        while time.perf_counter() - began_s < seconds or not count:
             await client.get(key())
             count += 1
         return count
@@ -163,7 +163,7 @@ def _round(run: _Run, servers: Sequence[Child], seconds: float) -> _Round:
 
     before = used_s()
     count, spent_s = run(seconds)
-    client_us, server_us = ((end - start) * 1e6 / max(count, 1) for start, end in zip(before, used_s(), strict=True))
+    client_us, server_us = ((end - start) * 1e6 / count for start, end in zip(before, used_s(), strict=True))
     return _Round(count / spent_s, client_us, server_us)
 
 
@@ -174,7 +174,7 @@ def _row(name: str, rounds: list[list[_Round]]) -> dict[str, object]:
         "call": name,
         "calls_per_s": round(median(ours.calls_per_s for ours, _ in rounds)),
         "redis_calls_per_s": round(median(theirs.calls_per_s for _, theirs in rounds)),
-        "ratio": round(median(ours.calls_per_s / (theirs.calls_per_s or 1) for ours, theirs in rounds), 2),
+        "ratio": round(median(ours.calls_per_s / theirs.calls_per_s for ours, theirs in rounds), 2),
         "target": TARGETS[name],
         "client_cpu_us": round(median(ours.client_cpu_us for ours, _ in rounds)),
         "server_cpu_us": round(median(ours.server_cpu_us for ours, _ in rounds)),

@@ -9,7 +9,7 @@ from typing import Any, Final, TypeVar
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
-from dynacache.client.values import Key, encode_key, listed
+from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.wire.messages import PAYLOAD_RAW, VALUE
 
@@ -82,7 +82,7 @@ def get_calls(
     if not keys:
         return []
     first = requests.get(keys[0], _MISSING, level=level, timeout=timeout, max_staleness=max_staleness)
-    return first.for_keys([encode_key(key, requests.head) for key in keys])
+    return first.for_keys(encode_keys(keys, requests.head))
 
 
 def set_calls(

@@ -1,5 +1,6 @@
 """Each short cut of the client gives exactly what the general path gives."""
 
+import re
 from random import Random
 
 import attrs
@@ -9,7 +10,8 @@ from dynacache.client import many
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import codec_of
-from dynacache.errors import Overloaded
+from dynacache.client.values import encode_key, encode_keys
+from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.client.fake_peer import FakePeer
@@ -24,6 +26,18 @@ def test_copied_reads_equal_built_ones(namespace, options) -> None:
     copied = many.get_calls(requests, keys, *options)
     built = [requests.get(key, copied[0].default, **named) for key in keys]
     assert [attrs.asdict(call) for call in copied] == [attrs.asdict(call) for call in built]
+
+
+@pytest.mark.parametrize("prefix", [b"", b"\0\3web"])
+@pytest.mark.parametrize("odd", ["é", "x" * 1024, "x" * 1025, "", "\0a", "{a}b", "\ud800", b"raw", 7, None])
+def test_keys_are_encoded_together_as_one_by_one(prefix, odd) -> None:
+    try:
+        expected = [encode_key(key, prefix) for key in ("a", odd)]
+    except InvalidRequest as error:
+        with pytest.raises(InvalidRequest, match=re.escape(str(error))):
+            encode_keys(["a", odd], prefix)
+    else:
+        assert encode_keys(["a", odd], prefix) == expected
 
 
 @pytest.mark.parametrize("serializer", [None, "json", "pickle"])

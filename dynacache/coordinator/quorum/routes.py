@@ -20,7 +20,7 @@ from dynacache.types import Level, NodeId
 __all__ = ["Route", "Routes", "Target"]
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)
 class Target:
     """A node to send to: an owner (``stands_for`` is itself), or the fallback node for an owner."""
 

@@ -12,12 +12,14 @@ from dynacache.types import Level, NodeId
 
 __all__ = ["Tally", "required_answers"]
 
+_ONE, _ALL = int(Level.ONE), int(Level.ALL)
+
 
 def required_answers(level: int, owner_count: int) -> int:
     """Return how many distinct answers a level needs among ``owner_count`` owners (1 to ``owner_count``)."""
-    if level == Level.ONE:
+    if level == _ONE:
         return 1
-    if level == Level.ALL:
+    if level == _ALL:
         return owner_count
     return owner_count // 2 + 1
 

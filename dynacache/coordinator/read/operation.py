@@ -245,7 +245,7 @@ class ReadOperation:
     def _join(self, record: bytes) -> bool:
         """Merge a record into the result. Return False if their vector clocks are too large together."""
         try:
-            merged = record if self.merged is None else packed.merge(self.merged, record)
+            merged = record if self.merged is None or self.merged is record else packed.merge(self.merged, record)
         except Overloaded:
             return False
         # Count discarded siblings here: the replicas that are repaired never see both versions.
@@ -329,6 +329,9 @@ class ReadOperation:
         self._repair_self()
         older, unfilled = self._repair_targets()
         self._fill(unfilled)
+        if not older and len(self.route.owner_sets) == 1:
+            self._finish(unrepaired=False)
+            return
         tally = self._holders()
         if self.level in STRICT_LEVELS and len(self.route.owner_sets) > 1 and not tally.won():
             known = {each.node_id for each in older} | set(tally.machines)

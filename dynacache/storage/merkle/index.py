@@ -28,6 +28,7 @@ from dynacache.storage.merkle.contributions import (
 from dynacache.storage.merkle.trees import Trees
 from dynacache.storage.records import HEAD
 from dynacache.storage.tables import Table
+from dynacache.versioning.packed import MANY, version_prefix
 
 __all__ = ["PENDING_BYTES", "PENDING_LIMIT_COUNT", "MerkleIndex"]
 
@@ -93,8 +94,8 @@ class MerkleIndex:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
         head = old[HEAD]
         is_plain = head in PLAIN_HEADS
-        if is_plain and len(self.pending) < self.pending_limit:
-            self.pending[key] = old[PLAIN_PREFIX] + shard.to_bytes(_SHARD_BYTES)
+        if (is_plain or old[1] == MANY) and len(self.pending) < self.pending_limit:
+            self.pending[key] = (old[PLAIN_PREFIX] if is_plain else version_prefix(old)) + shard.to_bytes(_SHARD_BYTES)
             self.budget.used_bytes += PENDING_BYTES
             return
         hashed, trees = key_hash(key), self.trees
