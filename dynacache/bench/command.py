@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dynacache.bench.application import measure_application
 from dynacache.bench.availability.churn import churn
 from dynacache.bench.availability.scenarios import run_trials
+from dynacache.bench.capacity import measure_capacity
 from dynacache.bench.collections.report import types_report
 from dynacache.bench.collections.run import measured_types
 from dynacache.bench.eviction import hit_ratio
@@ -66,6 +67,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield invalidation_report([run_isolated(sweep.run_here, entries) for entries in (0, options.entries)])
     if options.monitoring:
         yield measure_monitoring(options, _log)
+    if options.capacity:
+        yield measure_capacity(options, _log)
     if options.application:
         yield measure_application(options, _log)
     if options.http:

@@ -11,8 +11,10 @@ between packing and unpacking. So containers are checked first, by the set of th
 Each value gets a packer of its own, because packing can run Python code and so switch threads.
 """
 
+import contextlib
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
+from operator import itemgetter
 from typing import Any, Final, TypeVar
 
 import msgpack
@@ -39,6 +41,7 @@ __all__ = [
     "decode_value",
     "encode_element",
     "encode_key",
+    "encode_keys",
     "encode_value",
     "listed",
     "pack_checked",
@@ -81,6 +84,16 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
     if not 0 < len(encoded) <= USER_KEY_LIMIT_BYTES:
         raise InvalidRequest(f"a key must be 1 to {USER_KEY_LIMIT_BYTES} bytes long, got {len(encoded)}")
     return prefix + encoded if prefix or 0 < encoded[0] != _TAG_OPENS else qualify(DEFAULT, encoded)
+
+
+def encode_keys(keys: Sequence[Key], prefix: bytes = b"") -> list[bytes]:
+    """Return `encode_key` of each key. Ordinary strings are encoded and checked together, which is much faster."""
+    with contextlib.suppress(TypeError, ValueError, IndexError):
+        encoded = list(map(str.encode, keys))  # type: ignore[arg-type]
+        firsts = set(map(itemgetter(0), encoded))
+        if max(map(len, encoded)) <= USER_KEY_LIMIT_BYTES and (prefix or firsts.isdisjoint((0, _TAG_OPENS))):
+            return list(map(prefix.__add__, encoded)) if prefix else encoded
+    return [encode_key(key, prefix) for key in keys]
 
 
 def listed(name: str, given: Iterable[T]) -> list[T]:

@@ -47,9 +47,12 @@ class PauseWatch:
         seen_s = self.processor()
         pause_s, self._seen_s = seen_s - self._seen_s, seen_s
         self.due_s = now_s + RESOLUTION_S
-        self._forget(now_s)
-        self._longest_s = max(self._longest_s, pause_s)
-        self.long += pause_s > LONG_S
+        if now_s >= self._period_ends_s:
+            self._forget(now_s)
+        if pause_s > self._longest_s:
+            self._longest_s = pause_s
+        if pause_s > LONG_S:
+            self.long += 1
 
     def recent_s(self, now_s: float) -> float:
         """Return the longest pause of the last seconds."""
