@@ -1,0 +1,1 @@
+"""The Redis protocol (RESP). Only `service`, `connections` and `subscriptions` do I/O."""

@@ -1,0 +1,138 @@
+"""What command handlers see: the state of one connection, and what all connections of a node share."""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, Protocol
+
+import attrs
+
+from dynacache.events import Message
+from dynacache.gateway.resp.native import Entry
+from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.routing import Pins
+from dynacache.gateway.resp.table import Command
+from dynacache.namespaces.names import DEFAULT, prefix, qualify
+from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
+
+__all__ = ["Client", "Host", "Shared", "Transaction"]
+
+
+class Host(Protocol):
+    """The node that the listener belongs to."""
+
+    def wall_ms(self) -> int:
+        """Return the time by which keys expire."""
+
+    def unavailable(self) -> str | None:
+        """Return the error for a health check while the node serves no clients."""
+
+    def partition_of(self, key: bytes) -> int:
+        """Return the partition of a qualified key."""
+
+    def partitions(self, namespace: str) -> range:
+        """Return the partitions of a namespace."""
+
+    def is_open(self) -> bool:
+        """Return whether clients need no password."""
+
+    def authenticate(self, client: "Client", password: bytes | None) -> bool:
+        """Give a connection the rights of a password, or with None take them away. Return whether it has any."""
+
+    def authorize(self, client: "Client", requests: Sequence[Message]) -> None:
+        """Raise PermissionDenied unless a connection may send all of these."""
+
+    def information(self) -> dict[str, dict[str, object]]:
+        """Return the fields of ``INFO`` by section."""
+
+    def settings(self) -> dict[str, object]:
+        """Return the parameters of ``CONFIG GET``."""
+
+    def subscribe(
+        self,
+        client: "Client",
+        channels: Sequence[bytes],
+        patterns: Sequence[bytes],
+        done: Callable[[CommandError | None], None],
+    ) -> None:
+        """Start delivering these channels and patterns, and no others. Call ``done`` once that holds."""
+
+    def unsubscribe(self, client: "Client") -> None:
+        """End a connection's subscription, if it has one."""
+
+
+@attrs.define(eq=False)
+class Shared:
+    """The state of one listener."""
+
+    host: Host
+    random: Random
+    request_limit_bytes: int
+    reply_limit_bytes: int
+    pins: Pins = attrs.field(factory=Pins, init=False)
+    clients: dict[int, "Client"] = attrs.field(factory=dict, init=False)
+    blocked: dict[bytes, dict["Client", None]] = attrs.field(factory=dict, init=False)
+    """The clients in a blocking pop by key, in order of arrival."""
+
+    def is_pinned(self, connection: int, key: bytes) -> bool:
+        """Return whether a request must go to its key's first owner; see `routing`."""
+        return connection in self.clients and self.pins.has(key)
+
+    def wake(self, key: bytes) -> None:
+        """Have the client that has waited longest for a key look at it."""
+        if key in self.blocked:
+            next(iter(self.blocked[key])).wake()
+
+
+@attrs.define(eq=False)
+class Transaction:
+    """The commands since ``MULTI``."""
+
+    commands: list[tuple[Command, Sequence[bytes]]] = attrs.field(factory=list)
+    size_bytes: int = 0
+    has_failed: bool = False
+
+
+@attrs.define(eq=False)
+class Client:
+    """One connection."""
+
+    shared: Shared
+    number: int
+    address: str
+    wake: Callable[[], None] = lambda: None
+    """Ends the `Sleep` of its script, or the next one."""
+    push: Callable[[Any], None] = lambda _: None
+    """Sends it a message that answers no command."""
+    is_authenticated: bool = False
+    user: str = "default"
+    protocol: int = 2
+    namespace: str = DEFAULT
+    head: bytes = b""
+    """The prefix of the namespace's keys."""
+    labels: dict[str, str] = attrs.field(factory=dict)
+    """Its ``name``, ``lib-name`` and ``lib-ver``."""
+    transaction: Transaction | None = None
+    is_executing: bool = False
+    """``EXEC`` is running, so no command blocks."""
+    watched: dict[bytes, Entry] = attrs.field(factory=dict)
+    channels: dict[bytes, None] = attrs.field(factory=dict)
+    patterns: dict[bytes, None] = attrs.field(factory=dict)
+    channel_namespace: str = DEFAULT
+    """The namespace of its subscriptions."""
+    is_closing: bool = False
+
+    def select(self, namespace: str) -> None:
+        """Use another namespace. Raises InvalidRequest."""
+        self.head, self.namespace = prefix(namespace), namespace
+
+    def key(self, key: bytes, namespace: str | None = None) -> bytes:
+        """Qualify a key with the selected namespace, or with another one."""
+        if not 0 < len(key) <= USER_KEY_LIMIT_BYTES:
+            raise CommandError(f"ERR a key must be 1 to {USER_KEY_LIMIT_BYTES} bytes long, got {len(key)}")
+        if namespace is None and self.head:
+            return self.head + key
+        return qualify(namespace or DEFAULT, key)
+
+    def now_ms(self) -> int:
+        """Return the time by which keys expire."""
+        return self.shared.host.wall_ms()

@@ -1,0 +1,75 @@
+"""The handlers of the Redis commands, one module per group. Importing this package fills the command table."""
+
+from collections.abc import Sequence
+
+from dynacache.errors import DynacacheError
+from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.commands import (
+    bitmaps,
+    connection,
+    expiry,
+    hashes,
+    hyperloglogs,
+    keys,
+    lists,
+    pubsub,
+    scans,
+    server,
+    sets,
+    sorted_sets,
+    sorting,
+    strings,
+    transactions,
+)
+from dynacache.gateway.resp.plans import Plan
+from dynacache.gateway.resp.replies import CommandError, Several, translated
+from dynacache.gateway.resp.table import Command, lookup
+
+__all__ = ["GROUPS", "dispatch"]
+
+GROUPS = tuple(
+    dict.fromkeys(
+        module.command.name
+        for module in (
+            *(strings, keys, expiry, scans, sorting, hashes, lists, sets, sorted_sets, bitmaps, hyperloglogs),
+            *(pubsub, transactions, connection, server),
+        )
+    )
+)
+"""The names of the groups, in the manual's order."""
+
+_HTTP = (b"POST", b"HOST:")
+"""A web page can make a browser send a request whose body is commands, so these close the connection."""
+
+
+def dispatch(client: Client, words: Sequence[bytes]) -> Plan:
+    """Check a command and return its plan. Errors are returned as replies."""
+    transaction = client.transaction
+    try:
+        command = lookup(words)
+        _check_state(client, command)
+        if transaction is not None and "immediate" not in command.flags:
+            return transactions.enqueue(client, transaction, command, words)
+    except CommandError as error:
+        if words[0][:6].upper() in _HTTP:
+            client.is_closing = True
+            return Several()
+        if transaction is not None:
+            transaction.has_failed = True
+        return error
+    try:
+        return command.handler(client, *words[command.words :])
+    except CommandError as error:
+        return error
+    except DynacacheError as error:
+        return translated(error)
+
+
+def _check_state(client: Client, command: Command) -> None:
+    if not client.is_authenticated and "no_auth" not in command.flags:
+        raise CommandError("NOAUTH Authentication required.")
+    if (client.channels or client.patterns) and client.protocol == 2 and "subscribed" not in command.flags:
+        raise CommandError(
+            f"ERR Can't execute '{command.name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET"
+            " are allowed in this context"
+        )

@@ -1,0 +1,225 @@
+"""Bit commands. ``SETBIT`` creates a native bitmap, and every command also works on a string."""
+
+import operator
+import re
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.gateway.resp import native
+from dynacache.gateway.resp.arguments import INTEGER_MAX, at_least, each_option, integer, one_of, syntax_error
+from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.commands.common import NOT_ATOMIC, OPTIMISTIC, check_length, rewrite
+from dynacache.gateway.resp.commands.strings import read, string_of
+from dynacache.gateway.resp.native import Entry
+from dynacache.gateway.resp.plans import Ask, Script, run
+from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.table import READ, WRITE, Group
+
+__all__ = ["command"]
+
+command = Group("Bitmaps")
+
+_BAD_OFFSET: Final = "ERR bit offset is not an integer or out of range"
+_OPERATORS: Final[dict[bytes, Callable[[int, int], int]]] = {
+    b"AND": operator.and_,
+    b"OR": operator.or_,
+    b"XOR": operator.xor,
+    b"NOT": operator.xor,
+}
+_FIELD_TYPE: Final = re.compile(rb"([iu])([1-9][0-9]?)", re.IGNORECASE)
+
+
+def _offset(text: bytes, scale: int = 1) -> int:
+    offset = at_least(0, text, _BAD_OFFSET) * scale
+    if offset >= 2**32:
+        raise CommandError(_BAD_OFFSET)
+    return offset
+
+
+def _bits(value: bytes, offset: int, width: int) -> int:
+    """Return ``width`` bits from an offset on, as an unsigned number. Bits beyond the end are clear."""
+    first, stop = offset // 8, (offset + width + 7) // 8
+    return int.from_bytes(value[first:stop].ljust(stop - first, b"\0")) >> (-(offset + width) % 8) & ((1 << width) - 1)
+
+
+def _with_bits(value: bytes, offset: int, width: int, number: int) -> bytes:
+    first, stop = offset // 8, (offset + width + 7) // 8
+    check_length(stop)
+    value = value.ljust(stop, b"\0")
+    flipped = (_bits(value, offset, width) ^ number & ((1 << width) - 1)) << (-(offset + width) % 8)
+    return value[:first] + (int.from_bytes(value[first:stop]) ^ flipped).to_bytes(stop - first) + value[stop:]
+
+
+def _on_string(ask: Ask, key: bytes, compute: Callable[[bytes], int]) -> Ask:
+    """Give a native read of a bitmap its fallback for strings."""
+    ask.fallback = lambda: run(read(key).then(lambda value: compute(value or b"")))
+    return ask
+
+
+@command("SETBIT", 4, WRITE, note="On a string, a compare-and-set of the whole value.")
+def _setbit(client: Client, key: bytes, offset: bytes, bit: bytes) -> Ask:
+    at, key = _offset(offset), client.key(key)
+    if bit not in (b"0", b"1"):
+        raise CommandError("ERR bit is not an integer or out of range")
+
+    def change(entry: Entry) -> Script[tuple[bytes, int]]:
+        value = (yield from string_of(key, entry)) or b""
+        return _with_bits(value, at, 1, int(bit)), _bits(value, at, 1)
+
+    ask = native.call(key, "bitmap.set", at, bit == b"1")
+    ask.fallback = lambda: rewrite(client, key, change)
+    return ask
+
+
+@command("GETBIT", 3, READ)
+def _getbit(client: Client, key: bytes, offset: bytes) -> Ask:
+    at, key = _offset(offset), client.key(key)
+    return _on_string(native.call(key, "bitmap.get", at), key, lambda value: _bits(value, at, 1))
+
+
+@attrs.frozen
+class _Range:
+    """An inclusive range of bytes or bits. Negative bounds count from the end."""
+
+    first: int = 0
+    last: int = -1
+    unit_bits: int = 8
+
+    @classmethod
+    def of(cls, words: Sequence[bytes]) -> "_Range":
+        if len(words) > 3:
+            raise syntax_error()
+        bounds = [integer(word) for word in words[:2]]
+        return cls(*bounds, *[1 if one_of(word, b"BYTE", b"BIT") == b"BIT" else 8 for word in words[2:]])
+
+    @property
+    def needs_length(self) -> bool:
+        return self.first < 0 or self.last < -1
+
+    def bits(self, length_bits: int) -> tuple[int, int]:
+        """Return the first bit and the one after the last."""
+        length = length_bits // self.unit_bits
+        first, last = (max(bound + length, 0) if bound < 0 else bound for bound in (self.first, self.last))
+        return min(first, length) * self.unit_bits, min(last + 1, length) * self.unit_bits
+
+
+@command("BITCOUNT", -2, READ)
+def _bitcount(client: Client, key: bytes, *rest: bytes) -> Ask:
+    if len(rest) == 1:
+        raise syntax_error()
+    wanted, key = _Range.of(rest), client.key(key)
+
+    def count(value: bytes | None) -> int:
+        start, stop = wanted.bits(8 * len(value or b""))
+        return (
+            0
+            if start >= stop or wanted.last < wanted.first < 0
+            else _bits(value or b"", start, stop - start).bit_count()
+        )
+
+    if wanted.needs_length:
+        return read(key).then(count)
+    return _on_string(native.call(key, "bitmap.count", *wanted.bits(INTEGER_MAX)), key, count)
+
+
+@command("BITPOS", -3, READ)
+def _bitpos(client: Client, key: bytes, bit: bytes, *rest: bytes) -> Ask:
+    if (wants_set := integer(bit)) not in (0, 1):
+        raise CommandError("ERR The bit argument must be 1 or 0.")
+    wanted, key = _Range.of(rest), client.key(key)
+
+    def find(value: bytes | None) -> int:
+        if value is None:
+            return -wants_set
+        start, stop = wanted.bits(8 * len(value))
+        if start >= stop:
+            return -1
+        bits = _bits(value, start, stop - start) ^ (0 if wants_set else (1 << stop - start) - 1)
+        return stop - bits.bit_length() if bits or (not wants_set and len(rest) < 2) else -1
+
+    if wanted.needs_length or (rest and not wants_set):
+        return read(key).then(find)
+    start, stop = wanted.bits(INTEGER_MAX)
+    ask = native.call(key, "bitmap.find", bool(wants_set), start)
+    return _on_string(ask.then(lambda found: -1 if found is None or found >= stop else found), key, find)
+
+
+@command("BITOP", -4, WRITE, keys=(2, -1, 1), note=f"{NOT_ATOMIC} The result is a string.")
+def _bitop(client: Client, name: bytes, target: bytes, *keys: bytes) -> Script[int]:
+    name, target = one_of(name, *_OPERATORS), client.key(target)
+    if name == b"NOT" and len(keys) > 1:
+        raise CommandError("ERR BITOP NOT must be called with a single source key.")
+    length, bits = 0, None
+    for key in keys:
+        value = (yield from run(read(client.key(key)))) or b""
+        length, more = max(length, len(value)), int.from_bytes(value, "little")
+        bits = more if bits is None else _OPERATORS[name](bits, more)
+    assert bits is not None
+    if name == b"NOT":
+        bits ^= (1 << 8 * length) - 1
+    yield Ask([native.put(target, bits.to_bytes(length, "little")) if length else native.delete(target)], native.result)
+    return length
+
+
+@attrs.frozen
+class _Field:
+    """One operation of ``BITFIELD``."""
+
+    name: bytes
+    is_signed: bool
+    width: int
+    offset: int
+    amount: int
+    overflow: bytes
+
+    def apply(self, value: bytes) -> tuple[bytes, int | None]:
+        """Return the new string and the result."""
+        size = 1 << self.width
+        low = -size // 2 if self.is_signed else 0
+        old = (_bits(value, self.offset, self.width) - low) % size + low
+        if self.name == b"GET":
+            return value, old
+        new = old + self.amount if self.name == b"INCRBY" else self.amount if self.is_signed else self.amount % 2**64
+        if not low <= new < low + size:
+            if self.overflow == b"FAIL":
+                return _with_bits(value, self.offset, self.width, old), None
+            new = (new - low) % size + low if self.overflow == b"WRAP" else min(max(new, low), low + size - 1)
+        return _with_bits(value, self.offset, self.width, new), new if self.name == b"INCRBY" else old
+
+
+def _fields(arguments: Sequence[bytes]) -> list[_Field]:
+    fields, overflow = [], b"WRAP"
+    for name, values in each_option(arguments, {b"GET": 2, b"SET": 3, b"INCRBY": 3, b"OVERFLOW": 1}):
+        if name == b"OVERFLOW":
+            if (overflow := values[0].upper()) not in (b"WRAP", b"SAT", b"FAIL"):
+                raise CommandError("ERR Invalid OVERFLOW type specified")
+            continue
+        found = _FIELD_TYPE.fullmatch(values[0])
+        is_signed = found is not None and found[1] in b"iI"
+        if found is None or (width := int(found[2])) > 63 + is_signed:
+            raise CommandError(
+                "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is."
+            )
+        offset = _offset(values[1].removeprefix(b"#"), width if values[1].startswith(b"#") else 1)
+        fields.append(_Field(name, is_signed, width, offset, integer(values[2]) if values[2:] else 0, overflow))
+    return fields
+
+
+@command("BITFIELD", -2, WRITE, True, note=f"{OPTIMISTIC} The result is a string.")
+@command("BITFIELD_RO", -2, READ, False)
+def _bitfield(client: Client, may_write: bool, key: bytes, *arguments: bytes) -> Script[list[Any]]:
+    fields, key = _fields(arguments), client.key(key)
+    writes = any(field.name != b"GET" for field in fields)
+    if writes and not may_write:
+        raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
+
+    def change(entry: Entry) -> Script[tuple[bytes | None, list[Any]]]:
+        value, results = (yield from string_of(key, entry)) or b"", []
+        for field in fields:
+            value, result = field.apply(value)
+            results.append(result)
+        return value if writes else None, results
+
+    return rewrite(client, key, change)

@@ -1,0 +1,133 @@
+"""Commands that walk a namespace, and the options that all ``SCAN`` commands share.
+
+Redis clients expect a cursor to be a small integer, while a native cursor holds a key. So a page always ends with a
+partition, and the cursor is the number of the next one. Any node can continue from it.
+"""
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.gateway.resp import native
+from dynacache.gateway.resp.arguments import integer, options, syntax_error
+from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.commands.keys import type_name
+from dynacache.gateway.resp.plans import Ask, Script, gather
+from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.table import NO_KEYS, READ, Group
+from dynacache.namespaces.names import qualify, split
+from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
+from dynacache.wire.messages import SCAN, USER_KEY_LIMIT_BYTES
+from dynacache.wire.patterns import compile_pattern, literal_prefix
+
+__all__ = ["ONE_PAGE", "command", "scan_collection"]
+
+command = Group("Keys", NO_KEYS)
+
+ONE_PAGE: Final = "Returns the whole collection as one page."
+_KEY_BYTES: Final = 64
+"""What a key in a reply takes besides its length."""
+
+
+@attrs.frozen
+class _Options:
+    cursor: int
+    pattern: bytes | None
+    count: int
+    type_name: bytes | None
+
+
+def _options(cursor: bytes, rest: Sequence[bytes], *more: bytes) -> _Options:
+    if not cursor.isdigit() or len(cursor) > 20:
+        raise CommandError("ERR invalid cursor")
+    given = {name: values[0] for name, values in options(rest, dict.fromkeys((b"MATCH", b"COUNT", *more), 1)).items()}
+    count = integer(given.get(b"COUNT", b"10"))
+    if count < 1:
+        raise syntax_error()
+    return _Options(int(cursor), given.get(b"MATCH"), min(count, PAGE_LIMIT_COUNT), given.get(b"TYPE"))
+
+
+def scan_collection(
+    cursor: bytes, rest: Sequence[bytes], everything: Ask, rows: Callable[[Any], Iterable[Sequence[bytes]]]
+) -> Ask:
+    """Answer ``HSCAN``, ``SSCAN`` or ``ZSCAN`` from a read of the whole collection."""
+    pattern = _options(cursor, rest).pattern
+    matches = compile_pattern(pattern) if pattern else lambda name: pattern is None or not name
+    return everything.then(lambda found: [b"0", [part for row in rows(found) if matches(row[0]) for part in row]])
+
+
+def _page(client: Client, cursor: bytes, pattern: bytes | None, count: int) -> Ask:
+    """Ask for a native page: the next cursor, and qualified keys."""
+    if pattern == b"":  # matches only the empty key, which cannot exist
+        return Ask([], lambda: (b"", []))
+    prefix = qualify(client.namespace, literal_prefix(pattern or b"")[:USER_KEY_LIMIT_BYTES])
+    request = [SCAN, 0, cursor, prefix, None if pattern == b"*" else pattern, count]
+    return Ask([request], lambda reply: (reply[2], reply[3]))
+
+
+def _collect(
+    client: Client, cursor: bytes, pattern: bytes | None, count: int, stop: int
+) -> Script[tuple[bytes, list[bytes]]]:
+    """Read pages until the cursor has reached the partition ``stop``."""
+    found: list[bytes] = []
+    left_bytes = client.shared.reply_limit_bytes
+    while True:
+        cursor, keys = yield _page(client, cursor, pattern, count)
+        found += keys
+        left_bytes -= sum(map(len, keys)) + _KEY_BYTES * len(keys)
+        if left_bytes < 0:
+            raise CommandError("ERR too many keys for one reply; use SCAN, or a narrower pattern")
+        if not cursor or unpack_cursor(cursor)[0] >= stop:
+            return cursor, found
+        count = PAGE_LIMIT_COUNT if len(keys) >= count and count < len(found) else count
+
+
+@command("SCAN", -2, READ, note="A page holds whole partitions, so it can be larger than `COUNT`.")
+def _scan(client: Client, cursor: bytes, *rest: bytes) -> Script[list[Any]]:
+    wanted, host = _options(cursor, rest, b"TYPE"), client.shared.host
+    partitions = host.partitions(client.namespace)
+    if wanted.cursor >= len(partitions):
+        return [b"0", []]
+    first = partitions[wanted.cursor]
+    # One more than asked for, because the keys of the last partition are left to the next page.
+    count = min(wanted.count + 1, PAGE_LIMIT_COUNT)
+    reached, keys = yield from _collect(client, pack_cursor(first), wanted.pattern, count, first + 1)
+    following = unpack_cursor(reached)[0] if reached else partitions.start
+    while reached and keys and host.partition_of(keys[-1]) == following:
+        keys.pop()
+    if wanted.type_name is not None:
+        entries = yield gather([native.fetch(key) for key in keys])
+        name = wanted.type_name.lower()
+        keys = [key for key, entry in zip(keys, entries, strict=True) if type_name(entry).encode() == name]
+    return [b"%d" % (following - partitions.start), [split(key)[1] for key in keys]]
+
+
+@command("KEYS", 2, READ)
+def _keys(client: Client, pattern: bytes) -> Script[list[bytes]]:
+    stop = client.shared.host.partitions(client.namespace).stop
+    _, keys = yield from _collect(client, b"", pattern, PAGE_LIMIT_COUNT, stop)
+    return [split(key)[1] for key in keys]
+
+
+@command("DBSIZE", 1, READ, note="Counts by scanning, in O(n).")
+def _dbsize(client: Client) -> Script[int]:
+    cursor, total = b"", 0
+    while True:
+        cursor, keys = yield _page(client, cursor, None, PAGE_LIMIT_COUNT)
+        total += len(keys)
+        if not cursor:
+            return total
+
+
+@command("RANDOMKEY", 1, READ, note="Not uniform.")
+def _randomkey(client: Client) -> Script[bytes | None]:
+    random = client.shared.random
+    for cursor in (pack_cursor(random.choice(client.shared.host.partitions(client.namespace))), b""):
+        while True:
+            cursor, keys = yield _page(client, cursor, None, 100)
+            if keys:
+                return split(random.choice(keys))[1]
+            if not cursor:
+                break
+    return None

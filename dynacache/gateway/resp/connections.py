@@ -1,0 +1,261 @@
+"""Attaches sessions to the data loop's sockets."""
+
+import heapq
+import math
+from socket import socket as Socket
+from typing import Final
+
+import attrs
+
+from dynacache.entropy import draw_nonce, monotonic_now
+from dynacache.errors import DynacacheError, Overloaded
+from dynacache.events import Message, Received
+from dynacache.gateway.resp.client import Client, Shared
+from dynacache.gateway.resp.replies import CommandError, encode, translated
+from dynacache.gateway.resp.session import Session
+from dynacache.parsing import format_address
+from dynacache.server.connections import Connection
+from dynacache.server.data_loop import DataLoop
+from dynacache.server.listener import Listener
+
+__all__ = ["RespConnection", "RespListener"]
+
+_UNREAD_LIMIT_BYTES: Final = 256 * 1024
+"""Input that a connection may hold while earlier commands run."""
+_FINISH_S: Final = 2.0
+"""How long a command may go on after its connection has failed."""
+_ACCEPT_PAUSE_S: Final = 1.0
+
+
+@attrs.define(eq=False)
+class RespListener:
+    """The `DialectListener` of Redis clients."""
+
+    loop: DataLoop
+    listener: Listener
+    shared: Shared
+    descriptor: int = attrs.field(init=False)
+    due_s: float = attrs.field(default=math.inf, init=False)
+    accepted: int = attrs.field(default=0, init=False)
+    commands: int = attrs.field(default=0, init=False)
+    """The commands of the connections that have closed."""
+    unread_bytes: int = attrs.field(default=0, init=False)
+    connections: dict[int, "RespConnection"] = attrs.field(factory=dict, init=False)
+    _ready: dict["RespConnection", None] = attrs.field(factory=dict, init=False)
+    _timers: list[tuple[float, int]] = attrs.field(factory=list, init=False)
+    """A heap of times with connection numbers. Number 0 is the paused listener."""
+
+    def __attrs_post_init__(self) -> None:
+        self.descriptor = self.listener.descriptor
+        self.loop.transport.poller.register(self.descriptor)
+        self.loop.dialects = self
+
+    def accept(self) -> None:
+        """Take the connections that are waiting."""
+        for socket in self.listener.accept():
+            self._adopt(socket)
+        if self.listener.paused:
+            self.loop.transport.poller.unregister(self.descriptor)
+            self.call_at(monotonic_now() + _ACCEPT_PAUSE_S, 0)
+
+    def close(self) -> None:
+        """Stop listening. Open connections are still served."""
+        if not self.listener.paused:
+            self.loop.transport.poller.unregister(self.descriptor)
+        self.listener.close()
+        self.listener.paused, self.descriptor = True, -1
+
+    def resume(self, now_s: float) -> list[Received]:
+        """Advance the sessions that are ready or whose timer has expired."""
+        timers = self._timers
+        while timers and timers[0][0] <= now_s:
+            number = heapq.heappop(timers)[1]
+            if number in self.connections:
+                self._ready[self.connections[number]] = None
+            elif not number and self.descriptor >= 0:
+                self.listener.paused = False
+                self.loop.transport.poller.register(self.descriptor)
+        ready, self._ready, self.due_s = self._ready, {}, timers[0][0] if timers else math.inf
+        return [(each.connection.number, requests) for each in ready if (requests := each.resume(now_s))]
+
+    def call_soon(self, connection: "RespConnection") -> None:
+        """Advance a session in the next turn."""
+        self._ready[connection] = None
+        self.due_s = 0.0
+
+    def call_at(self, due_s: float, number: int) -> None:
+        """Advance a session at a time."""
+        heapq.heappush(self._timers, (due_s, number))
+        self.due_s = min(self.due_s, due_s)
+
+    def _adopt(self, socket: Socket) -> None:
+        transport = self.loop.transport
+        self.accepted += 1
+        connection = transport.accept(socket)
+        if connection is not None:
+            client = Client(self.shared, connection.number, format_address(*connection.address))
+            client.is_authenticated = self.shared.host.is_open()
+            self.connections[connection.number] = RespConnection(self, connection, Session(client, draw_nonce()[:10]))
+            is_full = transport.clients >= transport.network.client_limit
+            transport.open_dialect(connection, is_stranger=not client.is_authenticated)
+            if is_full:
+                transport.refuse(connection, Overloaded("max number of clients reached"))
+
+
+@attrs.define(eq=False)
+class RespConnection:
+    """The `Dialect` of one Redis client."""
+
+    owner: RespListener
+    connection: Connection
+    session: Session
+    _is_new: bool = attrs.field(default=True, init=False)
+    _has_hung_up: bool = attrs.field(default=False, init=False)
+    _finish_by_s: float = attrs.field(default=math.inf, init=False)
+    _timer_s: float = attrs.field(default=math.inf, init=False)
+    _unread_bytes: int = attrs.field(default=0, init=False)
+    _withheld: list[Message] = attrs.field(factory=list, init=False)
+    """Replies that keep their buffer reservation, because they wait for an earlier one."""
+    _incomplete: tuple[int, float] | None = attrs.field(default=None, init=False)
+    """The number of commands before an incomplete one, and when it was first seen."""
+
+    def __attrs_post_init__(self) -> None:
+        connection = self.connection
+        connection.dialect, connection.feed, connection.ended = self, self._feed, self._ended
+        self.session.notify = self._notify
+
+    def reply(self, replies: list[Message]) -> None:
+        """Translate and send native replies."""
+        connection, session, loop = self.connection, self.session, self.owner.loop
+        if not connection.open:
+            return
+        session.answer(replies, monotonic_now())
+        sent_bytes = self._flush()
+        if connection.output_bytes or connection.number in loop.admission.flows:
+            self._withheld += [(reply[0], reply[1]) for reply in replies]
+            self._release(sent_bytes)
+        if session.requests or connection.reader.pending_bytes:
+            self.owner.call_soon(self)
+
+    def resume(self, now_s: float) -> list[Message]:
+        """Advance the session, and return the requests that may be served now."""
+        connection, loop = self.connection, self.owner.loop
+        if not connection.open:
+            return []
+        self.session.is_held = bool(connection.output_bytes)
+        self.session.advance(now_s)
+        self._release(self._flush())
+        requests = self._take_requests()
+        if loop.meter is not None:
+            loop.meter.arrived(connection.number, requests, now_s)
+        return loop.admission.offer(connection, requests, 0) if connection.number in self.owner.connections else []
+
+    def refusal(self, error: DynacacheError) -> bytes:
+        """Return the bytes that explain why the connection is being closed."""
+        return encode(CommandError(f"ERR {error}") if isinstance(error, Overloaded) else translated(error), 2)
+
+    def may_read(self) -> bool:
+        """Return whether to read from the socket.
+
+        Most clients send a whole pipeline before they read. While one is not taking its replies, its input is read
+        ahead as far as the buffers allow, because otherwise both sides would wait for ever.
+        """
+        connection, owner = self.connection, self.owner
+        if connection.closing_s is not None:
+            return True
+        if connection.output_bytes:
+            return not self._has_hung_up and owner.unread_bytes < owner.loop.buffer_bytes
+        if self.session.is_held or (self._has_hung_up and self.session.is_idle):
+            owner.call_soon(self)
+        return not (self._has_hung_up or connection.paused or self._unread_bytes >= _UNREAD_LIMIT_BYTES)
+
+    def hang_up(self) -> None:
+        """Finish the commands that have arrived, so that none is left half done."""
+        connection, transport = self.connection, self.owner.loop.transport
+        if self._has_hung_up:  # reported again although it is not watched: the socket has failed
+            self._finish_by_s = min(self._finish_by_s, monotonic_now() + _FINISH_S)
+        self._has_hung_up = True
+        may_finish = self._finish_by_s == math.inf or (self.session.is_running and monotonic_now() < self._finish_by_s)
+        if connection.open and may_finish:
+            self._flush()
+        else:
+            transport.lose(connection)
+
+    def overdue(self, now_s: float) -> str | None:
+        """Return the deadline that the connection has missed. Like Redis, this keeps idle connections."""
+        connection, session, network = self.connection, self.session, self.owner.loop.network
+        if not session.client.is_authenticated and now_s - connection.opened_s > network.hello_timeout_s:
+            return f"no AUTH within {network.hello_timeout_s:g} s"
+        if not session.parser.pending_bytes or connection.paused or not session.is_idle:
+            self._incomplete = None
+        elif self._incomplete is None or self._incomplete[0] != session.commands:
+            self._incomplete = session.commands, now_s
+        elif now_s - self._incomplete[1] > network.frame_timeout_s:
+            return f"incomplete command after {network.frame_timeout_s:g} s"
+        return None
+
+    def _feed(self, data: bytes | memoryview) -> list[Message]:
+        connection = self.connection
+        if self._is_new:
+            self._is_new = False
+            self.owner.loop.transport.choose_encryption(connection, bytes(data[:1]))
+        if connection.tls is not None:
+            data = connection.tls.decrypt(data)
+            if connection.tls.has_output:
+                self.owner.loop.transport.send(connection, b"")
+        self.session.receive(bytes(data), connection.heard_s)
+        return self._take_requests()
+
+    def _take_requests(self) -> list[Message]:
+        connection, session = self.connection, self.session
+        requests, session.requests = session.requests, []
+        if session.output or not session.is_plain or connection.reader.pending_bytes or session.parser.pending_bytes:
+            self._release(self._flush())
+        grant = connection.grant
+        if grant is not None and not grant.is_root:
+            requests = self.owner.loop.transport.access.screen(grant, requests, session.client.address)
+        return requests if connection.open else []
+
+    def _flush(self) -> int:
+        """Send the session's output and bring the connection in line with its state. Return the bytes sent."""
+        connection, session, owner = self.connection, self.session, self.owner
+        transport, data = owner.loop.transport, session.take_output()
+        if data:
+            transport.send(connection, data)
+        if not connection.open:
+            return 0
+        if session.is_plain and not (connection.output_bytes or connection.reader.pending_bytes or self._has_hung_up):
+            connection.reader.pending_bytes = session.parser.pending_bytes
+            return len(data)
+        owner.unread_bytes += session.unread_bytes - self._unread_bytes
+        self._unread_bytes = session.unread_bytes
+        connection.reader.pending_bytes = session.waiting_bytes
+        session.is_held = session.is_held or bool(connection.output_bytes)
+        if session.due_s != self._timer_s:
+            self._timer_s = session.due_s
+            if session.due_s < math.inf:
+                owner.call_at(session.due_s, connection.number)
+        if session.client.is_closing:
+            transport.close(connection)
+        elif self._has_hung_up and (session.is_blocked or (session.is_idle and not connection.output_bytes)):
+            transport.lose(connection)
+            return 0
+        if connection.number in transport.by_number:
+            transport.watch(connection)
+        return len(data)
+
+    def _release(self, sent_bytes: int) -> None:
+        if not self.session.holds_replies:
+            replies, self._withheld = self._withheld, []
+            self.owner.loop.admission.sent(self.connection, replies, sent_bytes)
+
+    def _notify(self) -> None:
+        self.owner.call_soon(self)
+        self.owner.loop.wake()
+
+    def _ended(self, _: DynacacheError | None) -> None:
+        owner, session = self.owner, self.session
+        del owner.connections[self.connection.number]
+        owner.commands += session.commands
+        owner.unread_bytes -= self._unread_bytes
+        session.close()

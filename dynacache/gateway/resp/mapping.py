@@ -1,0 +1,125 @@
+"""How Redis data maps to the native data model.
+
+Values are stored as bytes. Names (members, fields and HyperLogLog items) are stored as text if they are valid UTF-8, so
+that ``HSET cart tea 2`` and ``cache.hash("cart").get("tea")`` mean the same field. Reading never fails on a type: a pop
+must be able to return whatever a native client has pushed.
+"""
+
+import datetime
+import decimal
+import json
+import uuid
+from typing import Any, Final
+
+import msgpack
+
+from dynacache.client.compression import decompress
+from dynacache.client.extensions import CUSTOM, JSON, PICKLE
+from dynacache.client.members import decode_member
+from dynacache.client.values import decode_value
+from dynacache.errors import ProtocolError
+from dynacache.namespaces.names import DEFAULT
+from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
+
+__all__ = [
+    "DATABASES",
+    "NAME_TYPES",
+    "element_bytes",
+    "member_bytes",
+    "member_of",
+    "namespace_of_database",
+    "number_text",
+    "stored_element",
+    "stored_member",
+    "value_bytes",
+]
+
+DATABASES: Final = 16
+NAME_TYPES = _TEXT, _BYTES = b"\x03", b"\x04"
+"""The first bytes of text and of binary members in `dynacache.client.members`."""
+_EXTENSIONS: Final = frozenset((*range(0xC7, 0xCA), *range(0xD4, 0xD9)))
+"""The first bytes of MessagePack extension types."""
+
+
+def namespace_of_database(number: int) -> str:
+    """Return the namespace that a database number selects."""
+    return str(number) if number else DEFAULT
+
+
+def member_of(name: bytes) -> str | bytes:
+    """Return a member, field or item as a native client sees it."""
+    try:
+        return name.decode()
+    except UnicodeDecodeError:
+        return name
+
+
+def stored_member(name: bytes) -> bytes:
+    """Return a member, field or item as it is stored."""
+    return (_TEXT if name.isascii() or type(member_of(name)) is str else _BYTES) + name
+
+
+def member_bytes(stored: bytes) -> bytes:
+    """Return a stored member as a Redis client sees it."""
+    if stored[:1] in NAME_TYPES:
+        return stored[1:]
+    try:
+        return _rendered(decode_member(stored))
+    except (ProtocolError, TypeError, ValueError):
+        return stored
+
+
+def stored_element(value: bytes) -> bytes:
+    """Return a list element as it is stored."""
+    packed: bytes = msgpack.packb(value)
+    return packed
+
+
+def element_bytes(stored: bytes) -> bytes:
+    """Return a stored list element as a Redis client sees it."""
+    return stored[2:] if stored[:1] == b"\xc4" else value_bytes(PAYLOAD_MSGPACK, stored)
+
+
+def value_bytes(flags: int, payload: bytes) -> bytes:
+    """Return a stored value as a Redis client sees it. Raises ProtocolError if it cannot be decompressed."""
+    if flags & PAYLOAD_COMPRESSED:
+        payload = decompress(payload)
+    if flags & PAYLOAD_RAW:
+        return payload
+    try:
+        if payload and payload[0] in _EXTENSIONS:
+            extension = msgpack.unpackb(payload)
+            if isinstance(extension, msgpack.ExtType) and extension.code in (JSON, PICKLE, CUSTOM):
+                return bytes(extension.data)
+        return _rendered(decode_value(PAYLOAD_MSGPACK, payload))
+    except (ProtocolError, TypeError, ValueError, RecursionError):
+        return payload
+
+
+def number_text(number: float) -> bytes:
+    """Format a number without an exponent or trailing zeros, as ``INCRBYFLOAT`` does."""
+    text = format(decimal.Decimal(repr(number + 0)), "f")
+    return (text.rstrip("0").rstrip(".") if "." in text else text).encode()
+
+
+def _rendered(value: Any) -> bytes:
+    """Raises TypeError for what JSON cannot express."""
+    if type(value) is bytes:
+        return value
+    if type(value) in (int, float):
+        return number_text(value)
+    if isinstance(value, datetime.date | datetime.time | decimal.Decimal | uuid.UUID):
+        value = _plain(value)
+    if not isinstance(value, str):
+        value = json.dumps(value, separators=(",", ":"), ensure_ascii=False, default=_plain)
+    return str(value).encode()
+
+
+def _plain(value: object) -> object:
+    if isinstance(value, datetime.date | datetime.time):
+        return value.isoformat()
+    if isinstance(value, decimal.Decimal | uuid.UUID):
+        return str(value)
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=repr)
+    raise TypeError(type(value).__name__)

@@ -1,0 +1,163 @@
+"""The native requests that commands are made of. Keys are qualified with their namespace."""
+
+from collections.abc import Callable, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.datatypes.arguments import ITEMS_LIMIT
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.events import Message
+from dynacache.gateway.resp.mapping import value_bytes
+from dynacache.gateway.resp.plans import Ask, Request, Script
+from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError
+from dynacache.namespaces.settings import NEVER_MS
+from dynacache.types import WriteCondition
+from dynacache.wire.messages import (
+    CALL,
+    DELETE,
+    FLAG_METADATA,
+    FLAG_NO_PAYLOAD,
+    GET,
+    PAYLOAD_RAW,
+    SET,
+    TOUCH,
+    VALUE,
+)
+
+__all__ = ["Entry", "call", "call_in_parts", "delete", "fetch", "get", "joined", "pop", "put", "result", "touch"]
+
+_NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
+
+
+@attrs.frozen
+class Entry:
+    """What a read found at a key."""
+
+    found: bool
+    flags: int = 0
+    payload: bytes = b""
+    type_code: int = 0
+    """The type of a collection; 0 for a string."""
+    version: bytes | None = None
+    expire_ms: int = 0
+    tags: list[bytes] | None = None
+    size_bytes: int = 0
+
+    def string(self) -> bytes | None:
+        """Return the value, None for a missing key. Raises for a collection."""
+        if self.type_code:
+            raise CommandError(WRONG_TYPE)
+        return value_bytes(self.flags, self.payload) if self.found else None
+
+    def ttl_ms(self, now_ms: int) -> int:
+        """Return the ``ttl_ms`` with which a write keeps this entry's expiry."""
+        if not self.found:
+            return 0
+        return max(self.expire_ms - now_ms, 1) if self.expire_ms else NEVER_MS
+
+    def condition(self) -> tuple[int, bytes | None]:
+        """Return the condition and version with which a write is applied only if the key has not changed."""
+        if self.found:
+            return WriteCondition.IF_VERSION.value, self.version
+        return WriteCondition.IF_ABSENT.value, None
+
+
+def result(reply: Message) -> Any:
+    """Return the one field that a native reply to a write or a call has."""
+    return reply[2]
+
+
+def get(key: bytes) -> Ask:
+    """Read a string; None if the key is missing."""
+    return Ask([[GET, 0, key]], lambda reply: value_bytes(reply[2], reply[3]) if reply[0] == VALUE else None)
+
+
+def fetch(key: bytes, *, with_value: bool = False) -> Ask:
+    """Read a key of any type as an `Entry`."""
+    return Ask([[GET, 0, key, 0, 0, FLAG_METADATA | (0 if with_value else FLAG_NO_PAYLOAD)]], _entry)
+
+
+def _entry(reply: Message) -> Entry:
+    if reply[0] != VALUE:
+        return Entry(False, version=reply[3].get("c") if len(reply) > 3 and reply[3] else None)
+    known = reply[4]
+    type_code = known["m"][0] if "m" in known else 0
+    return Entry(True, reply[2], reply[3], type_code, known["c"], known["e"], known.get("g"), known["n"])
+
+
+def put(
+    key: bytes,
+    payload: bytes,
+    ttl_ms: int = 0,
+    condition: int = 0,
+    version: bytes | None = None,
+    *,
+    flags: int = 0,
+    payload_flags: int = PAYLOAD_RAW,
+    tags: list[bytes] | None = None,
+) -> Request:
+    """Return a SET."""
+    return [SET, 0, key, payload_flags, payload, 0, 0, ttl_ms, flags, int(condition), version, None, tags]
+
+
+def delete(key: bytes, condition: int = 0, version: bytes | None = None, *, flags: int = 0) -> Request:
+    """Return a DELETE."""
+    return [DELETE, 0, key, 0, 0, flags, int(condition), version, None]
+
+
+def touch(key: bytes, ttl_ms: int) -> Request:
+    """Return a request that sets a key's TTL, or deletes the key if ``ttl_ms`` is 0."""
+    return [TOUCH, 0, key, ttl_ms, 0, 0] if ttl_ms else delete(key)
+
+
+def call(key: bytes, name: str, *arguments: Any) -> Ask:
+    """Run an operation of `dynacache.datatypes.operations`."""
+    return Ask([[CALL, 0, key, _NUMBERS[name], list(arguments), 0, 0]], result)
+
+
+def call_in_parts(
+    key: bytes,
+    name: str,
+    items: Sequence[Any],
+    combine: Callable[[list[Any]], Any],
+    *others: Any,
+    width: int = 1,
+    ttl_ms: int = 0,
+    tags: list[bytes] | None = None,
+) -> Ask:
+    """Run an operation on any number of items of ``width`` elements, and combine the results of the calls.
+
+    Raises InvalidRequest before anything is sent if one of several calls would be refused for its arguments.
+    """
+    step, number = ITEMS_LIMIT * width, _NUMBERS[name]
+    parts = [[list(items[at : at + step]), *others] for at in range(0, len(items) or 1, step)]
+    for arguments in parts if len(parts) > 1 else ():
+        OPERATIONS[number].check(arguments)
+    requests = [[CALL, 0, key, number, arguments, 0, 0, ttl_ms, tags] for arguments in parts]
+    return Ask(requests, lambda *replies: combine([reply[2] for reply in replies]))
+
+
+def joined(results: list[list[Any]]) -> list[Any]:
+    """Concatenate the results of the parts of a call."""
+    return [element for part in results for element in part]
+
+
+def pop(key: bytes, name: str, count: int) -> Ask | Script[list[Any]]:
+    """Pop any number of items. More than one call can take are popped in several rounds."""
+    return call(key, name, count) if count <= ITEMS_LIMIT else _pop_many(key, name, count)
+
+
+def _pop_many(key: bytes, name: str, count: int) -> Script[list[Any]]:
+    taken: list[Any] = []
+    for left in range(count, 0, -ITEMS_LIMIT):
+        try:
+            part = yield call(key, name, min(left, ITEMS_LIMIT))
+        except CommandError:
+            if not taken:
+                raise
+            break  # what has been removed must reach the client
+        taken += part
+        if len(part) < ITEMS_LIMIT:
+            break
+    return taken

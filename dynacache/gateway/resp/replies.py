@@ -1,0 +1,150 @@
+"""Replies as Python values, and their encoding in RESP2 and RESP3.
+
+``bytes`` is a bulk string, ``str`` a status, ``int`` an integer, ``float`` a double, ``None`` a null, ``list`` an array
+and ``dict`` a map. The classes here stand for the rest.
+"""
+
+import re
+from typing import Any, Final
+
+import attrs
+
+from dynacache.errors import (
+    AuthenticationFailed,
+    DynacacheError,
+    NotEnoughReplicas,
+    OutOfMemory,
+    PermissionDenied,
+    UnavailableError,
+    UncertainError,
+    WrongType,
+)
+
+__all__ = [
+    "NOT_AN_INTEGER",
+    "NULL_ARRAY",
+    "OK",
+    "WRONG_TYPE",
+    "CommandError",
+    "Pairs",
+    "Push",
+    "Several",
+    "Text",
+    "Unordered",
+    "encode",
+    "score_text",
+    "shown",
+    "translated",
+]
+
+OK: Final = "OK"
+NULL_ARRAY: Final = object()
+"""The null that RESP2 sends in place of an array."""
+WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
+NOT_AN_INTEGER: Final = "ERR value is not an integer or out of range"
+
+_KNOWN_TEXTS: Final = {
+    "cannot increment: the value is not": NOT_AN_INTEGER,
+    "cannot increment: the field": "ERR hash value is not an integer",
+    "counter overflow": "ERR increment or decrement would overflow",
+    "the resulting score would be NaN": "ERR resulting score is not a number (NaN)",
+    "index ": "ERR index out of range",
+}
+"""Native errors that Redis has its own words for, by their beginning."""
+_PREFIXES: Final[tuple[tuple[type[DynacacheError], str], ...]] = (
+    (AuthenticationFailed, "NOAUTH"),
+    (PermissionDenied, "NOPERM"),
+    (OutOfMemory, "OOM"),
+    (NotEnoughReplicas, "CLUSTERDOWN"),
+    (UnavailableError, "TRYAGAIN"),
+)
+_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+
+
+class CommandError(Exception):
+    """An error reply. Its text begins with the prefix, such as ``ERR``."""
+
+    def __init__(self, text: str, cause: DynacacheError | None = None) -> None:
+        """``cause`` is the native error that this one translates."""
+        super().__init__(text)
+        self.text = text
+        self.cause = cause
+
+
+class Unordered(list[Any]):
+    """A set in RESP3, an array in RESP2."""
+
+
+class Pairs(list[tuple[Any, Any]]):
+    """An array of pairs in RESP3, a flat array in RESP2."""
+
+
+class Push(list[Any]):
+    """An out-of-band message in RESP3, an array in RESP2."""
+
+
+class Several(list[Any]):
+    """Several replies to one command."""
+
+
+@attrs.frozen
+class Text:
+    """Text for a person: a verbatim string in RESP3, a bulk string in RESP2."""
+
+    text: str
+
+
+def translated(error: DynacacheError) -> CommandError:
+    """Return the error reply for a native error. Only ``UNCERTAIN`` means that a write may have been applied."""
+    text = str(error)
+    if isinstance(error, UncertainError):
+        return CommandError(f"UNCERTAIN {text}", error)
+    for beginning, known in _KNOWN_TEXTS.items():
+        if text.startswith(beginning):
+            return CommandError(known, error)
+    if isinstance(error, WrongType):
+        return CommandError(WRONG_TYPE, error)
+    prefix = next((prefix for kind, prefix in _PREFIXES if isinstance(error, kind)), "ERR")
+    return CommandError(f"{prefix} {text}", error)
+
+
+def shown(argument: bytes) -> str:
+    """Return an argument as it appears in an error."""
+    return argument[:128].decode(errors="replace")
+
+
+def score_text(score: float) -> bytes:
+    """Format a double as Redis 7.0 does."""
+    return b"%.17g" % score
+
+
+def encode(value: Any, protocol: int) -> bytes:
+    """Return a reply in protocol version 2 or 3."""
+    kind = type(value)
+    if kind is bytes:
+        return b"$%d\r\n%b\r\n" % (len(value), value)
+    if kind is int or kind is bool:
+        return b":%d\r\n" % value
+    if kind is str:
+        return b"+%b\r\n" % value.encode()
+    is_new = protocol == 3
+    if value is None or value is NULL_ARRAY:
+        return b"_\r\n" if is_new else b"$-1\r\n" if value is None else b"*-1\r\n"
+    if kind is float:
+        return b",%b\r\n" % score_text(value) if is_new else encode(score_text(value), 2)
+    if kind is CommandError:
+        return b"-%b\r\n" % _CONTROL.sub(" ", value.text).encode(errors="replace")
+    if kind is Text:
+        text = value.text.encode()
+        return b"=%d\r\ntxt:%b\r\n" % (len(text) + 4, text) if is_new else encode(text, 2)
+    if kind is dict or (kind is Pairs and not is_new):
+        head = b"%%%d\r\n" % len(value) if is_new else b"*%d\r\n" % (2 * len(value))
+        value = [part for pair in (value.items() if kind is dict else value) for part in pair]
+    elif kind is Several:
+        head = b""
+    else:
+        head = b"%b%d\r\n" % (_MARKS.get(kind, b"*") if is_new else b"*", len(value))
+    return b"".join([head, *[encode(each, protocol) for each in value]])
+
+
+_MARKS: Final[dict[type, bytes]] = {Unordered: b"~", Push: b">"}

@@ -1,0 +1,59 @@
+"""Lets a client read its own writes through any node.
+
+A node serves plain reads and sets of the keys it owns from its own replica, but forwards other writes to the key's
+first owner. Their replies can arrive before this node's replica has the write. So for a short time after such a write,
+every request on that key goes to the first owner as well: the key is *pinned*.
+
+Pins are kept in a fixed table by hash. A collision costs another key a hop, and a pin is never lost.
+"""
+
+from array import array
+from typing import Final
+
+import attrs
+
+from dynacache.coordinator.dispatch.key_order import keys_of, only_reads
+from dynacache.coordinator.write.group import BULK_BYTES
+from dynacache.gateway.resp.plans import Request
+from dynacache.wire.messages import GET, SET
+
+__all__ = ["LARGE_BYTES", "MASK", "PIN_S", "Pins"]
+
+PIN_S: Final = 3.0
+MASK: Final = (1 << 15) - 1
+LARGE_BYTES: Final = BULK_BYTES // 4
+"""A larger value may be replicated on another connection, where later requests could overtake it."""
+_LONG_FORMS: Final[dict[int, Request]] = {
+    GET: [GET, 0, b"", 0, 0, 0, None],
+    SET: [SET, 0, b"", 0, b"", 0, 0, 0, 0, 0, *[None] * 4],
+}
+"""With this many fields, a request takes the node's general path, which is the one that asks about pins."""
+
+
+@attrs.define(eq=False)
+class Pins:
+    """The pinned keys of one node."""
+
+    now_s: float = 0.0
+    until_s: "array[float]" = attrs.field(factory=lambda: array("d", bytes(8 * (MASK + 1))), init=False)
+    last_until_s: float = attrs.field(default=0.0, init=False)
+
+    def has(self, key: bytes) -> bool:
+        """Return whether requests on a key go to its first owner."""
+        return self.until_s[hash(key) & MASK] > self.now_s
+
+    def add(self, key: bytes) -> None:
+        """Pin a key."""
+        self.until_s[hash(key) & MASK] = self.last_until_s = self.now_s + PIN_S
+
+    def route(self, request: Request) -> None:
+        """Pin the keys that a request will write at their first owner, and make a request on a pinned key go there."""
+        kind = request[0]
+        if kind in _LONG_FORMS:
+            is_plain = kind == GET or not (request[8] or request[9] or len(request[4]) > LARGE_BYTES)
+            if is_plain and not self.has(request[2]):
+                return
+            request += _LONG_FORMS[kind][len(request) :]
+        if not only_reads(request):
+            for key in keys_of(request):
+                self.add(key)

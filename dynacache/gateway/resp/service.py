@@ -1,0 +1,189 @@
+"""The Redis listener of one node, and what its commands may ask of the node."""
+
+import os
+from collections.abc import Callable, Sequence
+
+import trio
+
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.entropy import draw_random, monotonic_now, wall_ms_now
+from dynacache.errors import AuthenticationFailed, NotReady
+from dynacache.events import Message, Note
+from dynacache.gateway.resp.client import Client, Shared
+from dynacache.gateway.resp.commands.connection import REDIS_VERSION
+from dynacache.gateway.resp.connections import RespListener
+from dynacache.gateway.resp.mapping import DATABASES
+from dynacache.gateway.resp.replies import CommandError
+from dynacache.gateway.resp.subscriptions import Subscriptions
+from dynacache.gateway.security import local_client
+from dynacache.namespaces.names import prefix
+from dynacache.node import Node
+from dynacache.parsing import format_address
+from dynacache.server.listener import Listener, bind_stream
+from dynacache.server.memory import ResidentMemory
+from dynacache.server.server import Server
+from dynacache.wire.messages import LISTEN
+
+__all__ = ["RespService"]
+
+_STARTING = "this node has not joined a cluster yet"
+
+
+class RespService:
+    """A `Service`, and the `Host` of its sessions."""
+
+    def __init__(self, server: Server) -> None:
+        """Listen. Raises AddressInUse."""
+        config, loop = server.config, server.loop
+        self._server, self._started_s = server, monotonic_now()
+        socket = Listener(bind_stream(config.resp.host or config.network.host, config.resp.port or 0))
+        self.address = socket.address
+        limit_bytes = loop.transport.request_limit_bytes
+        self._shared = Shared(self, draw_random(), limit_bytes, max(limit_bytes, loop.buffer_bytes))
+        self._listener = RespListener(loop, socket, self._shared)
+        self._subscriptions: Subscriptions | None = None
+        server.is_pinned = self._shared.is_pinned
+        server.log.write(Note("resp.listening", {"url": f"redis://{format_address(*self.address)}"}))
+
+    async def run(self) -> None:
+        """Keep the subscriptions' tasks until cancelled."""
+        with self._listener.listener.socket:
+            async with local_client(self._server) as native, trio.open_nursery() as nursery:
+                self._subscriptions = Subscriptions(self._server.loop, native, nursery)
+                await trio.sleep_forever()
+
+    async def drain(self) -> None:
+        """Stop accepting. The node finishes the requests in flight."""
+        self._listener.close()
+
+    @property
+    def node(self) -> Node:
+        """Raises NotReady before there is one."""
+        if self._server.node is None:
+            raise NotReady(_STARTING)
+        return self._server.node
+
+    def wall_ms(self) -> int:
+        """Return the time by which keys expire."""
+        node = self._server.node
+        return max(wall_ms_now(), 0 if node is None else node.turn.now_ms)
+
+    def unavailable(self) -> str | None:
+        """Return the error for a health check while the node serves no clients."""
+        if self._server.node is None:
+            return f"LOADING {_STARTING}"
+        return "TRYAGAIN this node is stopping or drained" if self.node.cluster.is_stopping else None
+
+    def partition_of(self, key: bytes) -> int:
+        """Return the partition of a qualified key."""
+        node = self.node
+        return partition_of_key(node.namespaces.placed(key), node.cluster.partition_shift)
+
+    def partitions(self, namespace: str) -> range:
+        """Return the partitions of a namespace."""
+        count = self.node.cluster.routes.placement.partition_count
+        first = self.node.namespaces.factor(namespace) * count
+        return range(first, first + count)
+
+    def is_open(self) -> bool:
+        """Return whether clients need no password."""
+        return self._server.access.is_open
+
+    def authenticate(self, client: Client, password: bytes | None) -> bool:
+        """Give a connection the rights of a password, or with None take them away."""
+        transport = self._server.loop.transport
+        connection = transport.by_number[client.number]
+        if self.is_open():
+            return True
+        try:
+            grant = None if password is None else self._server.access.authenticate(password, client.address)
+        except AuthenticationFailed:
+            return False
+        connection.grant, connection.opened_s = grant, monotonic_now()
+        client.user = "default" if grant is None or grant.is_root else grant.name
+        transport.set_stranger(connection, grant is None)
+        return grant is not None
+
+    def authorize(self, client: Client, requests: Sequence[Message]) -> None:
+        """Raise PermissionDenied unless a connection may send all of these."""
+        grant = self._server.loop.transport.by_number[client.number].grant
+        if grant is not None and not grant.is_root:
+            for request in requests:
+                self._server.access.check(grant, request, client.address)
+
+    def subscribe(
+        self,
+        client: Client,
+        channels: Sequence[bytes],
+        patterns: Sequence[bytes],
+        done: Callable[[CommandError | None], None],
+    ) -> None:
+        """Start delivering these channels and patterns, and no others. Call ``done`` once that holds."""
+        if channels or patterns:
+            self.authorize(client, [[LISTEN, 1, 1, prefix(client.channel_namespace), list(channels), list(patterns)]])
+        if self._subscriptions is None or self._server.node is None:
+            raise NotReady(_STARTING)
+        self._subscriptions.change(client, channels, patterns, done)
+
+    def unsubscribe(self, client: Client) -> None:
+        """End a connection's subscription, if it has one."""
+        if self._subscriptions is not None:
+            self._subscriptions.end(client)
+
+    def settings(self) -> dict[str, object]:
+        """Return the parameters of ``CONFIG GET``."""
+        config = self._server.config
+        return {
+            "appendonly": "no",
+            "save": "",
+            "databases": DATABASES,
+            "maxclients": config.network.client_limit,
+            "maxmemory": config.memory.limit_bytes,
+            "maxmemory-policy": "allkeys-lru",
+            "notify-keyspace-events": "",
+            "port": self.address[1],
+            "proto-max-bulk-len": config.memory.value_limit_bytes,
+            "timeout": 0,
+        }
+
+    def information(self) -> dict[str, dict[str, object]]:
+        """Return the fields of ``INFO`` by section."""
+        server, listener, node = self._server, self._listener, self._server.node
+        memory = ResidentMemory()
+        resident_bytes = memory.bytes() or 0
+        memory.close()
+        counters = {} if node is None else node.counters.snapshot()
+        commands = listener.commands + sum(each.session.commands for each in listener.connections.values())
+        return {
+            "Server": {
+                "redis_version": REDIS_VERSION,
+                "server_name": "dynacache",
+                "redis_mode": "standalone",
+                "arch_bits": 64,
+                "process_id": os.getpid(),
+                "tcp_port": self.address[1],
+                "uptime_in_seconds": int(monotonic_now() - self._started_s),
+            },
+            "Clients": {
+                "connected_clients": len(listener.connections),
+                "blocked_clients": len({each for waiting in self._shared.blocked.values() for each in waiting}),
+                "maxclients": server.config.network.client_limit,
+            },
+            "Memory": {
+                "used_memory": resident_bytes,
+                "used_memory_human": f"{resident_bytes / 2**20:.2f}M",
+                "used_memory_rss": resident_bytes,
+                "maxmemory": server.config.memory.limit_bytes,
+                "maxmemory_policy": self.settings()["maxmemory-policy"],
+            },
+            "Persistence": {"loading": int(node is None)},
+            "Stats": {
+                "total_connections_received": listener.accepted,
+                "total_commands_processed": commands,
+                "keyspace_hits": counters.get("hits", 0),
+                "keyspace_misses": counters.get("misses", 0),
+            },
+            "Replication": {"role": "master", "connected_slaves": 0},
+            "Cluster": {"cluster_enabled": 0},
+            "Keyspace": {},
+        }

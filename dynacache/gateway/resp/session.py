@@ -1,0 +1,439 @@
+"""One Redis connection without its socket: bytes become native requests, and native replies become bytes.
+
+Every command gets the next *slot*, and replies are written in the order of their slots. A plain ``GET`` or ``SET`` is
+translated inline, with its slot as the request id. Other commands go through the table (see `plans`).
+
+Input that cannot be started yet is kept unparsed, so a long pipeline costs little more than its bytes.
+"""
+
+import math
+from collections import deque
+from collections.abc import Callable
+from types import GeneratorType
+from typing import Any, Final
+
+import attrs
+
+from dynacache.coordinator.dispatch.key_order import only_reads, size_of
+from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
+from dynacache.events import Message
+from dynacache.gateway.resp.client import Client
+from dynacache.gateway.resp.commands import dispatch, strings
+from dynacache.gateway.resp.parser import Parser
+from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, Sleep
+from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
+from dynacache.gateway.resp.routing import LARGE_BYTES, MASK
+from dynacache.wire.messages import (
+    CALL,
+    DELETE,
+    DONE,
+    ERROR,
+    GET,
+    MISS,
+    PAYLOAD_RAW,
+    PING,
+    SET,
+    TOUCH,
+    USER_KEY_LIMIT_BYTES,
+    VALUE,
+)
+
+__all__ = ["EARLY_LIMIT_BYTES", "OUTPUT_LIMIT_BYTES", "STRANGER_LIMIT_BYTES", "WINDOW", "Session"]
+
+WINDOW: Final = 1_024
+"""Commands started and not yet answered, and requests in flight."""
+EARLY_LIMIT_BYTES: Final = 256 * 1024
+"""No command starts while this much of replies waits for an earlier one."""
+OUTPUT_LIMIT_BYTES: Final = 256 * 1024
+"""No command starts until this much output has been taken."""
+STRANGER_LIMIT_BYTES: Final = 16 * 1024
+"""The largest incomplete command before authentication."""
+
+_FIRST_JOB_ID: Final = 1 << 56
+"""Request ids from here on belong to jobs. Lower ones are slots."""
+_OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
+_GET: Final = frozenset((b"GET", b"get"))
+_SET: Final = frozenset((b"SET", b"set"))
+_RETRY_LIMIT: Final = 3
+
+
+@attrs.define(eq=False)
+class _Job:
+    """An `Ask` in flight."""
+
+    slot: int
+    ask: Ask
+    replies: list[Any]
+    missing: int
+    size_bytes: int = 0
+    retries: int = 0
+    is_fallible: bool = False
+
+
+@attrs.define(eq=False)
+class Session:
+    """Call `receive`, `answer` or `advance`, then take `requests` and `output`."""
+
+    client: Client
+    origin: bytes
+    """Random bytes that make this connection's operation ids unique."""
+    notify: Callable[[], None] = lambda: None
+    """Called when something other than those three methods has given the session work or output."""
+
+    requests: list[Message] = attrs.field(factory=list, init=False)
+    output: list[bytes] = attrs.field(factory=list, init=False)
+    commands: int = attrs.field(default=0, init=False)
+    """Commands parsed so far."""
+    due_s: float = attrs.field(default=math.inf, init=False)
+    """When a sleeping script needs `advance`."""
+    is_held: bool = attrs.field(default=False, init=False)
+    """Set this while the client is not taking its replies. No command starts then."""
+    parser: Parser = attrs.field(init=False)
+    unread_bytes: int = attrs.field(default=0, init=False)
+
+    _output_bytes: int = attrs.field(default=0, init=False)
+    _unread: deque[bytes] = attrs.field(factory=deque, init=False)
+    _queue: deque[list[bytes]] = attrs.field(factory=deque, init=False)
+    _queue_bytes: int = attrs.field(default=0, init=False)
+    _next_slot: int = attrs.field(default=1, init=False)
+    _due_slot: int = attrs.field(default=1, init=False)
+    _early: dict[int, bytes] = attrs.field(factory=dict, init=False)
+    _early_bytes: int = attrs.field(default=0, init=False)
+    _read_keys: dict[int, bytes] = attrs.field(factory=dict, init=False)
+    """The keys of the plain reads in flight, by slot."""
+    _last_write: int = attrs.field(default=0, init=False)
+    """The slot of the newest command that writes."""
+    _next_job_id: int = attrs.field(default=_FIRST_JOB_ID, init=False)
+    _jobs: dict[int, tuple[_Job, int]] = attrs.field(factory=dict, init=False)
+    _unsent: deque[tuple[_Job, int]] = attrs.field(factory=deque, init=False)
+    _scripts: dict[int, Script[Any]] = attrs.field(factory=dict, init=False)
+    _running: int = attrs.field(default=0, init=False)
+    """The slot of the script that has started."""
+    _sleep: Sleep | None = attrs.field(default=None, init=False)
+    _is_woken: bool = attrs.field(default=False, init=False)
+    _script_bytes: int = attrs.field(default=0, init=False)
+    _fallible: int = attrs.field(default=0, init=False)
+    """Jobs in flight that may turn into scripts. Only commands of the same name start behind them."""
+    _fallible_name: bytes = attrs.field(default=b"", init=False)
+
+    def __attrs_post_init__(self) -> None:
+        client = self.client
+        self.parser = Parser(client.shared.request_limit_bytes)
+        client.wake, client.push = self._wake, self._push
+        client.shared.clients[client.number] = client
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether every complete command has been answered."""
+        return self._due_slot == self._next_slot and not self._queue and not self._unread
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether every complete command has started and none is a script, so only replies can cause work."""
+        return not (
+            self._queue
+            or self._unread
+            or self._scripts
+            or self._early
+            or self.client.transaction
+            or self.client.is_closing
+        )
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a script has started and does not wait for other clients."""
+        return bool(self._running) and not self.is_blocked
+
+    @property
+    def is_blocked(self) -> bool:
+        """Whether a blocking pop is waiting."""
+        return self._sleep is not None and self._sleep.is_blocking
+
+    @property
+    def holds_replies(self) -> bool:
+        """Whether replies wait behind one that needs no further request."""
+        return bool(self._early) and not self._scripts and not self._unsent
+
+    @property
+    def waiting_bytes(self) -> int:
+        """The memory of the commands that have not started, and of the replies that wait for an earlier one."""
+        transaction = self.client.transaction
+        queued_bytes = transaction.size_bytes if transaction else 0
+        return self.unread_bytes + self._queue_bytes + self._early_bytes + queued_bytes + self.parser.pending_bytes
+
+    def receive(self, data: bytes, now_s: float) -> None:
+        """Take bytes from the client."""
+        self._unread.append(data)
+        self.unread_bytes += len(data)
+        self.advance(now_s)
+
+    def answer(self, replies: list[Message], now_s: float) -> None:
+        """Take native replies."""
+        output, early, read_keys = self.output, self._early, self._read_keys
+        self.client.shared.pins.now_s = now_s
+        for reply in replies:
+            kind, slot = reply[0], reply[1]
+            if kind == VALUE and slot in read_keys and reply[2] == PAYLOAD_RAW:
+                del read_keys[slot]
+                text = b"$%d\r\n%b\r\n" % (len(reply[3]), reply[3])
+            elif kind == DONE and slot < _FIRST_JOB_ID:
+                text = b"+OK\r\n"
+            elif kind == MISS and slot in read_keys:
+                del read_keys[slot]
+                text = b"$-1\r\n" if self.client.protocol == 2 else b"_\r\n"
+            else:
+                self._answer_other(reply)
+                continue
+            if slot == self._due_slot and not early:
+                output.append(text)
+                self._due_slot = slot + 1
+            else:
+                self._write(slot, text)
+        if self._scripts or self._queue or self._unread or self._unsent or self.parser.error:
+            self.advance(now_s)
+
+    def advance(self, now_s: float) -> None:
+        """Start whatever can start."""
+        client = self.client
+        client.shared.pins.now_s = now_s
+        while True:
+            if self._scripts:
+                self._run_scripts(now_s)
+            if self._unsent:
+                self._send()
+            if self._scripts or self._unsent or self.is_held or client.is_closing:
+                return
+            if self._output_bytes >= OUTPUT_LIMIT_BYTES:
+                return
+            if self._queue:
+                if not self._start_some():
+                    return
+            elif self._unread:
+                data = self._unread.popleft()
+                self.unread_bytes -= len(data)
+                commands = self.parser.feed(data)
+                self.commands += len(commands)
+                self._queue += commands
+                self._queue_bytes = len(data) + 128 * len(commands)
+            else:
+                self._queue_bytes = 0
+                if self.parser.error or not client.is_authenticated:
+                    self._check_input()
+                return
+
+    def take_output(self) -> bytes:
+        """Return the bytes for the client."""
+        data = b"".join(self.output)
+        self.output.clear()
+        if self._output_bytes >= OUTPUT_LIMIT_BYTES:
+            self.notify()
+        self._output_bytes = 0
+        return data
+
+    def close(self) -> None:
+        """Give up whatever is unfinished."""
+        for script in self._scripts.values():
+            script.close()
+        self._scripts.clear()
+        self.client.is_closing = True
+        self.client.shared.host.unsubscribe(self.client)
+        del self.client.shared.clients[self.client.number]
+
+    # Starting commands
+
+    def _start_some(self) -> bool:
+        """Start queued commands, up to the first that is not a plain GET or SET. Return whether any started."""
+        client, queue, pins = self.client, self._queue, self.client.shared.pins
+        first = slot = self._next_slot
+        last = self._due_slot + WINDOW if self._early_bytes < EARLY_LIMIT_BYTES else 0
+        if client.is_authenticated and not (client.transaction or client.channels or client.patterns or self._fallible):
+            requests, read_keys, head, origin = self.requests, self._read_keys, client.head, self.origin
+            now_s = pins.now_s
+            pinned = pins.until_s if pins.last_until_s > now_s else None
+            while queue and slot < last:
+                words = queue[0]
+                count = len(words)
+                key = words[1] if count > 1 else b""
+                if not 0 < len(key) <= USER_KEY_LIMIT_BYTES or not (head or 0 != key[0] != 123):  # 123 is "{"
+                    break
+                if head:
+                    key = head + key
+                if pinned is not None and pinned[hash(key) & MASK] > now_s:
+                    break
+                if count == 2 and words[0] in _GET:
+                    requests.append((GET, slot, key))
+                    read_keys[slot] = key
+                elif count == 3 and words[0] in _SET and len(words[2]) <= LARGE_BYTES:
+                    identity = b"%b%d" % (origin, slot)
+                    requests.append((SET, slot, key, PAYLOAD_RAW, words[2], 0, 0, 0, 0, 0, None, identity))
+                    self._last_write = slot
+                else:
+                    break
+                queue.popleft()
+                slot += 1
+            self._next_slot = slot
+        if not queue or slot >= last or (self._fallible and queue[0][0] != self._fallible_name):
+            return slot > first
+        self._next_slot += 1
+        words = queue.popleft()
+        self._start(slot, words[0], dispatch(client, words))
+        return True
+
+    def _start(self, slot: int, name: bytes, plan: Plan) -> None:
+        if type(plan) is GeneratorType:
+            self._scripts[slot] = plan
+        elif type(plan) is Ask:
+            job = self._ask(slot, plan)
+            if plan.fallback is not None and name not in _GET:
+                job.is_fallible, self._fallible, self._fallible_name = True, self._fallible + 1, name
+        else:
+            self._write(slot, encode(plan, self.client.protocol))
+
+    def _check_input(self) -> None:
+        """Close the connection after malformed input, once everything before it has been answered."""
+        error = self.parser.error
+        if error is None and self.parser.pending_bytes > STRANGER_LIMIT_BYTES:
+            error = self.parser.error = "Protocol error: unauthenticated bulk length"
+        if error is not None and self.is_idle:
+            self.output.append(encode(CommandError(f"ERR {error}"), 2))
+            self.client.is_closing = True
+
+    # Jobs
+
+    def _ask(self, slot: int, ask: Ask) -> _Job:
+        if len(ask.requests) > 1 and not ask.takes_errors:  # do none of a command that is partly forbidden
+            try:
+                self.client.shared.host.authorize(self.client, ask.requests)
+            except DynacacheError as error:
+                refusal = translated(error)
+                ask = Ask([[PING, 0]], lambda _: refusal)
+        count = len(ask.requests)
+        job = _Job(slot, ask, [None] * count, count, self._script_bytes if self.client.is_executing else 0)
+        self._unsent += [(job, position) for position in range(count)]
+        return job
+
+    def _send(self) -> None:
+        route = self.client.shared.pins.route
+        while self._unsent and len(self._jobs) < WINDOW:
+            job, position = self._jobs[self._next_job_id] = self._unsent.popleft()
+            request: Request = job.ask.requests[position].copy()
+            request[1] = self._next_job_id
+            self._next_job_id += 1
+            at = _OPERATION_ID_AT.get(request[0])
+            if at is not None and not (request[at - 3] or request[at - 2]):  # no flags and no condition
+                request[at] = b"%b%d" % (self.origin, request[1])
+            if not only_reads(request) and job.slot > self._last_write:
+                self._last_write = job.slot
+            route(request)
+            self.requests.append(request)
+
+    def _answer_other(self, reply: Message) -> None:
+        number = reply[1]
+        if number in self._jobs:
+            self._answer_job(*self._jobs.pop(number), reply)
+        elif number in self._read_keys:
+            ask = strings.read(self._read_keys.pop(number))
+            self._answer_job(_Job(number, ask, [None], 1), 0, reply)
+        elif reply[0] == ERROR and self._due_slot <= number < self._next_slot:
+            self._write(number, encode(Ask([], lambda _: OK).outcome([reply]), 2))
+
+    def _answer_job(self, job: _Job, position: int, reply: Message) -> None:
+        ask, shared = job.ask, self.client.shared
+        request = ask.requests[position]
+        if reply[0] == ERROR and reply[2] == ConnectionLost.code and self._may_retry(job, request):
+            job.retries += 1
+            self._unsent.append((job, position))
+            return
+        if only_reads(request):
+            if len(ask.requests) > 1 or self.client.is_executing:
+                job.size_bytes += size_of(reply)
+                if job.size_bytes > shared.reply_limit_bytes:
+                    text = f"the reply would be larger than {shared.reply_limit_bytes} bytes; ask for less at once"
+                    reply = (ERROR, 0, InvalidRequest.code, text)
+        elif shared.blocked and request[0] == CALL:
+            shared.wake(request[2])
+        job.replies[position] = reply
+        job.missing -= 1
+        if not job.missing:
+            self._finish(job, ask.outcome(job.replies))
+
+    def _may_retry(self, job: _Job, request: Request) -> bool:
+        """Return whether repeating a request is harmless, and cannot put it behind a later command's write."""
+        is_alone = len(job.ask.requests) == 1 and job.slot + 1 == self._next_slot
+        if not only_reads(request):
+            return request[0] == TOUCH and is_alone and job.retries < _RETRY_LIMIT
+        is_in_order = self._last_write < job.slot or is_alone
+        return is_in_order and job.retries < _RETRY_LIMIT * len(job.replies)
+
+    def _finish(self, job: _Job, outcome: Any) -> None:
+        ask = job.ask
+        if job.slot == self._running:
+            self._script_bytes = job.size_bytes
+            self._step(outcome)
+            return
+        self._fallible -= job.is_fallible
+        # Nothing waits for a GET, so it must not be repeated behind a later write, whose effect it would see.
+        if ask.fallback and ask.needs_fallback(outcome) and (job.is_fallible or self._last_write < job.slot):
+            self._scripts[job.slot] = ask.fallback()
+        else:
+            self._write(job.slot, encode(outcome, self.client.protocol))
+
+    # Scripts
+
+    def _run_scripts(self, now_s: float) -> None:
+        if self._sleep is not None and (self._is_woken or now_s >= self.due_s):
+            self._sleep, self.due_s, self._is_woken = None, math.inf, False
+            self._step(None)
+        while not self._running and self._due_slot in self._scripts:
+            self._running, self._script_bytes = self._due_slot, 0
+            self._step(None)
+
+    def _step(self, outcome: Any) -> None:
+        """Run the current script until it waits or ends."""
+        slot = self._running
+        script = self._scripts[slot]
+        try:
+            step = script.throw(outcome) if type(outcome) is CommandError else script.send(outcome)
+            while isinstance(step, Ask) and not step.requests:
+                step = script.send(step.finish())
+        except StopIteration as stop:
+            reply = stop.value
+        except CommandError as error:
+            reply = error
+        except DynacacheError as error:
+            reply = translated(error)
+        else:
+            if isinstance(step, Ask):
+                self._ask(slot, step)
+            else:
+                self._sleep = step
+                self.due_s = self.client.shared.pins.now_s + (0 if self._is_woken else step.seconds)
+            return
+        del self._scripts[slot]
+        self._running, self._is_woken = 0, False
+        self._write(slot, encode(reply, self.client.protocol))
+
+    def _wake(self) -> None:
+        self._is_woken = True
+        self.notify()
+
+    # Output
+
+    def _write(self, slot: int, text: bytes) -> None:
+        early = self._early
+        if slot != self._due_slot:
+            early[slot] = text
+            self._early_bytes += len(text)
+            return
+        self.output.append(text)
+        self._output_bytes += len(text)
+        slot += 1
+        while slot in early:
+            self.output.append(text := early.pop(slot))
+            self._early_bytes -= len(text)
+            slot += 1
+        self._due_slot = slot
+
+    def _push(self, message: Any) -> None:
+        self.output.append(encode(message, self.client.protocol))
+        self.notify()

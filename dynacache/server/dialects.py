@@ -1,0 +1,45 @@
+"""How the data loop serves clients that speak another protocol.
+
+Such a client has an ordinary `Connection`. Its ``feed`` returns native requests, and its `Dialect` is handed the native
+replies. Ordering, admission control and metrics therefore apply as they do to any client.
+"""
+
+from typing import Protocol
+
+from dynacache.errors import DynacacheError
+from dynacache.events import Message, Received
+
+__all__ = ["Dialect", "DialectListener"]
+
+
+class Dialect(Protocol):
+    """The protocol of one connection."""
+
+    def reply(self, replies: list[Message]) -> None:
+        """Translate and send native replies."""
+
+    def refusal(self, error: DynacacheError) -> bytes:
+        """Return the bytes that explain why the connection is being closed."""
+
+    def may_read(self) -> bool:
+        """Return whether to read from the socket. Called whenever the connection's output has changed."""
+
+    def hang_up(self) -> None:
+        """Handle the end of the client's input."""
+
+    def overdue(self, now_s: float) -> str | None:
+        """Return the deadline that the connection has missed, if any."""
+
+
+class DialectListener(Protocol):
+    """The listening socket of such clients, and their timers."""
+
+    descriptor: int
+    due_s: float
+    """When `resume` is due."""
+
+    def accept(self) -> None:
+        """Take the connections that are waiting."""
+
+    def resume(self, now_s: float) -> list[Received]:
+        """Return the requests that were not caused by a read: further steps of commands, and those that had waited."""

@@ -1,0 +1,45 @@
+"""Three nodes with the Redis listener, shared by the tests that leave them running."""
+
+import contextlib
+
+import pytest
+
+import dynacache
+from tests.gateway.resp.link import OK, Link, port_of
+from tests.processes.nodes import HOST, free_ports, nodes_in
+
+
+@pytest.fixture(scope="session")
+def resp_cluster(tmp_path_factory):
+    with nodes_in(tmp_path_factory.mktemp("resp")) as shared:
+        processes = shared.found(free_ports(3), "--resp-port", "0")
+        yield processes
+        assert [(process.popen.poll(), process.said()) for process in processes] == [(None, "")] * 3
+
+
+@pytest.fixture(scope="session")
+def ports(resp_cluster):
+    return [port_of(process) for process in resp_cluster]
+
+
+@pytest.fixture
+def connect(ports):
+    """Open a link to a node of the shared cluster, whose database 0 starts empty."""
+    with contextlib.ExitStack() as links:
+
+        def connect(node=0, protocol=2):
+            return links.enter_context(Link(ports[node], protocol))
+
+        assert connect()("FLUSHDB") == OK
+        yield connect
+
+
+@pytest.fixture
+def link(connect):
+    return connect()
+
+
+@pytest.fixture
+def cache(resp_cluster):
+    with dynacache.connect(f"{HOST}:{resp_cluster[0].port}") as client:
+        yield client

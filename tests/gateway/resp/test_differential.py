@@ -1,0 +1,132 @@
+"""The same random commands go to three nodes and to a real redis-server, and the replies must be equal.
+
+``DYNACACHE_TEST_SEEDS=50`` runs more seeds.
+"""
+
+import os
+from random import Random
+
+import pytest
+
+from dynacache.bench.redis_servers import start_server
+from dynacache.gateway.resp.commands import GROUPS
+from dynacache.gateway.resp.table import COMMANDS
+from dynacache.harness.processes import ProcessGroup, free_ports
+from tests.gateway.resp.link import Link, error_of
+from tests.gateway.resp.random_commands import SETUP, TEMPLATES, Commands
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
+
+SEEDS = int(os.environ.get("DYNACACHE_TEST_SEEDS", "3").split()[-1])
+COMMANDS_PER_SEED = 900
+
+_UNORDERED = {"KEYS", "HKEYS", "HVALS", "SMEMBERS", "SPOP", "SRANDMEMBER", "SUNION", "SINTER", "SDIFF"}
+_UNORDERED |= {"HGETALL", "HRANDFIELD", "ZRANDMEMBER", "HSCAN", "SSCAN", "ZSCAN"}
+_SECONDS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}
+_KEY_FIRST = {"LINDEX", "BITCOUNT", "BITPOS", "GETEX", "HSCAN", "SSCAN", "ZSCAN"}
+"""Redis answers these for a missing key without looking at the other arguments."""
+
+
+@pytest.fixture(scope="module")
+def redis_port(redis_server_path):
+    with ProcessGroup() as group:
+        (port,) = free_ports(1)
+        start_server(group, port, "--hz", "200")  # blocking commands time out on time
+        yield port
+
+
+def _in_order(command, reply):
+    """Sort a reply whose order is arbitrary, keeping pairs together."""
+    if isinstance(reply, tuple):
+        return (reply[0], _in_order(command, reply[1])) if isinstance(reply[1], list) else reply
+    if command.name.endswith("SCAN"):
+        return reply[0], _sorted(reply[1], 1 if command.name == "SSCAN" else 2)
+    has_pairs = command.name == "HGETALL" or (len(command.words) > 3 and "RAND" in command.name)
+    return _sorted(reply, 2 if has_pairs and reply and not isinstance(reply[0], list) else 1)
+
+
+def _sorted(items, width):
+    return sorted(repr(items[at : at + width]) for at in range(0, len(items), width))
+
+
+def agree(command, ours, theirs):
+    """Whether two replies are the same, apart from the documented differences."""
+    if ours == theirs:
+        return True
+    if error_of(ours).startswith("ERR"):  # arguments are checked before the key is looked at
+        has_two_faults = error_of(theirs).startswith("WRONGTYPE") and "is not an integer" not in error_of(ours)
+        if has_two_faults or (command.is_mutated and (error_of(theirs) or command.name in _KEY_FIRST)):
+            return True
+    if command.name in _SECONDS and isinstance(ours, int) and isinstance(theirs, int):
+        return min(ours, theirs) > 0 and abs(ours - theirs) < 300 * _SECONDS[command.name]
+    return command.name in _UNORDERED and _in_order(command, ours) == _in_order(command, theirs)
+
+
+def _differences(commands, ours, theirs):
+    queued = []
+    for command, one, other in zip(commands, ours, theirs, strict=True):
+        if command.name == "EXEC" and isinstance(one, list) and isinstance(other, list):
+            yield from _differences(queued, one, other)
+        elif not agree(command, one, other):
+            yield command.words, one, other
+        queued = [*queued, command] if one == ("+", "QUEUED") else []
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_replies_equal_those_of_redis(connect, redis_port, seed, protocol):
+    random = Random(f"{seed} {protocol}")
+    commands, link, sent = Commands(random), connect(seed % 3, protocol), 0
+    with Link(redis_port, protocol) as redis:
+        prepare = ["SELECT 1", "FLUSHDB", f"SELECT {random.choice([0, 0, 2])}", "FLUSHDB", *SETUP]
+        assert link.pipeline(prepare) == redis.pipeline(prepare)
+        while sent < COMMANDS_PER_SEED:
+            batch = []
+            for _ in range(random.choice([1, 1, 1, 5, 40])):
+                batch += commands.transaction() if random.random() < 0.05 else [commands.draw()]
+            words = [command.words for command in batch]
+            found = list(_differences(batch, link.pipeline(words), redis.pipeline(words)))
+            assert not found, f"(command, ours, Redis's) after {sent} commands: {found[0]}, in {words}"
+            sent += len(batch)
+
+
+EDGES = """
+SET n 9223372036854775807; INCR n; DECRBY n -9223372036854775808; INCRBY n 9223372036854775808; INCRBY n 01; INCRBY n +1
+SET s a EX 9223372036854775807; EXPIRE s 9223372036854775807; PEXPIRE s 9223372036854775807; SETEX s 0 a; EXPIRE s 1 AB
+SET s a EX; SET s a EX 10 PX 10; EXPIRE s 1 GT LT; SETRANGE s -1 a; SETBIT b 4294967296 1; SETBIT b 1 2; BITPOS b 2
+SETBIT b 4294967295 1; BITCOUNT b; BITPOS b 1; GETBIT b 4294967295; DEL b; ZADD z 0.1 a; ZSCORE z a; ZADD z nan a
+ZADD z 1e999 a; ZADD z 1_0 a; ZADD z INCR 1 a 2 b; ZRANGE z 0 1 LIMIT 0 1; ZRANGE z - + BYLEX WITHSCORES; ZUNION 0 z
+SPOP e; SRANDMEMBER e; SADD e a; SRANDMEMBER e -3; SRANDMEMBER e; SPOP e; HSET h a b; HRANDFIELD h; HRANDFIELD no
+HRANDFIELD h -2 WITHVALUES; ZRANDMEMBER z; ZRANDMEMBER z -2; PFADD p a b; PFMERGE q p no; PFCOUNT q; TYPE q
+INCRBYFLOAT f inf; SET x a; SET x b EXAT 1 GET; GET x; SET x b NX PXAT 1; EXISTS x
+GET; SELECT 16; SELECT -1; HELLO 4; HELLO x; AUTH a; SCAN x; SCAN 0 COUNT 0; FLUSHDB x; MULTI; MULTI; WATCH a; GET; EXEC
+WATCH s; SET s b; MULTI; SET s c; EXEC; WATCH s; MULTI; SET s d; EXEC; WATCH s no; MULTI; GET s; EXEC; UNWATCH
+WATCH h; HDEL h a; MULTI; EXEC; SADD e a b; WATCH e; SREM e a; MULTI; DEL e; EXEC; CLIENT; RESET
+FLUSHALL; RANDOMKEY; SET only 1; RANDOMKEY; SCAN 0 COUNT 4000 TYPE string; SCAN 0 COUNT 4000 TYPE list; UNSUBSCRIBE
+"""
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+def test_edge_cases_equal_those_of_redis(connect, redis_port, protocol):
+    link = connect(1, protocol)
+    with Link(redis_port, protocol) as redis:
+        redis("FLUSHALL")
+        for command in EDGES.strip().replace("\n", ";").split(";"):
+            assert link(command) == redis(command), command
+
+
+def test_every_data_command_is_compared_and_has_the_arity_and_keys_of_redis(link, redis_port):
+    compared = set((TEMPLATES + EDGES).replace("|", " ").replace(";", " ").split())
+    data = {row.name for row in COMMANDS.values() if row.group in GROUPS[:-3] and row.words == 1}
+    assert data - compared == {"SUBSCRIBE", "PSUBSCRIBE", "PUNSUBSCRIBE"}
+    with Link(redis_port) as redis:
+        for name in sorted(data):
+            (ours,), (theirs,) = link("COMMAND", "INFO", name), redis("COMMAND", "INFO", name)
+            assert ours[:2] + ours[3:6] == theirs[:2] + theirs[3:6]
+        known = {name.upper().partition(b"|")[0] for name in redis("COMMAND LIST")}
+    answers = {
+        name: error_of(link(name, *"x" * 9))
+        for name in sorted(known - {b"QUIT", b"RESTORE-ASKING"})
+        if name not in COMMANDS
+    }
+    assert [name for name, text in answers.items() if "supported" not in text] == []
