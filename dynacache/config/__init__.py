@@ -15,6 +15,7 @@ from dynacache.config.network import NetworkConfig
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.persistence import PersistenceConfig
 from dynacache.config.repair import RepairConfig
+from dynacache.config.resp import RespConfig
 from dynacache.config.root import Config
 from dynacache.config.security import TlsConfig
 from dynacache.config.storage import StorageSettings
@@ -33,6 +34,7 @@ __all__ = [
     "ObservabilityConfig",
     "PersistenceConfig",
     "RepairConfig",
+    "RespConfig",
     "StorageSettings",
     "TlsConfig",
     "TransferConfig",

@@ -16,6 +16,7 @@ from dynacache.config.network import NetworkConfig, is_loopback
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.config.persistence import PersistenceConfig
 from dynacache.config.repair import RepairConfig
+from dynacache.config.resp import RespConfig
 from dynacache.config.security import TlsConfig
 from dynacache.config.storage import StorageSettings
 from dynacache.config.transfer import TransferConfig
@@ -40,6 +41,7 @@ class Config:
     observability: ObservabilityConfig = attrs.field(factory=ObservabilityConfig)
     alerts: AlertConfig = attrs.field(factory=AlertConfig)
     http: HttpConfig = attrs.field(factory=HttpConfig)
+    resp: RespConfig = attrs.field(factory=RespConfig)
     tls: TlsConfig = attrs.field(factory=TlsConfig)
     persistence: PersistenceConfig = attrs.field(factory=PersistenceConfig)
 
@@ -49,6 +51,10 @@ class Config:
             raise InvalidOption(
                 f"http.host: got {self.http.host!r}, but only loopback addresses are allowed without a secret;"
                 " set http.secret or a cluster secret"
+            )
+        if self.resp.host and not (self.network.has_secret or is_loopback(self.resp.host)):
+            raise InvalidOption(
+                f"resp.host: got {self.resp.host!r}, but only loopback addresses are allowed without a cluster secret"
             )
         latest_hint_ms = (
             self.hints.lifetime_ms + self.coordination.longest_timeout_ms + self.coordination.max_clock_skew_ms

@@ -18,7 +18,7 @@ import msgpack
 
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of
-from dynacache.datatypes.register import number_of
+from dynacache.datatypes.register import decimal_of, number_of
 from dynacache.datatypes.sums import Number, bounded, bounded_total, each_actor_once, own_increments, total
 from dynacache.errors import WrongType
 from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
@@ -112,7 +112,10 @@ def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
     held = members.cells(field)
     cells = each_actor_once(held, INCREMENT)
     if cells and _addends([cell.payload for cell in cells]) is None:
-        raise WrongType("cannot increment: the field's value is not a number")
+        below = decimal_of(cells[0].payload[0], cells[0].payload[1:]) if type(by) is float else None
+        if below is None:
+            raise WrongType("cannot increment: the field's value is not a number")
+        return Outcome(number := bounded(below + by), [replaced(members, field, bytes(1) + pack(number))])
     own = own_increments(held, INCREMENT, call.actor)
     own_sum = bounded(sum([_unpack(cell.payload[1:]) for cell in own[:1]], by))
     written = bytes([INCREMENT]) + pack(own_sum)

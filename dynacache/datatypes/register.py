@@ -15,12 +15,13 @@ from dynacache.datatypes.contract import Cell
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.kernel import COMPRESSED, RAW, REGISTER
 
-__all__ = ["Register", "number_of"]
+__all__ = ["Register", "decimal_of", "number_of"]
 
 _NUMBER_LIMIT_BYTES = 21
 """The longest encoded number: a string header, a sign and 19 digits."""
 
 _DIGITS = re.compile(rb"-?[0-9]{1,19}")
+_DECIMAL = re.compile(rb"[-+]?(?:[0-9]{1,40}\.?|[0-9]{0,40}\.[0-9]{1,40})(?:[eE][-+]?[0-9]{1,2})?")
 
 
 @attrs.frozen
@@ -34,6 +35,11 @@ class Register:
         assert base is not None, "a register is read from its winning version"
         flags, payload = base[1].flags, base[1].payload
         return payload[value_start(flags, payload, 0) :] if flags & ATTACHED else payload
+
+
+def decimal_of(flags: int, payload: bytes) -> float | None:
+    """Return the number that bytes such as ``b"2.5"`` spell, or None. A Redis client stores floats like this."""
+    return float(payload) if flags == RAW and _DECIMAL.fullmatch(payload) else None
 
 
 def number_of(flags: int, payload: bytes, digits: bool = True) -> int | float | None:

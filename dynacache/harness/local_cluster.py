@@ -32,6 +32,9 @@ class LocalCluster:
     """``section.option=value``, for every node."""
     http: bool = False
     """Whether the first node serves HTTP, on `http_port`."""
+    resp: bool = False
+    """Whether every node serves the Redis protocol, on its port in `resp_ports`."""
+    resp_ports: list[int] = attrs.field(init=False)
     http_port: int = attrs.field(init=False)
     ports: list[int] = attrs.field(init=False)
     children: list[Child] = attrs.field(factory=list, init=False)
@@ -39,7 +42,8 @@ class LocalCluster:
 
     def __attrs_post_init__(self) -> None:
         """Choose the ports."""
-        self.http_port, *self.ports = free_ports(self.count + 1)
+        self.http_port, *ports = free_ports(2 * self.count + 1)
+        self.ports, self.resp_ports = ports[: self.count], ports[self.count :]
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -61,6 +65,7 @@ class LocalCluster:
         command = [sys.executable, "-m", "dynacache", "serve", "--host", _HOST, "--port", str(self.ports[position])]
         command += [*options, "--memory", self.memory]
         command += ["--http-port", str(self.http_port)] if self.http and position == 0 else []
+        command += ["--resp-port", str(self.resp_ports[position])] if self.resp else []
         command += [word for setting in self.settings for word in ("--set", setting)]
         command += [word for seed in seeds for word in ("--seed", seed)]
         return self.group.start(f"node-{self.ports[position]}", command)
@@ -84,17 +89,19 @@ class LocalCluster:
         """Start one more node, which joins by itself; return its position. Raises StartFailed."""
         seeds = self.addresses
         self.ports.append(self._unused_port())
+        self.resp_ports.append(self._unused_port())
         self.count += 1
         position = self.count - 1
         self.children.append(self._start(position, ["--set", "cluster.join=true"], seeds))
         return position
 
     def _unused_port(self) -> int:
-        return next(port for port in free_ports(self.count + 2) if port not in (*self.ports, self.http_port))
+        used = (*self.ports, *self.resp_ports, self.http_port)
+        return next(port for port in free_ports(len(used) + 1) if port not in used)
 
     def forget(self, position: int) -> None:
         """Forget a node that has left the cluster."""
-        del self.children[position], self.ports[position]
+        del self.children[position], self.ports[position], self.resp_ports[position]
         self.count -= 1
 
     def order(self, position: int, command: str, **arguments: Any) -> Mapping[str, Any]:
@@ -159,10 +166,13 @@ def agreed(reports: Sequence[Mapping[str, Any]], count: int) -> bool:
 
 @contextlib.contextmanager
 def running_cluster(
-    count: int, memory: str, settings: Sequence[str] = (), http: bool = False
+    count: int, memory: str, settings: Sequence[str] = (), http: bool = False, resp: bool = False
 ) -> Iterator[LocalCluster]:
     """Start a cluster, wait until it is ready, and stop it when the block exits. Raises StartFailed."""
-    with ProcessGroup() as group, contextlib.closing(LocalCluster(group, count, memory, settings, http)) as cluster:
+    with (
+        ProcessGroup() as group,
+        contextlib.closing(LocalCluster(group, count, memory, settings, http, resp)) as cluster,
+    ):
         cluster.start()
         cluster.wait_until_agreed()
         yield cluster

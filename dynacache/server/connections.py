@@ -23,6 +23,7 @@ from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.events import Address, ConnectionId, Message
 from dynacache.security.grants import Grant
 from dynacache.security.tls.session import TlsSession
+from dynacache.server.dialects import Dialect
 from dynacache.server.poller import READABLE
 from dynacache.types import NodeId, Role
 from dynacache.wire.framing import FrameReader
@@ -61,6 +62,8 @@ class Connection:
 
     grant: Grant | None = attrs.field(default=None, init=False)
     """The credential of an accepted connection, if the cluster has a secret."""
+    dialect: Dialect | None = attrs.field(default=None, init=False)
+    """The protocol of a client that does not speak the native one."""
     stranger_bytes: int = attrs.field(default=0, init=False)
     """Received before the hello was done."""
     open: bool = attrs.field(default=False, init=False)
@@ -162,6 +165,8 @@ def overdue(connection: Connection, now_s: float, network: NetworkConfig) -> str
     """Say which deadline a connection has missed; None while it is in time. To be asked about once a second."""
     if connection.closing_s is not None:
         return "the peer did not close the connection in time" if now_s - connection.closing_s > LINGER_S else None
+    if connection.dialect is not None:
+        return connection.dialect.overdue(now_s)
     if connection.hello is not None:
         late = now_s - connection.opened_s > network.hello_timeout_s
         return f"no handshake within {network.hello_timeout_s:g} s" if late else None

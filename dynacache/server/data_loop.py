@@ -47,6 +47,7 @@ from dynacache.events import (
 from dynacache.observability.requests import RequestMeter
 from dynacache.server.admission import Admission
 from dynacache.server.connections import Connection
+from dynacache.server.dialects import DialectListener
 from dynacache.server.gossip import GossipSocket
 from dynacache.server.listener import Listener
 from dynacache.server.memory import BUFFERS_LIMIT_BYTES
@@ -124,6 +125,8 @@ class DataLoop:
     admission: Admission = attrs.field(init=False)
     meter: RequestMeter | None = attrs.field(default=None, init=False)
     """None while metrics are off."""
+    dialects: DialectListener | None = attrs.field(default=None, init=False)
+    """The listener of clients that speak another protocol."""
     throttled: bool = attrs.field(default=False, init=False)
     """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
     as ever: one link carries the replicas and acknowledgements of all clients."""
@@ -263,7 +266,9 @@ class DataLoop:
         if now_s - self._due_s > LAG_NOTICE_S:
             self._note_lag(now_s - self._due_s)
         received = self._receive_all(events, now_s) if events else []
-        admission = self.admission
+        admission, dialects = self.admission, self.dialects
+        if dialects is not None and dialects.due_s <= now_s:
+            received += dialects.resume(now_s)
         if admission.flows:
             received += admission.resume(now_s)
         pending = self.transport.inputs
@@ -278,6 +283,8 @@ class DataLoop:
         if admission.flows:
             ended_s = monotonic_now()
             due_s = min(due_s, max(ended_s, admission.next_deadline(ended_s)))
+        if dialects is not None and dialects.due_s < due_s:
+            due_s = max(dialects.due_s, monotonic_now())
         self._due_s = min(self._sweep_due_s, due_s)
 
     def deliver(self, effects: Effects) -> None:
@@ -315,7 +322,7 @@ class DataLoop:
             except OSError:
                 count = 0
             if not count:
-                transport.lose(connection)
+                transport.hang_up(connection)
                 continue
             data = buffer[:count]
             budget_bytes -= count
@@ -359,6 +366,9 @@ class DataLoop:
         for number, messages in sends.items():
             connection = transport.by_number.get(number)
             if connection is not None:
+                if connection.dialect is not None:
+                    connection.dialect.reply(messages)
+                    continue
                 try:
                     frame = self._encoder.frame(messages)
                 except ValueError as error:
@@ -409,6 +419,8 @@ class DataLoop:
                 self.transport.accept(socket)
             if listener.paused:
                 self.transport.poller.unregister(descriptor)
+        elif self.dialects is not None and descriptor == self.dialects.descriptor:
+            self.dialects.accept()
 
     def _note_lag(self, lag_s: float) -> None:
         self._lag_s_max = max(self._lag_s_max, lag_s)

@@ -149,7 +149,7 @@ class Disk:
             loop.deliver(effects)
         if self._is_serving:
             self._follow_pause()
-            if core.has_news or loop.admission.flows:
+            if core.has_news or loop.admission.flows or loop.dialects is not None:
                 loop.wake()
 
     async def _perform(self, batch: Batch) -> OSError | None:

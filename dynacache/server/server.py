@@ -135,6 +135,8 @@ class Server:
     """Set once the member table is known and clients are served."""
     node: Node | None = attrs.field(default=None, init=False)
     services: list[Service] = attrs.field(factory=list, init=False)
+    is_pinned: Callable[[int, bytes], bool] | None = attrs.field(default=None, init=False)
+    """Set by the Redis listener, for the node's gate."""
     monitor: Monitor = attrs.field(init=False)
     _reloader: Reloader = attrs.field(init=False)
     disk: Disk | None = attrs.field(default=None, init=False)
@@ -292,6 +294,7 @@ class Server:
         self.access.apply()
         hello = _Hello(self.birth, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
+        node.gate.is_pinned = self.is_pinned
         self.loop.replace_core(disk or node)
         self.monitor.watch(node)
         self.loop.admission.estimate = ReplySizes(node.cluster, node.engine, node.namespaces).estimate

@@ -99,13 +99,13 @@ class Transport:
             self.send(connection, frame_of_messages([hello.first()]))
         return connection
 
-    def accept(self, socket: Socket) -> None:
+    def accept(self, socket: Socket) -> Connection | None:
         """Take an accepted connection, or cut it where there are too many."""
         self.accepted += 1
         if len(self.by_number) >= self.network.client_limit + PEER_RESERVE:
             self.refused += 1
             socket.close()
-            return
+            return None
         if len(self._strangers) >= self.network.handshake_limit:
             victim = self._strangers.most_dispensable()
             self.refuse(victim, Overloaded("too many connections are waiting to authenticate"))
@@ -114,6 +114,21 @@ class Transport:
         hello.further_secrets, hello.find_token = access.secrets[1:], lambda token: access.find(token).verifier
         connection = self.adopt(socket, hello)
         self._strangers.add(connection)
+        return connection
+
+    def open_dialect(self, connection: Connection, *, is_stranger: bool) -> None:
+        """Open an accepted connection without a hello. Its dialect authenticates the client."""
+        connection.hello, connection.open, connection.is_client = None, True, True
+        connection.high_water_bytes = self.network.client_high_water_bytes
+        self.clients += 1
+        self.inputs.append(Connected(connection.number, Role.CLIENT, None, outbound=False))
+        self.set_stranger(connection, is_stranger)
+
+    def set_stranger(self, connection: Connection, is_stranger: bool) -> None:
+        """Say whether a connection counts toward ``network.handshake_limit``."""
+        self._strangers.discard(connection)
+        if is_stranger:
+            self._strangers.add(connection)
 
     def greet(self, connection: Connection, data: bytes) -> list[Message]:
         """Take bytes of a connection that is not open: its hello goes on, or what comes after a close is dropped.
@@ -128,7 +143,7 @@ class Transport:
             return []
         assert hello is not None
         if is_first and not connection.outbound:
-            self._choose_encryption(connection, data)
+            self.choose_encryption(connection, data)
         tls = connection.tls
         replies = advance_hello(connection, data if tls is None else tls.decrypt(data))
         if tls is not None and self.access.tls is not None and not connection.outbound and hello.role != Role.CLIENT:
@@ -143,7 +158,8 @@ class Transport:
             raise ProtocolError(f"no handshake within {HANDSHAKE_LIMIT_BYTES} bytes")
         return []
 
-    def _choose_encryption(self, connection: Connection, data: bytes) -> None:
+    def choose_encryption(self, connection: Connection, data: bytes) -> None:
+        """Use TLS if a connection's first bytes begin it. Raises if the node does not allow what they show."""
         tls = self.access.tls
         if data[0] == HANDSHAKE_BYTE:
             if tls is None:
@@ -257,7 +273,9 @@ class Transport:
                     self.lose(link)
             return
         mask = WRITABLE if waiting_bytes or connection.wants_room else 0
-        if is_link or not (connection.blocked or connection.paused):
+        if connection.dialect is not None:
+            mask |= READABLE if connection.dialect.may_read() else 0
+        elif is_link or not (connection.blocked or connection.paused):
             mask |= READABLE
         if mask != connection.mask:
             connection.mask = mask
@@ -282,7 +300,8 @@ class Transport:
             connection.error = error
             self.lose(connection)
             return
-        self.send(connection, frame_of_messages([refusal_of(error)]))
+        dialect = connection.dialect
+        self.send(connection, frame_of_messages([refusal_of(error)]) if dialect is None else dialect.refusal(error))
         self.close(connection, error)
 
     def close(self, connection: Connection, error: DynacacheError | None = None) -> None:
@@ -308,6 +327,13 @@ class Transport:
             if connection.is_client:
                 self.clients -= 1
         connection.ended(connection.error)
+
+    def hang_up(self, connection: Connection) -> None:
+        """Handle the end of a connection's input."""
+        if connection.dialect is None:
+            self.lose(connection)
+        else:
+            connection.dialect.hang_up()
 
     def lose(self, connection: Connection) -> None:
         """Forget a connection and give its socket back at once."""

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -32,6 +32,8 @@ class ServeOptions:
     """TCP and UDP port; 0 picks a free one. Default: 7400."""
     http_port: int | None = None
     """Serve the HTTP API, metrics and dashboard on this port; 0 picks a free one. Default: off."""
+    resp_port: int | None = None
+    """Serve the Redis protocol on this port; 0 picks a free one. Default: off."""
     advertise_host: str | None = None
     """Address at which clients and other nodes reach this node. Default: --host."""
     join: Flag = False
@@ -79,6 +81,7 @@ class ServeOptions:
             "network.host": self.host,
             "network.port": self.port,
             "http.port": self.http_port,
+            "resp.port": self.resp_port,
             "network.advertise_host": self.advertise_host,
             "network.name": self.name,
             "network.zone": self.zone,
@@ -125,17 +128,22 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     Flags take precedence over environment variables (`DYNACACHE_SECTION_OPTION`), which take precedence over the
     configuration file.
     """
-    from dynacache.server.server import run
+    from dynacache.server.server import Server, Service, run
     from dynacache.server.settings import load_config
 
     config = load_config(options.config, options.overrides())
     if (options.fsync is not None or options.data_dir is not None) and not config.persistence.data_dir:
         raise InvalidOption("--data-dir: expected a directory; without one, nothing is stored on disk")
-    if config.http.port is None:
-        return run(config)
-    from dynacache.gateway.http.service import HttpService
+    services: list[Callable[[Server], Service]] = []
+    if config.http.port is not None:
+        from dynacache.gateway.http.service import HttpService
 
-    return run(config, services=[HttpService])
+        services.append(HttpService)
+    if config.resp.port is not None:
+        from dynacache.gateway.resp.service import RespService
+
+        services.append(RespService)
+    return run(config, services=services)
 
 
 def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:

@@ -40,7 +40,7 @@ def demo(*, options: DemoOptions = _DEFAULTS) -> int:
     if options.json is not None and not options.json.absolute().parent.is_dir():
         raise InvalidOption(f"--json: got {options.json}, expected a file in an existing directory")
     with terminate_as_exit(), ProcessGroup() as group:
-        cluster = LocalCluster(group, options.nodes, options.memory, http=True)
+        cluster = LocalCluster(group, options.nodes, options.memory, http=True, resp=True)
         try:
             with Screen() as screen:
                 figures = _Demo(options, shape, cluster, screen).play()
@@ -112,6 +112,7 @@ class _Demo:
         self.cluster.start()
         self.screen.say(f"cluster ready after {self.cluster.wait_until_agreed():.1f} s")
         self.screen.say(f"dashboard and HTTP API: {self.cluster.url}")
+        self.screen.say(f"Redis protocol: redis-cli -p {self.cluster.resp_ports[0]}")
         client = self.cluster.connect()
         try:
             return self._load_and_judge(client)

@@ -120,6 +120,8 @@ class Gate:
     """Serves a request on a key of a strong namespace."""
     batcher: Batcher = attrs.field(init=False)
     leases: Leases = attrs.field(init=False)
+    is_pinned: Callable[[ConnectionId, bytes], bool] | None = attrs.field(default=None, init=False)
+    """Says which requests go to the key's first owner, for clients that cannot route them there themselves."""
 
     def __attrs_post_init__(self) -> None:
         self.leases = Leases(self.turn, self.local)
@@ -342,6 +344,7 @@ class Gate:
         partition = partition_of_key(request.key, self.cluster.partition_shift)
         route = self.cluster.routes.route(partition)
         is_exclusive = not reading and needs_first_owner(request)
+        is_exclusive = is_exclusive or (self.is_pinned is not None and self.is_pinned(connection, message[2]))
         if request.lease is not None and route.coordinates:
             request, is_elsewhere = self._with_lease(request, partition, hops)
             follows, is_exclusive = follows or is_elsewhere, False
