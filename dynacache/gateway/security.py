@@ -10,7 +10,7 @@ import trio
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations, connect
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.errors import DynacacheError, TlsFailed
+from dynacache.errors import DynacacheError, PermissionDenied, TlsFailed
 from dynacache.parsing import format_address
 from dynacache.security.grants import Grant
 from dynacache.security.tls.session import HANDSHAKE_BYTE
@@ -91,7 +91,8 @@ class _Restricted(AsyncOperations):
 
     @property
     def carrier(self) -> AsyncSession:
-        return self._client.carrier
+        """Scans and subscriptions use the connections directly, which would bypass the check."""
+        raise PermissionDenied("this operation is not available to tokens through this gateway")
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run all calls, or none of them if one is denied."""

@@ -28,9 +28,9 @@ __all__ = [
     "READ",
     "REPORTS",
     "WRITE",
+    "MayUse",
     "Rule",
     "Scope",
-    "Subscribed",
     "authorize",
     "key_at",
     "keys_at",
@@ -43,8 +43,8 @@ WRITE: Final = TokenRole.WRITE
 ADMIN: Final = TokenRole.ADMIN
 
 Scope = Callable[[Grant, Message], bool]
-Subscribed = Callable[[int], bytes | None]
-"""Returns the key prefix of a subscription, or None if there is no such subscription."""
+MayUse = Callable[[Grant, int], bool]
+"""Says whether a grant covers what the subscription with a number delivers. True if there is no such subscription."""
 
 
 @attrs.frozen
@@ -54,7 +54,7 @@ class Rule:
     role: TokenRole
     scope: Scope
     names_subscription: bool = False
-    """Field 2 is the number of a subscription. The scope sees that subscription's key prefix in its place."""
+    """Field 2 is the number of a subscription, which the token must be allowed to have opened."""
 
 
 def _no_keys(grant: Grant, message: Message) -> bool:
@@ -83,6 +83,13 @@ def keys_at(position: int) -> Scope:
 
 def _batch(grant: Grant, message: Message) -> bool:
     return all(grant.covers(item[1]) for item in message[2])
+
+
+def _channels(grant: Grant, message: Message) -> bool:
+    """Channels count as keys."""
+    head, channels, patterns = message[3:6]
+    starts = [*channels, *(literal_prefix(pattern[:PATTERN_LIMIT_BYTES]) for pattern in patterns)]
+    return all(grant.allows(head[2:], start) for start in starts)
 
 
 def _invalidation(grant: Grant, message: Message) -> bool:
@@ -117,7 +124,10 @@ KINDS: Final[dict[int, Rule]] = {
     kinds.SCAN: Rule(READ, key_at(3)),
     kinds.RESTORE: Rule(ADMIN, key_at(2)),
     kinds.SUBSCRIBE: _READ_KEY,
-    **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE), Rule(READ, key_at(2), names_subscription=True)),
+    kinds.PUBLISH: _WRITE_KEY,
+    kinds.LISTEN: Rule(READ, _channels, names_subscription=True),
+    kinds.TRACK: _ANY_TOKEN,  # it is told only of the keys that the token covers
+    **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE), Rule(READ, NO_KEYS, names_subscription=True)),
 }
 """By message kind. REPORT and COMMAND have tables of their own."""
 
@@ -147,7 +157,7 @@ _KIND_NAMES: Final = {
 _MALFORMED: Final = (AttributeError, LookupError, TypeError, ValueError)
 
 
-def authorize(grant: Grant, message: Message, subscribed: Subscribed) -> None:
+def authorize(grant: Grant, message: Message, may_use: MayUse) -> None:
     """Raise PermissionDenied unless a token may send this message."""
     kind = message[0]
     try:
@@ -156,10 +166,12 @@ def authorize(grant: Grant, message: Message, subscribed: Subscribed) -> None:
             rule = _READ_KEY
         elif kind == kinds.SCAN and len(message) > 7 and (message[7] or 0) & ~kinds.FLAG_ONE_PARTITION:
             rule = _OPERATOR  # a backup
-        elif rule is not None and rule.names_subscription:
-            prefix = subscribed(message[2])
-            rule, message = (_ANY_TOKEN, message) if prefix is None else (rule, (*message[:2], prefix))
-        if rule is not None and grant.role >= rule.role and rule.scope(grant, message):
+        if (
+            rule is not None
+            and grant.role >= rule.role
+            and rule.scope(grant, message)
+            and (not rule.names_subscription or may_use(grant, message[2]))
+        ):
             return
     except _MALFORMED:
         rule = None

@@ -18,7 +18,7 @@ from dynacache.node import Node
 from dynacache.security.grants import Grant, TokenRole
 from dynacache.security.rules import Rule, authorize, operation_of, require
 from dynacache.wire.credentials import is_token, token_id, verifier_of
-from dynacache.wire.messages import DENIED
+from dynacache.wire.messages import DENIED, TRACK
 
 if TYPE_CHECKING:
     from dynacache.security.tls.identity import NodeTls
@@ -139,7 +139,7 @@ class Access:
             raise self.revocation(grant)
         if not grant.is_root:
             try:
-                authorize(grant, message, self._subscribed)
+                authorize(grant, message, self._may_use)
             except PermissionDenied:
                 self._denied(grant, operation_of(message), address)
                 raise
@@ -154,13 +154,18 @@ class Access:
                 raise
 
     def screen(self, grant: Grant, messages: list[Message], address: str) -> list[Message]:
-        """Replace each message that a token may not send by a DENIED, which the node answers with the error."""
-        is_valid, subscribed = self.is_valid(grant), self._subscribed
+        """Replace each message that a token may not send by a DENIED, which the node answers with the error.
+
+        A TRACK gets the grant as a further field, so that the node can leave out other keys.
+        """
+        is_valid, may_use = self.is_valid(grant), self._may_use
         for position, message in enumerate(messages):
             try:
                 if not is_valid:
                     raise self.revocation(grant)
-                authorize(grant, message, subscribed)
+                authorize(grant, message, may_use)
+                if message[0] == TRACK and not grant.is_unlimited:
+                    messages[position] = [*message[:3], grant]
             except DynacacheError as error:
                 if is_valid:
                     self._denied(grant, operation_of(message), address)
@@ -193,6 +198,5 @@ class Access:
         budget.left, budget.suppressed = budget.left - 1, 0
         self.note(note)
 
-    def _subscribed(self, number: int) -> bytes | None:
-        found = None if self.node is None else self.node.observed.key_events.subscriptions.get(number)
-        return None if found is None else found.prefix
+    def _may_use(self, grant: Grant, number: int) -> bool:
+        return self.node is None or grant.is_unlimited or self.node.push.is_within(grant, number)
