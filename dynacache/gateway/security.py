@@ -1,5 +1,6 @@
 """What every gateway needs: TLS on its connections, a client of the cluster, and that client limited to a token."""
 
+import contextlib
 import socket
 from collections.abc import Sequence
 from typing import Any
@@ -10,7 +11,7 @@ import trio
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.client import AsyncClient, AsyncOperations, connect
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.errors import DynacacheError, PermissionDenied, TlsFailed
+from dynacache.errors import DynacacheError, TlsFailed, UnavailableError
 from dynacache.parsing import format_address
 from dynacache.security.grants import Grant
 from dynacache.security.tls.session import HANDSHAKE_BYTE
@@ -65,12 +66,14 @@ async def accept_stream(
 def local_client(server: Server) -> AsyncClient:
     """Return a lazy client with the node's own secret and certificate, which follows their rotation."""
     access = server.access
-    client = connect(format_address(*server.address), lazy=True)
+    client = connect(format_address(*server.address), secret=access.secret, tls=access.outbound, lazy=True)
 
     def follow() -> None:
-        client.reconfigure(attrs.evolve(client.config, secret=access.secret, tls=access.outbound))
+        if (client.config.secret, client.config.tls) != (access.secret, access.outbound):
+            client.config = attrs.evolve(client.config, secret=access.secret, tls=access.outbound)
+            with contextlib.suppress(UnavailableError):  # the gateway has stopped
+                client.pool.settings = client.config
 
-    follow()
     access.changed.append(follow)
     return client
 
@@ -91,8 +94,8 @@ class _Restricted(AsyncOperations):
 
     @property
     def carrier(self) -> AsyncSession:
-        """Scans and subscriptions use the connections directly, which would bypass the check."""
-        raise PermissionDenied("this operation is not available to tokens through this gateway")
+        """For routing only: what is sent through it is not checked."""
+        return self._client.carrier
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run all calls, or none of them if one is denied."""

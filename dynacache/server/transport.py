@@ -181,12 +181,14 @@ class Transport:
             self.clients += 1
             connection.reader.message_limit_bytes = self.request_limit_bytes
         connection.admit(self.network)
+        grant = connection.grant
+        covers = None if grant is None or grant.is_unlimited else grant.covers
         self.inputs.append(
-            Connected(connection.number, connection.role, connection.node_id, outbound=connection.outbound)
+            Connected(connection.number, connection.role, connection.node_id, connection.outbound, covers)
         )
         self._strangers.discard(connection)
-        if connection.grant is not None and not connection.grant.is_root:
-            screen, grant, feed = self.access.screen, connection.grant, connection.feed
+        if grant is not None and not grant.is_root:
+            screen, feed = self.access.screen, connection.feed
             address = format_address(*connection.address)
             connection.feed = lambda data: screen(grant, feed(data), address)
         return connection.feed(b"")

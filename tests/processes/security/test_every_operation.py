@@ -32,7 +32,7 @@ KEYLESS = {
     *(f"report {topic}" for topic in ("statistics", "status", "table")),
 }
 """What reveals and changes no key."""
-READS = {"GET", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK"}
+READS = {"GET", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
 """The kinds that the read role may send."""
 PUBLIC = re.compile(r"/|/healthz|/readyz|/dashboard/[\w.]+")
 SUBSCRIPTION = 4711
