@@ -29,7 +29,7 @@ ROLES = ("read", "write", "admin")
 KEYLESS = {
     *("PING", "TRACK", "GET /metrics", "GET /api/v1/cache/stats", "GET /openapi.json"),
     *(f"report {topic}" for topic in ("alerts", "change", "handoff", "hints", "node", "ready", "repair")),
-    *(f"report {topic}" for topic in ("statistics", "status", "table")),
+    *(f"report {topic}" for topic in ("backup", "statistics", "status", "strong", "table")),
 }
 """What reveals and changes no key."""
 READS = {"GET", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
