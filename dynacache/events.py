@@ -11,6 +11,7 @@ Why: the simulator and the server then run exactly the same code, and one turn c
 destination however many requests it answered.
 """
 
+from collections.abc import Callable
 from typing import Any
 
 import attrs
@@ -56,6 +57,8 @@ class Connected:
     role: Role
     node_id: NodeId | None
     outbound: bool
+    covers: Callable[[bytes], bool] | None = None
+    """Says which keys the client may know of, if its token has limits."""
 
 
 @attrs.frozen

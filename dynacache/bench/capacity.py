@@ -54,7 +54,9 @@ def measure_capacity(options: BenchOptions, log: Callable[[str], None]) -> Resul
             watch=tuple(child.pid for child in cluster.children),
         )
         run_generator(attrs.evolve(job, sequence=True, depth=16, warmup_s=0.0))
-        cases = [_case(name, attrs.evolve(job, connections=count, depth=depth)) for name, (count, depth) in loads.items()]
+        cases = [
+            _case(name, attrs.evolve(job, connections=count, depth=depth)) for name, (count, depth) in loads.items()
+        ]
         found = run_rounds(cases, options.rounds_wanted, run_generator, log)
     records: list[dict[str, Any]] = []
     for name, outcomes in found.items():

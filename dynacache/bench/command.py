@@ -27,6 +27,7 @@ from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_report, rest_report
 from dynacache.bench.throughput.run import measure_throughput
+from dynacache.bench.tls import measure_tls
 from dynacache.cli.options import OutputOption
 from dynacache.cli.output import Result, show
 from dynacache.harness.processes import StartFailed, terminate_as_exit
@@ -73,6 +74,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_application(options, _log)
     if options.http:
         yield measure_http(options, _log)
+    if options.tls:
+        yield measure_tls(options, _log)
     if options.types:
         yield types_report(measured_types(options, _log))
     if options.exchange:

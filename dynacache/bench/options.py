@@ -28,6 +28,8 @@ class BenchOptions:
     """Measure the running cluster at this address instead of starting one."""
     secret_file: Path | None = None
     """File whose first line is the running cluster's secret. Default: DYNACACHE_SECRET_FILE or DYNACACHE_SECRET."""
+    tls_ca: Annotated[Path | None, Parameter(env_var="DYNACACHE_TLS_CA")] = None
+    """Measure the running cluster's throughput over TLS, and trust the certificate authorities in this file."""
     nodes: int = 3
     """Number of nodes to start, for throughput, --http, --types and --rest."""
     memory: _Benchmark = False
@@ -73,6 +75,8 @@ class BenchOptions:
     """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
+    tls: _Benchmark = False
+    """Throughput with TLS, and with TLS and a token, against a plain cluster. Runs 3 --rounds of 1 --seconds."""
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
     """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
     extra; repeatable.

@@ -21,6 +21,7 @@ from dynacache.client.routing import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
 from dynacache.client.values import Key
 from dynacache.errors import (
+    AuthenticationFailed,
     DynacacheError,
     InvalidRequest,
     Overloaded,
@@ -218,6 +219,8 @@ class Conversation(Generic[ItemT]):
         except Misdirected:
             return []
         except DynacacheError as error:
+            if type(error) is AuthenticationFailed:  # unlike one node's bad certificate, this does not pass
+                raise
             self.failure = error
             self.pause_s = min(max(2 * self.pause_s, RETRY_FIRST_S), RETRY_LONGEST_S)
             self.late = self.late or not self.subscribed

@@ -35,6 +35,8 @@ class LocalCluster:
     resp: bool = False
     """Whether every node serves the Redis protocol, on its port in `resp_ports`."""
     resp_ports: list[int] = attrs.field(init=False)
+    client: Mapping[str, Any] = attrs.field(factory=dict, repr=False)
+    """Arguments for its clients, such as ``secret``."""
     http_port: int = attrs.field(init=False)
     ports: list[int] = attrs.field(init=False)
     children: list[Child] = attrs.field(factory=list, init=False)
@@ -111,7 +113,7 @@ class LocalCluster:
 
     def connect(self, timeout_s: float = 5.0) -> Client:
         """Open a client. The caller closes it."""
-        return Client(self.addresses, timeout=timeout_s)
+        return Client(self.addresses, timeout=timeout_s, **self.client)
 
     def _opened(self) -> Client:
         if self._client is None:
@@ -166,12 +168,17 @@ def agreed(reports: Sequence[Mapping[str, Any]], count: int) -> bool:
 
 @contextlib.contextmanager
 def running_cluster(
-    count: int, memory: str, settings: Sequence[str] = (), http: bool = False, resp: bool = False
+    count: int,
+    memory: str,
+    settings: Sequence[str] = (),
+    http: bool = False,
+    resp: bool = False,
+    client: Mapping[str, Any] | None = None,
 ) -> Iterator[LocalCluster]:
     """Start a cluster, wait until it is ready, and stop it when the block exits. Raises StartFailed."""
     with (
         ProcessGroup() as group,
-        contextlib.closing(LocalCluster(group, count, memory, settings, http, resp)) as cluster,
+        contextlib.closing(LocalCluster(group, count, memory, settings, http, resp, client=client or {})) as cluster,
     ):
         cluster.start()
         cluster.wait_until_agreed()

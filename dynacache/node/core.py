@@ -408,7 +408,9 @@ class Node:
     def _connected(self, item: Connected, now: Instant) -> None:
         if item.role == Role.CLIENT:
             self.members.clients.add(item.connection)
-            self.turn.effects.send(item.connection, self.members.topology_message())
+            if item.covers is not None:
+                self.members.limited[item.connection] = item.covers
+            self.turn.effects.send(item.connection, self.members.topology_message(item.covers))
             return
         node_id = item.node_id or ""
         self._peers[item.connection] = Peer(node_id, item.role, item.outbound)
@@ -423,6 +425,7 @@ class Node:
 
     def _disconnected(self, item: Disconnected) -> None:
         self.members.clients.discard(item.connection)
+        self.members.limited.pop(item.connection, None)
         self.push.disconnected(item.connection)
         self.key_order.disconnected(-item.connection if item.connection in self._peers else item.connection)
         self._peers.pop(item.connection, None)

@@ -51,7 +51,9 @@ class Members:
     inbound: dict[NodeId, ConnectionId] = attrs.field(factory=dict)
     versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
-    hot: list[int] = attrs.field(factory=list)
+    limited: dict[ConnectionId, Callable[[bytes], bool]] = attrs.field(factory=dict)
+    """The clients whose token covers only some keys. They are told only of those that are hot."""
+    hot: dict[int, bytes] = attrs.field(factory=dict)
     """The hashes of the keys whose reads clients should spread."""
     swim_due_s: float = float("-inf")
     """SWIM's next deadline, cached after each call."""
@@ -167,21 +169,25 @@ class Members:
         if not self.topology_changed:
             return
         self.topology_changed = False
-        if self.clients:
-            self.turn.effects.shared.append((tuple(sorted(self.clients)), self.topology_message()))
+        groups: dict[Callable[[bytes], bool] | None, list[ConnectionId]] = {}
+        for client in sorted(self.clients):
+            groups.setdefault(self.limited.get(client) if self.hot else None, []).append(client)
+        for covers, clients in groups.items():
+            self.turn.effects.shared.append((tuple(clients), self.topology_message(covers)))
 
-    def set_hot(self, hashes: list[int]) -> None:
-        """Tell clients which keys are hot."""
-        self.hot, self.topology_changed = hashes, True
+    def set_hot(self, keys: dict[int, bytes]) -> None:
+        """Tell clients the hashes of the keys that are hot."""
+        self.hot, self.topology_changed = keys, True
 
-    def topology_message(self) -> Message:
+    def topology_message(self, covers: Callable[[bytes], bool] | None = None) -> Message:
         """Return the table, member states, monotonic time and namespace settings for a client."""
         states = self.states()
         if self.cluster.is_stopping:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
         told = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
-        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told, self.hot)
+        hot = [hashed for hashed, key in self.hot.items() if covers is None or covers(key)]
+        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told, hot)
 
     def tell_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""

@@ -37,7 +37,7 @@ class Observed:
     settings: ObservabilityConfig
     engine: Engine
     random: Random
-    announce_hot: Callable[[list[int]], None]
+    announce_hot: Callable[[dict[int, bytes]], None]
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
@@ -45,7 +45,10 @@ class Observed:
     def __attrs_post_init__(self) -> None:
         self.hot_keys = HotKeys(self.turn.now_s)
         if rate := self.settings.hot_key_reads_per_s:
-            self.hot_keys.busy = BusyKeys(rate / SAMPLED_ONE_IN, self._may_spread, self.announce_hot)
+            busy: BusyKeys = BusyKeys(
+                rate / SAMPLED_ONE_IN, self._may_spread, lambda _: self.announce_hot(dict(busy.keys))
+            )
+            self.hot_keys.busy = busy
         self.miss_counts = MissCounts(self.settings.prefix_delimiter.encode())
         self.key_events = KeyEvents(
             self.turn, self.cluster, self.engine, self.random, self._may_subscribe, self._listen

@@ -13,9 +13,11 @@ from dynacache.coordinator.push.channels import Channels
 from dynacache.coordinator.push.subscriptions import Subscriptions
 from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
+from dynacache.security.grants import Grant
 from dynacache.storage.changes import Cause
 from dynacache.storage.engine import Engine
 from dynacache.wire.messages import EVENTS, LISTEN, PUBLISH, SUBSCRIBE, TRACK, UNSUBSCRIBE
+from dynacache.wire.patterns import literal_prefix
 
 __all__ = ["Push"]
 
@@ -49,6 +51,20 @@ class Push:
             EVENTS: lambda connection, message, hops: self._holder(message).poll(connection, message, hops),
             UNSUBSCRIBE: lambda connection, message, hops: self._holder(message).unsubscribe(connection, message, hops),
         }
+
+    def is_within(self, grant: Grant, number: int) -> bool:
+        """Return whether a limited token covers all that the subscriptions with this number deliver."""
+        events, listener, follower = (kind.subscriptions.get(number) for kind in self._kinds())
+        starts = (
+            [*listener.channels, *((n, literal_prefix(each)) for n, each in listener.patterns)]
+            if listener is not None
+            else []
+        )
+        return (
+            (events is None or grant.covers(events.prefix))
+            and all(grant.allows(namespace.encode(), start) for namespace, start in starts)
+            and (follower is None or follower.log.grant == grant)
+        )
 
     def tick(self) -> None:
         """Answer the polls that have timed out, and close idle subscriptions."""

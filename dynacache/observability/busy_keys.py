@@ -31,6 +31,8 @@ class BusyKeys:
     threshold: float
     may_spread: Callable[[bytes], bool]
     announce: Callable[[list[int]], None]
+    keys: dict[int, bytes] = attrs.field(factory=dict)
+    """The busy keys, by hash."""
     _counts: dict[int, int] = attrs.field(factory=dict)
     _total: int = 0
     _began_s: float = 0.0
@@ -48,7 +50,7 @@ class BusyKeys:
         if weight < self.threshold or weight * _SHARE < self._total:
             return
         if is_listed or (len(self._until_s) < BUSY_LIMIT and self.may_spread(key)):
-            self._until_s[hashed] = self._began_s + KEPT_S
+            self._until_s[hashed], self.keys[hashed] = self._began_s + KEPT_S, key
             if not is_listed and not self._has_announced:
                 self._has_announced = True
                 self._announce()
@@ -58,6 +60,7 @@ class BusyKeys:
         if now_s - self._began_s >= _WINDOW_S:
             self._counts, self._total, self._began_s, self._has_announced = {}, 0, now_s, False
             self._until_s = {hashed: until_s for hashed, until_s in self._until_s.items() if until_s > now_s}
+            self.keys = {hashed: self.keys[hashed] for hashed in self._until_s}
             self._announce()
 
     def _announce(self) -> None:

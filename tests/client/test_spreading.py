@@ -39,6 +39,7 @@ def test_a_node_announces_a_hot_key_until_it_cools(cluster):
     assert members.topology_message()[8] == []
     cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
     assert members.topology_message()[8] == [key_hash(b"k")]
+    assert members.topology_message(lambda key: key.startswith(b"other"))[8] == []
     cluster.run(KEPT_S + 2)
     assert members.topology_message()[8] == []
 
@@ -46,7 +47,7 @@ def test_a_node_announces_a_hot_key_until_it_cools(cluster):
 def test_detection_can_be_turned_off():
     cluster = FakeCluster(config=Config(observability=ObservabilityConfig(hot_key_reads_per_s=0)))
     cluster.ask_many("n1", [[GET, b"k"] for _ in range(400)])
-    assert cluster.nodes["n1"].members.hot == []
+    assert cluster.nodes["n1"].members.hot == {}
 
 
 def test_the_list_is_bounded_and_announced_at_most_twice_a_second():

@@ -46,6 +46,8 @@ class Job:
     watch: tuple[int, ...] = ()
     """Process ids whose processor time is read at both ends of the window."""
     secret: str = attrs.field(default="", repr=False)
+    tls_ca: str = ""
+    """Path of the CA file; empty for no TLS."""
 
 
 @attrs.frozen

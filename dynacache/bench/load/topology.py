@@ -22,11 +22,11 @@ class Topology:
     """For each partition the positions in `targets` of those that are asked for it: its first owner."""
 
 
-def topology_of(address: str, secret: str, timeout_s: float = 5.0) -> Topology:
+def topology_of(address: str, secret: str, timeout_s: float = 5.0, tls_ca: str = "") -> Topology:
     """Fetch the topology from one node. Raises UnavailableError if it is unreachable."""
     with contextlib.ExitStack() as stack:
         try:
-            _, message = greeted(parse_address(address, "--server"), secret, timeout_s, stack)
+            _, message = greeted(parse_address(address, "--server"), secret, timeout_s, stack, tls_ca)
         except OSError as error:
             raise UnavailableError(f"cannot reach {address}: {error}") from error
     return topology_from_wire(message[2])

@@ -6,7 +6,7 @@ Both systems get the same requests from the same generator. Every key is written
 import contextlib
 import os
 import platform
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import attrs
@@ -23,7 +23,7 @@ from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import ProcessGroup, StartFailed
 from dynacache.types import Level
 
-__all__ = ["OURS", "REDIS", "REDIS_BATCH", "cases_of", "measure_throughput"]
+__all__ = ["OURS", "REDIS", "REDIS_BATCH", "cases_of", "fill", "job_for", "measure_throughput"]
 
 OURS = "dynacache"
 REDIS = "redis"
@@ -54,26 +54,31 @@ def measure_throughput(options: BenchOptions, log: Callable[[str], None]) -> Res
                 watch=tuple(child.pid for child in servers.children),
             )
         for name, job in jobs.items():
-            log(f"filling {name} with {options.keys_wanted:,} keys")
-            filled = run_generator(attrs.evolve(job, sequence=True, depth=16, warmup_s=0.0, rate=0.0, requests=0))
-            if filled.failures:
-                raise StartFailed(f"{filled.failures} writes failed while filling {name}")
+            fill(name, job, log)
         cases = cases_of(options, jobs)
         found = run_rounds(cases, options.rounds_wanted, run_generator, log)
     return throughput_report(_settings(options, version), found, bool(options.rate))
 
 
+def fill(name: str, job: Job, log: Callable[[str], None]) -> None:
+    """Write every key of a job once. Raises StartFailed."""
+    log(f"filling {name} with {job.key_count:,} keys")
+    filled = run_generator(attrs.evolve(job, sequence=True, depth=16, warmup_s=0.0, rate=0.0, requests=0))
+    if filled.failures:
+        raise StartFailed(f"{filled.failures} writes failed while filling {name}")
+
+
 def _our_job(options: BenchOptions, stack: contextlib.ExitStack) -> Job:
     """The job for our side, without depth and shares; starts the cluster where none was named."""
-    secret = options.read_secret()
-    watch: tuple[int, ...] = ()
     if options.server:
-        address = options.address
-    else:
-        cluster = stack.enter_context(running_cluster(options.nodes, _NODE_MEMORY))
-        address = cluster.addresses[0]
-        watch = tuple(child.pid for child in cluster.children)
-    topology = topology_of(address, secret)
+        return job_for(options, options.address, options.read_secret(), str(options.tls_ca or ""))
+    cluster = stack.enter_context(running_cluster(options.nodes, _NODE_MEMORY))
+    return job_for(options, cluster.addresses[0], watch=[child.pid for child in cluster.children])
+
+
+def job_for(options: BenchOptions, address: str, secret: str = "", tls_ca: str = "", watch: Sequence[int] = ()) -> Job:
+    """Return the job for the cluster at an address, whose nodes have the process ids ``watch``."""
+    topology = topology_of(address, secret, tls_ca=tls_ca)
     return Job(
         dialect="dynacache",
         targets=topology.targets,
@@ -88,8 +93,9 @@ def _our_job(options: BenchOptions, stack: contextlib.ExitStack) -> Job:
         seed=options.seed,
         seconds=options.seconds_wanted,
         requests=options.requests,
-        watch=watch,
+        watch=tuple(watch),
         secret=secret,
+        tls_ca=tls_ca,
     )
 
 

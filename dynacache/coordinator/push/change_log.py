@@ -6,6 +6,7 @@ is a heartbeat. See ``client.near`` for how that bounds staleness.
 
 There is one log, of ``wire.change_codes``, and a subscription is a position in it. A write costs the same however many
 near caches there are, and nothing if there are none. A subscriber that is new or too far behind is told of a loss.
+A token that is limited to some keys gets a log of its own, because a code would confirm a guess of another key's name.
 """
 
 import math
@@ -21,14 +22,15 @@ from dynacache.coordinator.push.subscriptions import (
     Subscriber,
     Subscriptions,
 )
-from dynacache.errors import InvalidRequest
+from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
+from dynacache.security.grants import Grant
 from dynacache.wire.change_codes import CODE_BYTES, EVERYTHING, epoch_code, key_code
-from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
+from dynacache.wire.epoch_names import parse_epoch_name
 from dynacache.wire.messages import SUBSCRIBED
 
-__all__ = ["FOLLOWERS_LIMIT", "LOG_LIMIT_COUNT", "ChangeLog", "Follower"]
+__all__ = ["FOLLOWERS_LIMIT", "LOG_LIMIT_COUNT", "TOKEN_LOGS_LIMIT", "ChangeLog", "Follower"]
 
 FOLLOWERS_LIMIT = 4_096
 """Near caches per node."""
@@ -36,14 +38,24 @@ FOLLOWERS_LIMIT = 4_096
 LOG_LIMIT_COUNT = BATCH_LIMIT_BYTES // CODE_BYTES
 """The changes that a near cache can be behind. One answer holds them all."""
 
+TOKEN_LOGS_LIMIT = 32
+"""Limited tokens with near caches, per node."""
+
 _ALARMS_PER_S = 100
 
 
 @attrs.define(eq=False)
 class _Log:
+    grant: Grant | None = None
     codes: bytearray = attrs.field(factory=bytearray)
     last: int = LOG_LIMIT_COUNT + 1
     """The number of the latest change. It starts so high that position 0 is too far behind."""
+
+    def add(self, code: int) -> None:
+        self.last += 1
+        self.codes += code.to_bytes(CODE_BYTES)
+        if len(self.codes) > 2 * BATCH_LIMIT_BYTES:
+            del self.codes[:BATCH_LIMIT_BYTES]
 
 
 @attrs.define(eq=False, kw_only=True)
@@ -80,6 +92,7 @@ class ChangeLog(Subscriptions[Follower]):
     cluster: ClusterView
     listen: Callable[[bool], None]
     _log: _Log = attrs.field(factory=_Log)
+    _token_logs: dict[Grant, _Log] = attrs.field(factory=dict)
     _digest: int = 0
     _is_awaited: bool = False
     """A poll may be waiting for the next change."""
@@ -92,21 +105,24 @@ class ChangeLog(Subscriptions[Follower]):
         if self.cluster.version < 2:
             raise InvalidRequest("near caches need every node to be upgraded")
         if number not in self.subscriptions:
-            self._open(number, Follower(log=self._log), connection, FOLLOWERS_LIMIT, "changes")
+            grant = message[3] if len(message) > 3 else None  # added by the server, never sent
+            log = self._log_of(grant) if isinstance(grant, Grant) else self._log
+            self._open(number, Follower(log=log), connection, FOLLOWERS_LIMIT, "changes")
         self.turn.effects.send(connection, (SUBSCRIBED, message[1], number))
 
     def key_changed(self, key: bytes) -> None:
         """Log a change of a local record."""
-        self._append(key_code(key if key[0] else without_factor(key)))
+        key = key if key[0] else without_factor(key)
+        self._append(key_code(key), key)
 
     def catalogue_changed(self, name: bytes, stamp: int, value: bytes) -> None:
         """Log an invalidation. Any other entry, such as a namespace's settings, may change what any read returns."""
         if self.subscriptions:
             try:
-                code = epoch_code(*parse_epoch_name(name)) if name[:1] == EPOCH_PREFIX else EVERYTHING
+                epoch = parse_epoch_name(name)
+                self._append(epoch_code(*epoch), namespace=epoch[1])
             except (InvalidRequest, ValueError):
-                code = EVERYTHING
-            self._append(code)
+                self._append(EVERYTHING)
 
     def flush(self) -> None:
         """Answer every waiting poll that has news."""
@@ -115,12 +131,16 @@ class ChangeLog(Subscriptions[Follower]):
                 self._answer(follower)
             self._is_awaited |= follower.poll is not None
 
-    def _append(self, code: int) -> None:
-        log = self._log
-        log.last += 1
-        log.codes += code.to_bytes(CODE_BYTES)
-        if len(log.codes) > 2 * BATCH_LIMIT_BYTES:
-            del log.codes[:BATCH_LIMIT_BYTES]
+    def _log_of(self, grant: Grant) -> _Log:
+        if grant not in self._token_logs and len(self._token_logs) >= TOKEN_LOGS_LIMIT:
+            raise Overloaded(f"{TOKEN_LOGS_LIMIT} limited tokens already have near caches on this node")
+        return self._token_logs.get(grant) or _Log(grant)
+
+    def _append(self, code: int, key: bytes | None = None, namespace: bytes | None = None) -> None:
+        self._log.add(code)
+        for grant, log in self._token_logs.items():
+            if grant.covers(key) if key else namespace is None or not grant.namespaces or namespace in grant.namespaces:
+                log.add(code)
         if self._is_awaited:
             self._is_awaited = False
             self.turn.at_end(self.flush)
@@ -146,5 +166,6 @@ class ChangeLog(Subscriptions[Follower]):
 
     def _follow(self) -> None:
         self.listen(bool(self.subscriptions))
+        self._token_logs = {each.log.grant: each.log for each in self.subscriptions.values() if each.log.grant}
         if not self.subscriptions:
             self._log.codes.clear()

@@ -56,12 +56,6 @@ class AsyncSession:
         """The object that holds the connections."""
         return self
 
-    def reconfigure(self, settings: Settings) -> None:
-        """Use other credentials for new connections."""
-        self.config = settings
-        if self._pool is not None:
-            self._pool.settings = settings
-
     async def open(self) -> Self:
         """Open the client in the running event loop, as ``async with`` does. Any task may call `aclose` later."""
         if self._opens_on_use:
