@@ -14,32 +14,25 @@ import attrs
 
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Member, Value
 from dynacache.backup.format import Item
-from dynacache.client.members import encode_member
-from dynacache.client.values import encode_element
 from dynacache.datatypes.arguments import MEMBER_LIMIT_BYTES, PAYLOAD_LIMIT_BYTES
 from dynacache.datatypes.operations import HASH, LIST, SET, SORTED_SET
 from dynacache.errors import AuthenticationFailed, InvalidOption, UnavailableError
+from dynacache.gateway.resp.mapping import stored_element, stored_member
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import RAW
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
-__all__ = ["GONE", "RedisSource"]
+__all__ = ["GONE", "Destination", "RedisSource"]
 
 GONE: Final = "expired or changed during the import"
 
 _TOO_LARGE: Final = "too large"
 _SCHEMES: Final = ("redis", "rediss", "unix")
 _PAGE_COUNT: Final = 500
+_LONGEST_TTL_MS: Final = 2**46
 _READ_BYTES: Final = 8 * 1024 * 1024
 _UNREAD_BYTES: Final = 8 * VALUE_LIMIT_BYTES
 """A key that takes more of Redis's memory than this cannot fit, and reading it would block Redis."""
-
-
-def _member(name: bytes) -> bytes:
-    try:
-        return encode_member(name.decode())
-    except UnicodeDecodeError:
-        return encode_member(name)
 
 
 @attrs.frozen
@@ -51,23 +44,40 @@ class _Type:
 
 _TYPES: Final = {
     b"string": _Type(PLAIN, lambda pipeline, key: pipeline.get(key)),
-    b"set": _Type(SET, lambda pipeline, key: pipeline.smembers(key), lambda found: [(_member(m), b"") for m in found]),
+    b"set": _Type(
+        SET, lambda pipeline, key: pipeline.smembers(key), lambda found: [(stored_member(m), b"") for m in found]
+    ),
     b"list": _Type(
         LIST,
         lambda pipeline, key: pipeline.lrange(key, 0, -1),
-        lambda found: [(b"", encode_element(value)) for value in found],
+        lambda found: [(b"", stored_element(value)) for value in found],
     ),
     b"hash": _Type(
         HASH,
         lambda pipeline, key: pipeline.hgetall(key),
-        lambda found: [(_member(field), b"%c%b" % (RAW, value)) for field, value in found.items()],
+        lambda found: [(stored_member(field), b"%c%b" % (RAW, value)) for field, value in found.items()],
     ),
     b"zset": _Type(
         SORTED_SET,
         lambda pipeline, key: pipeline.zrange(key, 0, -1, withscores=True),
-        lambda found: [(_member(member), pack(score + 0.0)) for member, score in found],
+        lambda found: [(stored_member(member), pack(score + 0.0)) for member, score in found],
     ),
 }
+
+
+@attrs.frozen
+class Destination:
+    """A namespace with its TTL settings, and the cluster's clock."""
+
+    namespace: str
+    default_ttl_ms: int
+    sliding: bool
+    now_ms: Callable[[], int]
+
+    def value(self, read_ms: int, redis_ttl_ms: int) -> Value:
+        """Return an empty value with the TTL that an ordinary write would get. Redis reports -1 for none."""
+        ttl_ms = self.default_ttl_ms if redis_ttl_ms < 0 else min(max(redis_ttl_ms, 1), _LONGEST_TTL_MS)
+        return Value(expire_ms=ttl_ms and read_ms + ttl_ms, sliding_ms=ttl_ms if self.sliding else 0)
 
 
 @attrs.define(eq=False)
@@ -112,9 +122,7 @@ class RedisSource:
                     return {int(name[2:]): info[name]["keys"] for name in databases}
             return {self.database or 0: server.dbsize()}
 
-    def items(
-        self, database: int, namespace: str, now_ms: Callable[[], int], advance: Callable[[int], None]
-    ) -> Iterator[Item]:
+    def items(self, database: int, into: Destination, advance: Callable[[int], None]) -> Iterator[Item]:
         """Yield the keys of a database. ``advance`` is called for each key that is skipped instead."""
         with self._connected(database) as server:
             cursor = None
@@ -122,7 +130,7 @@ class RedisSource:
                 cursor, keys = server.scan(cursor or 0, match=self.pattern, count=_PAGE_COUNT)
                 before = self.skipped.total()
                 for group in self._groups(server, keys):
-                    yield from self._read(server, group, namespace, now_ms)
+                    yield from self._read(server, group, into)
                 advance(self.skipped.total() - before)
 
     def _groups(self, server: Any, keys: Sequence[bytes]) -> Iterator[list[tuple[bytes, _Type]]]:
@@ -151,14 +159,12 @@ class RedisSource:
                     group, group_bytes = [], 0
         yield group
 
-    def _read(
-        self, server: Any, group: Sequence[tuple[bytes, _Type]], namespace: str, now_ms: Callable[[], int]
-    ) -> Iterator[Item]:
+    def _read(self, server: Any, group: Sequence[tuple[bytes, _Type]], into: Destination) -> Iterator[Item]:
         pipeline = server.pipeline(transaction=False)
         for key, kind in group:
             kind.read(pipeline, key)
             pipeline.pttl(key)
-        asked_ms = now_ms()  # before the read, so that no key outlives its TTL
+        asked_ms = into.now_ms()  # before the read, so that no key outlives its TTL
         replies = pipeline.execute(raise_on_error=False)
         for (key, kind), found, ttl_ms in zip(group, replies[::2], replies[1::2], strict=True):
             for reply in (found, ttl_ms):
@@ -168,8 +174,8 @@ class RedisSource:
                 self._skip(key, GONE)
             elif kind.code == PLAIN and _is_hyperloglog(found):
                 self._skip(key, "unsupported type HyperLogLog")
-            elif entry := _packed(kind, found, min(asked_ms + ttl_ms, 2**47) if ttl_ms >= 0 else 0):
-                yield Item(namespace, key, entry)
+            elif entry := _packed(kind, found, into.value(asked_ms, ttl_ms)):
+                yield Item(into.namespace, key, entry)
             else:
                 self._skip(key, _TOO_LARGE)
 
@@ -204,12 +210,13 @@ def _is_hyperloglog(value: bytes) -> bool:
     return len(value) >= 16 and value[:8] in (b"HYLL\0\0\0\0", b"HYLL\1\0\0\0")
 
 
-def _packed(kind: _Type, found: Any, expire_ms: int) -> bytes | None:
+def _packed(kind: _Type, found: Any, value: Value) -> bytes | None:
     """Return the entry for a reply, or None if it exceeds a limit."""
     if kind.code == PLAIN:
-        return Entry(PLAIN, 0, [Value(RAW, found, expire_ms)]).packed() if len(found) <= VALUE_LIMIT_BYTES else None
+        value = value._replace(flags=RAW, payload=found)
+        return Entry(PLAIN, 0, [value]).packed() if len(found) <= VALUE_LIMIT_BYTES else None
     members, value_limit = kind.members(found), PAYLOAD_LIMIT_BYTES + (kind.code == HASH)
-    if any(len(name) > MEMBER_LIMIT_BYTES or len(value) > value_limit for name, value in members):
+    if any(len(name) > MEMBER_LIMIT_BYTES or len(content) > value_limit for name, content in members):
         return None
-    entry = Entry(kind.code, 0, [Value(expire_ms=expire_ms)], members).packed()
+    entry = Entry(kind.code, 0, [value], members).packed()
     return entry if len(entry) <= ENTRY_LIMIT_BYTES else None

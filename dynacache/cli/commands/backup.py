@@ -13,7 +13,7 @@ from dynacache.backup.cluster import Cluster
 from dynacache.backup.core.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
 from dynacache.backup.format import DamagedBackup, Manifest
 from dynacache.backup.loader import REFUSED, Loader
-from dynacache.backup.redis_source import RedisSource
+from dynacache.backup.redis_source import Destination, RedisSource
 from dynacache.backup.restore import Restore
 from dynacache.backup.targets import open_target
 from dynacache.cli.command import Context, cluster_command
@@ -22,6 +22,7 @@ from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_bytes, fo
 from dynacache.cli.progress import progress_bar
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.formatting import format_duration, format_timestamp
+from dynacache.gateway.resp.mapping import namespace_of_database
 from dynacache.namespaces.names import check_name
 from dynacache.types import Level
 
@@ -209,8 +210,10 @@ def import_redis(
     total = None if pattern else sum(sizes.values())
     with _counted_on_failure(loader), progress_bar("Importing", "keys", total) as bar:
         for database in sorted(sizes):
-            name = into if into is not None else str(database) if database else ""
-            loader.load(redis.items(database, name, loader.now_ms, bar.advance), bar.advance)
+            name = namespace_of_database(database) if into is None else into
+            settings = context.client.namespace(name).settings()["settings"]
+            destination = Destination(name, settings["default_ttl_ms"], settings["sliding"], loader.now_ms)
+            loader.load(redis.items(database, destination, bar.advance), bar.advance)
     outcomes = loader.outcomes
     skipped = {reason: count for reason, count in (outcomes + redis.skipped).items() if reason != RESTORED}
     notes = _skip_notes(outcomes)

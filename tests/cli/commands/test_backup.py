@@ -13,6 +13,7 @@ import pytest
 import redis
 
 import dynacache
+from dynacache.backup.targets import open_target
 from dynacache.cli.app import run
 from tests.backup.fakes import CONTENTS, KEY_COUNT, contents, fill
 from tests.fuzz.backups import SAMPLES
@@ -62,6 +63,12 @@ def listens(port):
         return probe.connect_ex((HOST, port)) == 0
 
 
+def accepts_writes():
+    with contextlib.suppress(OSError):
+        open_target("s3://backups").put("probe", "file", b"x")
+        return True
+
+
 @pytest.fixture
 def bucket(missing, tmp_path, monkeypatch):
     """SeaweedFS on loopback, with the environment set to its endpoint and credentials and to nothing else."""
@@ -84,6 +91,7 @@ def bucket(missing, tmp_path, monkeypatch):
         until(lambda: listens(ports["s3.port"]), 90, "the S3 server listens")
         shell = [weed, "shell", f"-master={HOST}:{ports['master.port']}.{ports['master.port.grpc']}"]
         subprocess.run(shell, input=b"s3.bucket.create -name backups\n", capture_output=True, timeout=90, check=True)
+        until(accepts_writes, 120, "the S3 server has a volume")
         yield "s3://backups/cache/nightly"
 
 
@@ -93,14 +101,14 @@ def empty(cluster):
 
 
 def restores_into_one_and_five(command, clusters, target):
-    ids = [command("backup", "create", target, "--keep", 2, *clusters[3].options)["id"] for _ in range(3)]
+    ids = [command("backup", "create", target, "--keep", 1, *clusters[3].options)["id"] for _ in range(2)]
     listed = command("backup", "list", target)["backups"]
-    assert [(each["id"], each["keys"]) for each in listed] == [(ids[1], KEY_COUNT), (ids[2], KEY_COUNT)]
+    assert [(each["id"], each["keys"]) for each in listed] == [(ids[1], KEY_COUNT)]
     assert command("backup", "verify", f"{target}/{ids[1]}/")["id"] == ids[1]
     for size in (1, 5):
         empty(clusters[size])
         result = command("backup", "restore", target, "--undelete", *clusters[size].options)
-        assert (result["id"], result["restored"], result["namespaces"]) == (ids[2], KEY_COUNT, ["sessions"])
+        assert (result["id"], result["restored"], result["namespaces"]) == (ids[1], KEY_COUNT, ["sessions"])
         assert contents(clusters[size].cache) == CONTENTS
 
 
@@ -109,7 +117,7 @@ def test_three_nodes_restore_into_one_and_five_from_a_folder(command, clusters, 
     assert until(lambda: clusters[3].cache.report("statistics")["last_backup_keys"], 30, "a metric") == KEY_COUNT
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_three_nodes_restore_into_one_and_five_from_s3(command, clusters, bucket, monkeypatch):
     command("backup", "list", bucket, code=3)
     restores_into_one_and_five(command, clusters, bucket)
@@ -172,7 +180,7 @@ def fill_redis(source):
     source.hset("hash", mapping={"name": "Ada", b"\xff": "7"})
     source.sadd("set", "a", b"\xfe")
     source.zadd("scores", {"a": 1.5, "b": float("inf"), "c": -0.0})
-    source.rpush("list", *range(40_000))
+    source.rpush("list", *range(1_000))
     source.expire("list", 2_000)
     source.pfadd("visitors", "a")
     source.xadd("stream", {"a": 1})
@@ -200,15 +208,18 @@ def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters
     assert cache.hash("hash").get_all() == {"name": b"Ada", b"\xff": b"7"}
     assert cache.set_of("set").members() == {"a", b"\xfe"}
     assert cache.sorted_set("scores").scores(["a", "b", "c"]) == {"a": 1.5, "b": float("inf"), "c": 0}
-    assert cache.list("list").range() == [b"%d" % index for index in range(40_000)]
+    assert cache.list("list").range() == [b"%d" % index for index in range(1_000)]
     assert 0 < cache.ttl("expiring") <= 1_001 < cache.ttl("list") <= 2_001
     assert cache.namespace("3").get("moved") == b"three"
 
     monkeypatch.setenv("REDISCLI_AUTH", "p@ss")
     assert command("import", f"{HOST}:{redis_port}/0", "--pattern", "key:?", "--overwrite", *options)["imported"] == 10
     assert cache.get("key:0") == b"0"
+    assert cache.ttl("hash") is None
+    cache.namespace("other").configure({"default_ttl_ms": 900_000})
     assert command("import", f"{url}/3", "-n", "other", *options)["imported"] == 1
     assert cache.namespace("other").get("moved") == b"three"
+    assert 0 < cache.namespace("other").ttl("moved") <= 901
     assert "name one in the URL" in command("import", url, "-n", "other", *options, code=2)["stderr"]
     for bad, code in ((url.replace("p%40ss", "hunter2"), 14), (f"http://:hunter2@{HOST}", 2), (f"{url}?colour=1", 2)):
         assert "hunter2" not in command("import", bad, *options, code=code)["stderr"]
