@@ -41,6 +41,7 @@ def test_a_killed_node_is_shown_down_with_its_alert_until_it_restarts(page, node
     page.driver.get(web.url)
     page.wait_for("#ring", "3/3")
     page.wait_for("#health", "Healthy")
+    page.wait_for("#traffic", "Last backup", "never")
 
     third.kill()
     page.wait_for("#members tr", name, "Down")
