@@ -25,6 +25,8 @@ _DIVISION_COST = 2
 
 _GHOSTS_INTERVAL_MS = 10_000
 _SHARDS_PER_SLICE = 32
+_SETTLED_PER_SLICE = 128
+"""Deferred tree updates that a slice applies while more than this wait. Anti-entropy would apply all in one pause."""
 
 
 @attrs.define(eq=False)
@@ -67,6 +69,8 @@ class Cleanup:
         """Return when ``collect`` next has work, or None."""
         store, groups = self._store, self._store.groups
         if store.budget.used_bytes > store.budget.limit_bytes and groups.evictable_bytes:
+            return store.now_ms
+        if len(store.index.pending) > _SETTLED_PER_SLICE:
             return store.now_ms
         if store.trees.has_work or (groups.routed and (groups.is_moving or self._above_share() is not None)):
             return store.now_ms
@@ -119,6 +123,8 @@ class Cleanup:
             self._next_ghosts_ms = now_ms + _GHOSTS_INTERVAL_MS
         if store.groups.routed:
             done += store.change_groups(lambda groups: groups.tend(budget - done))
+        if len(store.index.pending) > _SETTLED_PER_SLICE:
+            store.index.settle(_SETTLED_PER_SLICE)
         trees.shorten()
         if not trees.is_growing:
             self._resize_tree()

@@ -297,3 +297,15 @@ def test_the_last_partition_that_there_can_be_is_stored_in_as_any(policy: str) -
     assert engine.peek(last, key) is not None
     assert engine.evict_one()
     assert engine.usage() == engine.recount()
+
+
+def test_clean_up_applies_deferred_tree_updates_in_slices() -> None:
+    engine, keys = engine_of(128, limit_bytes=2**26), [b"key %d" % number for number in range(600)]
+    for number, key in [*enumerate(keys)] * 2:
+        engine.put(number % 128, key, value())
+    waiting = [len(engine.store.index.pending)]
+    while engine.next_deadline_ms() is not None:
+        engine.collect(START_MS)
+        waiting.append(len(engine.store.index.pending))
+    assert waiting[0] > waiting[1] > 128 >= waiting[-1]
+    assert all(map(engine.check_trees, range(128)))

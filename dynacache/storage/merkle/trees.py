@@ -16,6 +16,8 @@ separately in slices, and the XOR of the two arrays is the new tree.
 import sys
 from array import array
 from collections.abc import Iterable, Iterator, Sequence
+from functools import reduce
+from operator import xor
 
 import attrs
 from pyroaring import BitMap
@@ -44,6 +46,9 @@ SHARD_TREE_BYTES = 24
 
 GROWTH_COST = 3
 """An entry that is added to a growing tree counts as so many looked at, as its record has to be digested."""
+
+_SUMMED_LEVEL = 6
+"""Up to this level, XORing the leaves one by one is faster than folding them."""
 
 _JOURNAL_COUNT = 4_096
 """Changes that the journal may have before clean-up shortens it by so many a slice: a few tenths of a millisecond."""
@@ -215,16 +220,23 @@ class Trees:
         self.write_up()
         if shard in self._outdated:
             self._outdated.discard(shard)
-            self._roots[shard] = self.folded(shard, 0)[0]
+            self._roots[shard] = self._sum_of(shard)
         return self._roots[shard]
 
     @property
     def roots(self) -> "array[int]":
         """The roots of all shards as they are now, not to be changed."""
         self.write_up()
-        for shard in sorted(self._outdated):
-            self.root(shard)
+        for shard in self._outdated:
+            self._roots[shard] = self._sum_of(shard)
+        self._outdated.clear()
         return self._roots
+
+    def _sum_of(self, shard: int) -> int:
+        leaves = self.leaves[shard]
+        if len(leaves) > 1 << _SUMMED_LEVEL or self._growth is not None:
+            leaves = self.folded(shard, min(_SUMMED_LEVEL, self.level(shard)))
+        return reduce(xor, leaves, 0)
 
     def level(self, shard: int) -> int:
         """Return the level at which a tree can be compared."""
