@@ -84,12 +84,12 @@ class _Answered(Operation):
         if isinstance(result, DynacacheError):
             self.group.turn.fail(self.connection, self.rid, result)
             return
-        turn = self.group.turn
-        turn.effects.send(self.connection, result)
-        if result[0] == VALUE:
-            turn.counters.hits += 1
-        elif result[0] == MISS:
-            turn.counters.misses += 1
+        self.group.turn.effects.send(self.connection, result)
+        if self.is_read:
+            self._count(result)
+
+    def _count(self, reply: Message) -> None:
+        """Record a read's hit or miss."""
 
     def _require_room(self, share: float) -> None:
         if self.group.usage >= share:
@@ -122,6 +122,14 @@ class KeyOperation(_Answered):
         if request.flags & FLAG_PREVIOUS:
             metadata["p"] = previous
         return (*reply, metadata)
+
+    def _count(self, reply: Message) -> None:
+        turn, node_id = self.group.turn, self.group.cluster.node_id
+        if reply[0] == MISS:
+            turn.counters.misses += 1
+            turn.misses.fresh.append((self.request.key, turn.now_ms, Level.STRONG, reply[2], node_id, {}))
+        else:
+            turn.counters.hits += 1
 
     def _get(self, state: State) -> Message:
         request, flags, payload = self.request, state.flags, state.payload

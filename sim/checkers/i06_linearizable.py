@@ -27,7 +27,7 @@ from .conditions import Conditions
 from .exemptions import exempt
 from .invalidations import INVALIDATORS, concerns, namespace_of
 
-__all__ = ["ANY", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
+__all__ = ["ANY", "NEXT", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
 
 STATE_LIMIT = 300_000
 """States after which a search gives up."""
@@ -64,10 +64,14 @@ class Step:
 
 class _Mark(enum.Enum):
     ANY = "any"
+    NEXT = "next"
+    UNSEEN = "unseen"
 
 
 ANY = _Mark.ANY
 """What a compare demands that succeeds on any value, but not on absence."""
+NEXT = _Mark.NEXT
+"""The value of a compare that is an increment of unknown outcome."""
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -135,11 +139,21 @@ def search(steps: Sequence[Step], initial: Any = None, limit: int | None = None)
     if all(step.kind != "compare" for step in steps):
         return _search(_bounded(steps), initial, limit)
     observed = {step.answer for step in steps if step.known and step.kind == "get"}
-    observed |= {step.demanded for step in steps if step.known and step.kind == "compare" and step.answer is True}
-    likely = [step for step in steps if step.known or (step.kind != "get" and step.value in observed)]
-    if _search(likely, initial, limit) is Verdict.HELD:
+    observed |= {step.demanded for step in steps if step.kind == "compare"} | {None}
+    if any(step.value is NEXT for step in steps):
+        observed |= {step.value for step in steps}
+    # Values that no step names are interchangeable.
+    renamed = [
+        step if step.value in observed else attrs.evolve(step, value=_Mark.UNSEEN)
+        for step in steps
+        if step.known or step.kind != "get"
+    ]
+    if (
+        _search([step for step in renamed if step.known or step.value is not _Mark.UNSEEN], initial, limit)
+        is Verdict.HELD
+    ):
         return Verdict.HELD
-    return _search([step for step in steps if step.known or step.kind != "get"], initial, limit)
+    return _search(renamed, initial, limit)
 
 
 def _bounded(steps: Sequence[Step]) -> list[Step]:
@@ -233,13 +247,17 @@ def _search(steps: Sequence[Step], initial: Any, limit: int) -> Verdict:
 def _worth_trying(steps: Sequence[Step], ready: list[int], value: Any, awaited: int) -> list[int]:
     """Choose among the steps that may come next. ``awaited``: a later get returns this value, which cannot recur."""
     for index in ready:
-        if steps[index].kind == "get" and steps[index].answer == value:
+        step = steps[index]
+        is_refusal = step.kind == "compare" and step.known and step.answer is False and _outcomes(step, value)
+        if is_refusal or (step.kind == "get" and step.answer == value):
             return [index]  # it changes nothing, so no order is lost by taking it first
     if awaited:
         return [index for index in ready if steps[index].kind == "compare"]
-    # Deletes of unknown outcome are interchangeable, and useless where there is no value.
-    unsure = [index for index in ready if steps[index].kind == "delete" and not steps[index].known]
-    return unsure[: value is not None] + [index for index in reversed(ready) if index not in unsure]
+    # Equal steps of unknown outcome are interchangeable. The last in the list is tried first.
+    unsure = {
+        (step.kind, step.value, step.demanded): index for index in reversed(ready) if not (step := steps[index]).known
+    }
+    return [*unsure.values(), *(index for index in reversed(ready) if steps[index].known)]
 
 
 def _outcomes(step: Step, value: Any) -> list[Any]:
@@ -247,11 +265,13 @@ def _outcomes(step: Step, value: Any) -> list[Any]:
     if step.kind == "get":
         return [value] if not step.known or step.answer == value else []
     if step.kind in ("set", "delete"):
-        return [step.value]
+        return [step.value] if step.known or step.value != value else []
+    if step.value is NEXT:
+        return [(value or 0) + 1]
     holds = value is not None if step.demanded is ANY else value == step.demanded
     if holds:
         return [step.value] if not step.known or step.answer is True else []
-    return [value] if not step.known or step.answer is False else []
+    return [value] if step.known and step.answer is False else []  # an unknown one need not happen at all
 
 
 _last: list[tuple[Evidence, dict[bytes, Verdict]]] = []

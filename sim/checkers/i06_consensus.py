@@ -1,0 +1,107 @@
+"""I6 for strong namespaces and locks.
+
+Every key's history is linearizable, including conditions, increments and expiry. A value expires neither early nor
+late by more than the clocks allow. Fencing tokens rise, and no two clients rely on a lock at the same time. The
+acceptors work again after the faults, unless at least two of them were lost.
+
+Exemption: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+
+from ..recording.consensus import Action, ConsensusHistory, Tenure
+from ..recording.evidence import Evidence, Violation
+from .i06_linearizable import ANY, NEXT, Step, Verdict, search
+
+__all__ = ["check", "findings", "inconclusive"]
+
+_SLACK_S = 1.0
+"""How far the clocks of two nodes may differ, with room for a jump of each."""
+_ENDS = frozenset({"crashed", "stopped", "halted"})
+
+
+def check(evidence: Evidence) -> list[Violation]:
+    """Return the violations of a run."""
+    history = evidence.consensus
+    found = [Violation("I6", None, text) for verdict, text in _findings(evidence) if verdict is Verdict.VIOLATED]
+    if history.unavailable and _losses(evidence) < 2:
+        found.append(Violation("I6", None, f"without the loss of two acceptors, {history.unavailable}"))
+    return found
+
+
+def inconclusive(evidence: Evidence) -> str:
+    """Return the first search that met its limit, in words."""
+    return next((text for verdict, text in _findings(evidence) if verdict is Verdict.INCONCLUSIVE), "")
+
+
+def _losses(evidence: Evidence) -> int:
+    """Count the processes that ended and the members that were removed."""
+    ended = sum(each.kind in _ENDS and each.at_s >= evidence.start_s for each in evidence.machines)
+    return ended + len({fields["node"] for _, _, event, fields in evidence.notes if event == "ring.removed"})
+
+
+def _findings(evidence: Evidence) -> list[tuple[Verdict, str]]:
+    if not _last or _last[0][0] is not evidence:
+        slack_s = math.inf if any(fault.kind == "clock_wrong" for fault in evidence.faults) else _SLACK_S
+        _last[:] = [(evidence, list(findings(evidence.consensus, slack_s)))]
+    return _last[0][1]
+
+
+def findings(history: ConsensusHistory, slack_s: float) -> Iterator[tuple[Verdict, str]]:
+    """Yield what is wrong or undecided in a history. ``slack_s`` bounds the error of the nodes' clocks."""
+    for name in sorted({each.name for each in history.actions}):
+        actions = [each for each in history.actions if each.name == name]
+        verdict = search([step for each in actions for step in _steps(each, slack_s)])
+        if verdict is not Verdict.HELD:
+            yield verdict, f"no order was found for the {len(actions)} operations on the strong key {name}"
+        yield from ((Verdict.VIOLATED, text) for text in _outlived(actions, slack_s))
+    yield from ((Verdict.VIOLATED, text) for text in _lock_faults(history.tenures, slack_s < math.inf))
+
+
+def _steps(action: Action, slack_s: float) -> Iterator[Step]:
+    """Yield the step of an action, and that of its value's expiry, which may or may not happen."""
+    known, result, value = action.returned_s < math.inf, action.result, action.value
+    times = action.call_s, action.returned_s
+    match action.action:
+        case "get":
+            yield Step(*times, "get", answer=result, known=known)
+        case "add" | "replace" | "compare_and_set":
+            demanded = {"add": None, "replace": ANY}.get(action.action, action.demanded)
+            yield Step(*times, "compare", value, demanded, result, known)
+        case "delete":
+            yield Step(*times, "compare", None, ANY, result, known)
+        case "increment" if known:
+            yield Step(*times, "compare", result, result - 1 or None, True)
+        case "increment":
+            yield Step(*times, "compare", NEXT, known=False)
+        case "get_and_set" | "get_and_delete" if known:
+            yield Step(*times, "compare", value, result, True)
+        case _:
+            yield Step(*times, "delete" if value is None else "set", value, known=known)
+    if action.ttl_s and result is not False:
+        yield Step(action.call_s + max(0.0, action.ttl_s - slack_s), math.inf, "compare", None, value, known=False)
+
+
+def _outlived(actions: Sequence[Action], slack_s: float) -> Iterator[str]:
+    ends_s = {each.value: each.returned_s + each.ttl_s + slack_s for each in actions if each.ttl_s}
+    for each in actions:
+        if each.action.startswith("get") and each.call_s > ends_s.get(each.result, math.inf):
+            yield f"the value {each.result} of the strong key {each.name} was read after its TTL"
+
+
+def _lock_faults(tenures: Sequence[Tenure], checks_leases: bool) -> Iterator[str]:
+    for first, second in combinations(sorted(tenures, key=lambda each: each.token), 2):
+        if first.name != second.name:
+            continue
+        if first.token == second.token:
+            yield f"the fencing token {first.token} of lock {first.name} was issued twice"
+        elif second.granted_s < first.call_s:
+            yield f"lock {first.name} gave the fencing token {first.token} after {second.token}"
+        elif checks_leases and max(first.granted_s, second.granted_s) < min(first.ends_s, second.ends_s):
+            yield f"lock {first.name} was held under the tokens {first.token} and {second.token} at once"
+
+
+_last: list[tuple[Evidence, list[tuple[Verdict, str]]]] = []
+"""The findings of the last evidence, because a search may be long."""
