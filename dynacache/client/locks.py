@@ -59,9 +59,9 @@ class Lease:
 
     def pauses(self) -> Iterator[float]:
         """Yield the seconds to sleep between attempts to acquire the lock."""
-        random, pause_s = Random(self.owner), _FIRST_PAUSE_S
+        source, pause_s = Random(self.owner), _FIRST_PAUSE_S
         while True:
-            yield random.uniform(pause_s / 4, pause_s)
+            yield source.uniform(pause_s / 4, pause_s)
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
     def hold(self) -> Call[int]:

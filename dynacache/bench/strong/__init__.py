@@ -1,0 +1,1 @@
+"""`dynacache bench --strong`: strong namespaces beside quorum writes and etcd."""

@@ -1,0 +1,110 @@
+"""The client's side of strong namespaces and locks, without a cluster."""
+
+import threading
+from random import Random
+
+import anyio
+import attrs
+import pytest
+
+from dynacache import AsyncLock, ConnectionLost, Lock, LockLost, RetryPolicy
+from dynacache.client.locks import Lease
+from dynacache.client.retries import settle, settle_all
+from dynacache.wire.messages import FLAG_RETRY, NUMBER
+from dynacache.wire.retries import WRITE_FIELDS
+from tests.strong.nodes import REQUESTS, strong_cluster
+
+STRONG = attrs.evolve(REQUESTS, strong={"s"})
+
+
+def lost(call):
+    call.deadline_s, call.error = 10.0, ConnectionLost("closed")
+    return call
+
+
+def test_clients_learn_which_namespaces_are_strong():
+    assert strong_cluster(1).pushed[-1][7] == ["s"]
+
+
+@pytest.mark.parametrize(
+    ("method", "arguments"),
+    [("set", (1,)), ("add", (1,)), ("append", ("a",)), ("increment", ()), ("touch", (5,)), ("delete", ())],
+)
+def test_a_write_is_retried_under_its_id_and_applied_once(method, arguments):
+    nodes = strong_cluster(1)
+    if method in ("touch", "delete"):
+        nodes.on("n1").set("k", 0)
+    call = getattr(STRONG, method)("k", *arguments)
+    first = nodes.call("n1", call)
+    nodes.on("n1").set("k", "later")
+    assert settle(lost(call), RetryPolicy(), 0.0, Random(1)) == 0
+    assert call.message[WRITE_FIELDS[call.message[0]].flags] & FLAG_RETRY
+    assert nodes.call("n1", call) == first
+    assert (nodes.on("n1").get("k"), nodes.on("n1").ttl("k")) == ("later", None)
+
+
+def test_a_write_that_returns_the_previous_value_is_not_retried():
+    assert settle(lost(STRONG.get_and_set("k", 1)), RetryPolicy(), 0.0, Random(1)) is None
+
+
+def test_a_retry_never_repeats_the_writes_behind_it():
+    first, second = lost(STRONG.set("k", 1)), STRONG.increment("k")
+    second.deadline_s, second.reply = 10.0, [NUMBER, 2, 2]
+    assert settle_all([first, second], RetryPolicy(), 0.0, Random(1))[0] == []
+
+
+def test_a_lock_that_comes_back_under_another_token_was_lost():
+    lease = Lease("name", b"name", b"owner", 1_000)
+    assert (lease.held(7, 0.0), lease.held(8, 0.5), lease.token) == (True, False, 7)
+    with pytest.raises(LockLost):
+        lease.released(lease.release(), 8, 0.6)
+
+
+def test_a_release_that_was_retried_is_not_a_lost_lock():
+    lease = Lease("name", b"name", b"owner", 1_000)
+    lease.held(7, 0.0)
+    call = lease.release()
+    call.uncertain = ConnectionLost("closed")
+    lease.released(call, 0, 0.9)
+    with pytest.raises(LockLost):
+        lease.released(call, 0, 1.0)
+
+
+def answering(done):
+    """Grant a lock, fail its first renewal, and call ``done`` at the third."""
+    renewals = []
+
+    def carry(call):
+        if call.message[4] and call.message[6]:
+            renewals.append(call)
+            if len(renewals) == 1:
+                raise ConnectionLost("closed")
+            if len(renewals) == 3:
+                done()
+        return 7
+
+    return carry
+
+
+def test_a_thread_renews_a_lock_despite_errors():
+    renewed = threading.Event()
+    with Lock(answering(renewed.set), REQUESTS, "name", 0.003, None, True) as lock:
+        assert renewed.wait(60)
+    assert (lock.token, lock.held) == (None, False)
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+def test_a_task_renews_a_lock_despite_errors(backend):
+    async def main():
+        renewed = anyio.Event()
+        answer = answering(renewed.set)
+
+        async def carry(call):
+            return answer(call)
+
+        with anyio.fail_after(60):
+            async with AsyncLock(carry, REQUESTS, "name", 0.003, None, True) as lock:
+                await renewed.wait()
+                return lock.token
+
+    assert anyio.run(main, backend=backend) == 7
