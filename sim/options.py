@@ -119,6 +119,10 @@ class Options:
     """Operations a second on counters whose TTL is set, changed and removed (``counter_ttls``)."""
     strong_per_s: float = 0.0
     """Gets, sets and deletes a second at level strong (``strong``)."""
+    consensus_per_s: float = 0.0
+    """Operations a second on a strong namespace and on locks (``consensus``)."""
+    consensus_lifetime_ms: int = 12_000
+    """How long a strong key remembers operation ids, and a deleted one is kept."""
     churn_keys_per_s: float = 0.0
     """New short-lived keys a second (``churn``)."""
     storage_limit_bytes: int = 64 * 1024 * 1024

@@ -26,6 +26,7 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_report, rest_report
+from dynacache.bench.strong.run import measure_strong
 from dynacache.bench.throughput.run import measure_throughput
 from dynacache.bench.tls import measure_tls
 from dynacache.cli.options import OutputOption
@@ -72,6 +73,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_capacity(options, _log)
     if options.application:
         yield measure_application(options, _log)
+    if options.strong:
+        yield measure_strong(options, _log)
     if options.http:
         yield measure_http(options, _log)
     if options.tls:

@@ -73,6 +73,10 @@ class BenchOptions:
     """Calls per second of the Python clients, one call at a time, beside redis-py. Needs redis-server and the `bench`
     extra. Runs 7 --rounds of 0.3 --seconds for each call.
     """
+    strong: _Benchmark = False
+    """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed, and 16 clients on
+    one key.
+    """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     tls: _Benchmark = False

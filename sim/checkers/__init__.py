@@ -20,6 +20,7 @@ from . import (
     i03_resurrection,
     i04_siblings,
     i05_types,
+    i06_consensus,
     i06_linearizable,
     i07_sessions,
     i08_membership,
@@ -46,7 +47,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I3": i03_resurrection.check,
     "I4": i04_siblings.check,
     "I5": i05_types.check,
-    "I6": i06_linearizable.check,
+    "I6": lambda evidence: i06_linearizable.check(evidence) + i06_consensus.check(evidence),
     "I7": i07_sessions.check,
     "I8": i08_membership.check,
     "I9": i09_placement.check,
@@ -72,4 +73,6 @@ def check_all(evidence: Evidence) -> list[Violation]:
 def undecided(evidence: Evidence) -> str:
     """Return what could not be judged, in one sentence; empty if everything was."""
     keys = i06_linearizable.inconclusive(evidence)
-    return f"I6: the search gave up on {len(keys)} key(s), the first is {keys[0]!r}" if keys else ""
+    if keys:
+        return f"I6: the search gave up on {len(keys)} key(s), the first is {keys[0]!r}"
+    return i06_consensus.inconclusive(evidence)

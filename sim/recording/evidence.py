@@ -17,6 +17,7 @@ from dynacache.versioning.actors import Dot
 
 from ..faults.schedule import Fault
 from ..options import Options
+from .consensus import ConsensusHistory
 from .history import OperationRecord, StoreEvent
 
 __all__ = [
@@ -299,6 +300,7 @@ class Evidence:
 
     options: Options
     history: tuple[OperationRecord, ...] = ()
+    consensus: ConsensusHistory = attrs.field(factory=ConsensusHistory, kw_only=True)
     store_events: tuple[StoreEvent, ...] = ()
     snapshots: dict[str, NodeSnapshot] = attrs.field(factory=dict)
     """The nodes that run at the end, by id."""

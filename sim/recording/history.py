@@ -55,6 +55,8 @@ class OperationKind(enum.StrEnum):
     """Settings of a namespace are changed."""
     CALL = "call"
     """An operation on a collection, named by ``call``."""
+    CONSENSUS = "consensus"
+    """An operation on a strong namespace or a lock; it is recorded apart from this history."""
     SUBSCRIBE = "subscribe"
     """A subscriber begins; it leaves no record, but what it was told."""
 

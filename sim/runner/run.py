@@ -31,7 +31,7 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
-from ..workload import churn, collection_calls, counter_ttls, pipelines, strong
+from ..workload import churn, collection_calls, consensus, counter_ttls, pipelines, strong
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
 from ..workload.operations import THINK_LIMIT_S, Operation
@@ -104,6 +104,7 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
         counter_ttls.draw,
         churn.draw,
         strong.draw,
+        consensus.draw,
     )
     operations = tuple(sorted((each for part in parts for each in part(options, draws)), key=lambda each: each.at_s))
     return Scenario(options, operations, fault_draw.draw(options, draws))
@@ -156,6 +157,8 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
         world.clients_rest, _FACTOR_LIMIT_S
     ):
         return _early(world, "a namespace did not get its replication factor in time"), {"converged": False}
+    if not world.advance_until(world.consensus.create, _BIRTH_LIMIT_S):
+        return _early(world, "the strong namespace was not created in time"), {"converged": False}
     world.phase("safety")
     world.begin_safety(scenario.operations, scenario.faults)
     world.advance(options.duration_s)
@@ -208,6 +211,7 @@ def _fall_silent(world: World, options: Options) -> None:
 
 def _read_back(world: World, scenario: Scenario) -> None:
     _read_all(world, scenario.operations)
+    world.consensus.read_back()
     world.advance_until(world.clients_rest, 2 * scenario.options.client_timeout_s + 1.0, 0.05)
 
 

@@ -75,6 +75,7 @@ def prepare(options: Options, node: Node) -> None:
     events.idle_limit_s = options.subscription_idle_s
     node.observed.hot_keys._table = SpaceSaving(options.hot_keys_limit)
     node.observed.miss_counts._frequent = SpaceSaving(options.miss_prefixes_limit)
+    node.strong.group.lifetime_ms = options.consensus_lifetime_ms
     for name in () if options.healing else _HEALING:
         del node.upkeep.cores[name]
 

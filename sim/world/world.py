@@ -30,6 +30,7 @@ from ..scenario.node_config import config, prepare
 from ..workload.operations import Operation
 from .clients import SimClient
 from .clocks import WallClock
+from .consensus import Consensus, ConsensusClient
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot
 from .heap import START_S, Heap
 from .machine import Machine
@@ -65,6 +66,7 @@ class World:
     """Founders first; joiners stand ready and do not run."""
     clients: list[SimClient] = attrs.field(factory=list)
     subscribers: list[SimSubscriber] = attrs.field(factory=list)
+    consensus: Consensus = attrs.field(factory=Consensus)
     trouble: Trouble = attrs.field(init=False)
     history: list[OperationRecord] = attrs.field(factory=list)
     gauges: list[Gauge] = attrs.field(factory=list)
@@ -124,6 +126,8 @@ class World:
         for index, name in enumerate(names):
             self.clients.append(self._client(SimClient, name, index, secret))
             self.clients[-1].sessions = sessions
+            if options.consensus_per_s:
+                self.consensus.clients.append(self._client(ConsensusClient, name, index, secret))
         followers = subscriber_names(options)
         for index, name in enumerate(followers, _FIRST_SUBSCRIBER):
             subscriber = self._client(SimSubscriber, name, index, secret)
@@ -163,6 +167,8 @@ class World:
         for operation in operations:
             if operation.kind is OperationKind.SUBSCRIBE:
                 self.heap.at(now_s + operation.at_s, self.subscribers[operation.client].subscribe, operation)
+            elif operation.kind is OperationKind.CONSENSUS:
+                self.heap.at(now_s + operation.at_s, self.consensus.start, operation)
             else:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
 
@@ -232,7 +238,8 @@ class World:
             return "not every node reaches every other"
         nodes = {name: machine for name, machine in self.machines.items() if machine.node is not None}
         full = {name: refused(machine) for name, machine in nodes.items()}
-        return unfinished([each.node for each in nodes.values() if each.node is not None], full, trees=trees)
+        running = [each.node for each in nodes.values() if each.node is not None]
+        return self.consensus.unfinished(running) or unfinished(running, full, trees=trees)
 
     def is_drained(self) -> bool:
         """Tell whether no hint is kept and no request waits anywhere."""
@@ -256,7 +263,7 @@ class World:
 
     def clients_rest(self) -> bool:
         """Tell whether every operation has ended."""
-        return not any(client.running for client in self.clients)
+        return self.consensus.is_at_rest and not any(client.running for client in self.clients)
 
     def subscribers_know_all(self) -> bool:
         """Tell whether every subscriber has been told all that happened until the faults ended, and some time later."""
@@ -308,6 +315,7 @@ class World:
         return Evidence(
             options=self.options,
             history=history,
+            consensus=self.consensus.history,
             store_events=tuple(recorder.store_events),
             snapshots=snapshots,
             witnessed=self.witnessed(),

@@ -27,6 +27,7 @@ class Job:
     """Redis only: WAIT 1 after ``each`` SET, after each ``batch`` of them, or ``none``."""
     key_count: int = 10_000
     key_bytes: int = 16
+    namespace: str = attrs.field(default="", kw_only=True)
     zipf_exponent: float = 0.0
     trace: str = ""
     """Path of a trace; empty draws keys by the exponent."""

@@ -9,6 +9,7 @@ from dynacache.bench.load.job import Job
 from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.harness.traces import read_trace
 from dynacache.harness.zipf import KeySampler
+from dynacache.namespaces.names import qualify
 
 __all__ = ["STREAM_LIMIT_BYTES", "STREAM_LIMIT_COUNT", "Request", "key_text", "payload_of", "requests_for"]
 
@@ -73,7 +74,7 @@ def _keys(job: Job, source: random.Random) -> list[bytes]:
 
 def key_text(job: Job, rank: int) -> bytes:
     """The key of a rank: `key:` and its number, padded to the job's key size."""
-    return b"key:" + str(rank).encode().zfill(job.key_bytes - 4)
+    return qualify(job.namespace, b"key:" + str(rank).encode().zfill(job.key_bytes - 4))
 
 
 def _count(job: Job) -> int:
