@@ -76,6 +76,15 @@ class Push:
         for kind in self._kinds():
             kind.disconnected(connection)
 
+    def statistics(self) -> dict[str, int]:
+        """Return counters and gauges by name."""
+        return {
+            "channel_subscriptions": len(self.channels),
+            "messages_published": self.channels.published,
+            "messages_dropped": self.channels.dropped,
+            "near_caches": len(self.changes),
+        }
+
     def _kinds(self) -> tuple[Subscriptions[Any], ...]:
         return self.key_events, self.channels, self.changes
 

@@ -8,7 +8,9 @@ subscription on, but for as many as it was told to have lost, or any number wher
 answered with nothing was told all that had happened before it was asked. At the end every running node was asked so.
 When the last subscriber has closed and a node knows, it has nobody to tell.
 
-Invariant kept by: ``coordinator.key_events``, ``client.watching``.
+Published messages arrive at most once, in their publisher's order.
+
+Invariant kept by: ``coordinator.key_events``, ``client.watching``, ``client.channels``.
 
 Exempt (docs/guides/inspecting.md): events of one write that was tried again at another coordinator, and of one
 expiry while nodes disagree on who can be reached, are several; what happens to a copy that is being filled is not told.
@@ -19,6 +21,7 @@ moves each place over its like, a loss of n by n, an unknown loss to anywhere be
 
 from collections import Counter
 from collections.abc import Iterator
+from itertools import pairwise
 
 from dynacache.storage.records import is_tombstone
 from dynacache.types import KeyChange
@@ -41,7 +44,7 @@ _FOREVER = 1 << 62
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each event that was made up, told twice or not at all."""
     if not evidence.subscribers:
-        return []
+        return _out_of_order(evidence)
     case = Case.of(evidence)
     happened = [each for each in evidence.happenings if each.key]
     found = [*_made_up(case, happened), *_untold(case, happened), *_expiries(case, happened)]
@@ -51,7 +54,16 @@ def check(evidence: Evidence) -> list[Violation]:
             events = [each for each in happened if each.node_id == node_id and _wanted(subscriber, each)]
             found += _follow(subscriber, told, events)
         found += _in_the_end(evidence, subscriber)
-    return [*found, *_kept(evidence)]
+    return [*found, *_kept(evidence), *_out_of_order(evidence)]
+
+
+def _out_of_order(evidence: Evidence) -> list[Violation]:
+    """Return a violation for each published message that arrived twice, or after a later one."""
+    return [
+        Violation("I17", None, f"message {after.number} arrived after message {before.number}", (after.sequence,))
+        for before, after in pairwise(evidence.deliveries)
+        if after.number <= before.number
+    ]
 
 
 # Truth

@@ -11,7 +11,7 @@ from dynacache.client.sessions import requests_of_session
 from dynacache.coordinator.push import change_log
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, WrongType
-from dynacache.wire.messages import CALL, EVENTS, HAPPENED
+from dynacache.wire.messages import CALL, COMMAND, EVENTS, HAPPENED
 from tests.client.shortcut_client import ShortcutClient
 from tests.fake_cluster import FakeCluster
 
@@ -206,6 +206,15 @@ def test_reads_that_ask_for_more_go_to_the_cluster(near, other):
     assert (near.length("k"), near.range("k", 1, 3)) == (5, "ew")
     assert near.run(requests_of_session(near.requests).get("k")) == "newer"
     assert near.fetch("k").value == "newer"
+
+
+def test_a_strong_namespace_is_not_kept(cluster, near):
+    near.requests = near.requests.of_namespace("strong")
+    cluster.ask("n1", [COMMAND, "namespace_set", {"name": "strong", "options": {"mode": "strong"}}], 2.0)
+    near.set("k", 1)
+    near.poll()
+    assert (near.get("k"), near.fetch("k", receipt=True).receipt.level.name) == (1, "STRONG")
+    assert not near.holds("k")
 
 
 def test_a_collection_is_not_kept(cluster, near):

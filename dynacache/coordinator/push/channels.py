@@ -57,6 +57,7 @@ _Name = tuple[str, bytes]
 class _Usage:
     messages_bytes: int = 0
     names_bytes: int = 0
+    dropped: int = 0
 
 
 @attrs.define(eq=False)
@@ -73,6 +74,12 @@ class Listener(Queue[_Published]):
     usage: _Usage
     channels: tuple[_Name, ...] = ()
     patterns: tuple[_Name, ...] = ()
+
+    def trim(self, limit_bytes: int) -> None:
+        """Drop the oldest messages until the others fit, and count them."""
+        while self.size_bytes > limit_bytes:
+            self._drop_oldest()
+            self.usage.dropped += 1
 
     def _drop_oldest(self) -> _Published:
         event = super()._drop_oldest()
@@ -107,6 +114,11 @@ class Channels(Subscriptions[Listener]):
     def limit_bytes(self) -> int:
         """The most that ``used_bytes`` may be."""
         return _TOTAL_SHARE * self.turn.value_limit_bytes
+
+    @property
+    def dropped(self) -> int:
+        """Messages that were dropped from full queues."""
+        return self._usage.dropped
 
     def publish(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Queue a message for its subscribers, and answer how many are connected. Raises ``InvalidRequest``."""
@@ -213,7 +225,7 @@ class Channels(Subscriptions[Listener]):
 
     def _end(self, number: int) -> None:
         listener = self.subscriptions[number]
-        listener.trim(0)
+        listener.took(listener.last)
         self._register(listener, (), ())
         super()._end(number)
 

@@ -1,0 +1,103 @@
+"""Planted bugs in the near cache, bounded reads and pub/sub."""
+
+import math
+from collections.abc import Callable
+from typing import Any, Final
+
+import attrs
+
+from dynacache.client.channels import Listening
+from dynacache.client.near import NearStore
+from dynacache.client.spreading import Spreader
+from dynacache.coordinator.push.change_log import ChangeLog
+from dynacache.node.push import Push
+from dynacache.storage.changes import Cause
+
+from ..faults.draw import node_names, reader_names
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
+from .bug import Bug, Patch, Script
+
+__all__ = ["BUGS"]
+
+
+def _returns(value: object) -> Callable[[Any], Callable[..., object]]:
+    return lambda original: lambda *_: value
+
+
+def _unchecked(original: Callable[..., Any]) -> Callable[..., Any]:
+    def begin(self: Spreader, calls: Any, now_s: float) -> Any:
+        return [attrs.evolve(trial, expected=None) for trial in original(self, calls, 0.0)]
+
+    return begin
+
+
+def _writes_only(original: Callable[..., None]) -> Callable[..., None]:
+    return lambda *given: None if given[-1] is Cause.INVALIDATE else original(*given)
+
+
+def _hide(script: Script, begin_s: float, end_s: float, nodes: list[str]) -> None:
+    script.between(begin_s, end_s, list(reader_names(script.options)), nodes)
+
+
+def _out_of_contact() -> Scenario:
+    """A key is overwritten while the reader reaches no node."""
+    script = Script.of(near_staleness_s=1.0)
+    script.set(0.2, level=3)
+    _hide(script, 2.0, 9.0, list(node_names(script.options)))
+    script.set(2.5, level=3)
+    return script.scenario(9.0)
+
+
+def _tag_invalidated() -> Scenario:
+    """A value that the reader holds is invalidated by its tag."""
+    script = Script.of(near_staleness_s=0.5)
+    script.set(0.2, level=3, tags=[b"t"])
+    script.at(3.0, OperationKind.INVALIDATE_TAG, key=b"", level=4, namespace=b"", tag=b"t")
+    return script.scenario(6.0)
+
+
+def _isolated_replica() -> Scenario:
+    """The reader reaches an owner that the others do not."""
+    script = Script.of(near_staleness_s=1.0)
+    script.set(0.2, level=4)
+    script.part(2.0, 9.0, [script.owners()[2]])
+    script.set(2.5, level=3)
+    return script.scenario(9.0)
+
+
+def _each_node_hidden() -> Scenario:
+    """The reader loses each node in turn, so it publishes elsewhere while messages wait there."""
+    script = Script.of(near_staleness_s=1.0)
+    for index, node in enumerate(node_names(script.options)):
+        _hide(script, 3.9 + 9 * index, 7.9 + 9 * index, [node])
+    return script.scenario(32.0)
+
+
+def _has_reader(scenario: Scenario) -> bool:
+    return bool(scenario.options.near_staleness_s)
+
+
+BUGS: Final = (
+    Bug(
+        "near cache needs no heartbeat", "I12",
+        "entries are served for as long as no invalidation arrives",
+        (Patch(NearStore, "_until_s", _returns(math.inf)),), _out_of_contact, _has_reader,
+    ),
+    Bug(
+        "invalidations are not pushed", "I12",
+        "a node logs changes of keys for near caches, but not tags, patterns and flushes",
+        (Patch(ChangeLog, "catalogue_changed", _returns(None)), Patch(Push, "_changed", _writes_only)),
+        _tag_invalidated, _has_reader,
+    ),
+    Bug(
+        "any replica's answer is fresh enough", "I12",
+        "a read with max_staleness returns whatever one replica holds",
+        (Patch(Spreader, "begin", _unchecked),), _isolated_replica, _has_reader,
+    ),
+    Bug(
+        "overtaken messages are delivered", "I17",
+        "a subscriber delivers a message after a newer one that its publisher sent through another node",
+        (Patch(Listening, "_is_in_order", _returns(True)),), _each_node_hidden, _has_reader,
+    ),
+)  # fmt: skip
