@@ -103,6 +103,8 @@ class Options:
     subscription_idle_s: float = 30.0
     subscriber_pause_s: float = 0.0
     """What a subscriber leaves between two questions until the faults end."""
+    near_staleness_s: float = 0.0
+    """The bound of a host that reads through a near cache and publishes messages; 0 for no such host."""
     looked_at_one_in: int = 16
     """Of so many requests a node looks at one to tell which keys are read most."""
     hot_keys_limit: int = 256

@@ -22,6 +22,7 @@ from dynacache.bench.memory.report import shift_report, soak_report
 from dynacache.bench.memory.size_shift import VALUE_SIZES, shift_sizes
 from dynacache.bench.memory.soak import soak
 from dynacache.bench.monitoring.run import measure_monitoring
+from dynacache.bench.near_cache import measure_near_cache
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
@@ -75,6 +76,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_application(options, _log)
     if options.strong:
         yield measure_strong(options, _log)
+    if options.near_cache:
+        yield measure_near_cache(options, _log)
     if options.http:
         yield measure_http(options, _log)
     if options.tls:

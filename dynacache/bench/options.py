@@ -69,6 +69,10 @@ class BenchOptions:
     """Speed, wire size and memory use of collections of 10, 1,000 and 100,000 members. Includes Redis if installed."""
     capacity: _Benchmark = False
     """CPU time per read and write, and the nodes needed for each --rate (100,000 and 1,000,000 requests per second)."""
+    near_cache: _Benchmark = False
+    """A near-cache hit beside a redis-py `get`, and the spread of a hot key's reads. Needs redis-server and the `bench`
+    extra.
+    """
     application: _Benchmark = False
     """Calls per second of the Python clients, one call at a time, beside redis-py. Needs redis-server and the `bench`
     extra. Runs 7 --rounds of 0.3 --seconds for each call.

@@ -10,7 +10,7 @@ from typing import Any
 
 from cyclopts import App, CycloptsError, Group
 
-from dynacache.cli.commands import atomic, diagnostics, explain, invalidate, keys, scan, serve
+from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, scan, serve
 from dynacache.cli.output import print_error
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
@@ -47,6 +47,7 @@ _SECTIONS: dict[str, dict[str, Any]] = {
         "invalidate": invalidate.app,
         "flush": invalidate.flush,
     },
+    "Pub/sub": {"publish": channels.publish, "listen": channels.listen},
     "Collections": {
         "hash": (f"{_COMMANDS}.collections:hash_group", "Hashes: maps from fields to values."),
         "list": (f"{_COMMANDS}.collections:list_group", "Lists, for queues and stacks."),

@@ -276,7 +276,7 @@ class Node:
         self.reports = Reports(
             turn, cluster, self.in_flight, members, self.engine, self.replay, exchange, self.transfer, self.ring,
             self.closing, self.quarantine, self.observed, self.namespace_admin, explainer, self.token_admin,
-            self.operations, backups, [source.statistics for source in sources] + [self.strong.statistics],
+            self.operations, backups, [source.statistics for source in (*sources, self.strong, self.push)],
         )  # fmt: skip
         return Commands(
             turn, self.node_id, self.config.coordination, members, self.closing, self.ring, exchange, self.transfer,

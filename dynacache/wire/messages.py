@@ -425,7 +425,7 @@ FLAG_EXPORT: Final = 64
 """Of a SCAN: the keys of all namespaces in the cursor's partition, with their records unless large (version 2)."""
 FLAG_RETRY: Final = 32
 """Of a write with an operation id: an earlier attempt may have been applied."""
-FLAG_NEAR: Final = 64
+FLAG_NEAR: Final = 16
 """Of a GET, for a near cache: read at least a quorum, and answer with ``h``. Version 1 ignores it."""
 FLAG_APPEND: Final = 64
 """Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""

@@ -24,6 +24,7 @@ from . import (
     invalidation,
     membership,
     namespaces,
+    pushing,
     replication,
     reports,
     rules,
@@ -63,6 +64,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *reports.BUGS,
         *answers.BUGS,
         *strong.BUGS,
+        *pushing.BUGS,
     )
 }
 """Every planted bug, by name."""

@@ -19,6 +19,7 @@ from ..faults.schedule import Fault
 from ..options import Options
 from .consensus import ConsensusHistory
 from .history import OperationRecord, StoreEvent
+from .pushed import Delivery, Shortcut
 
 __all__ = [
     "BatchTaken",
@@ -313,6 +314,8 @@ class Evidence:
     happenings: tuple[KeyHappening, ...] = ()
     subscribers: tuple[Subscriber, ...] = ()
     told: tuple[Told, ...] = ()
+    shortcuts: tuple[Shortcut, ...] = ()
+    deliveries: tuple[Delivery, ...] = ()
     reports: tuple[NodeReport, ...] = ()
     """The last of every process."""
     misses_heard: dict[int, int] = attrs.field(factory=dict)

@@ -45,6 +45,8 @@ EXPECTED: Final[Mapping[str, str]] = {
     "fault wipe": "owners restarted empty one after the other",
     "fault standstill": "many nodes away at once",
     "fault blackout": "no node reaching any other",
+    "a bounded read was answered by the near cache": "a hit in a near cache",
+    "a published message was delivered": "pub/sub",
     "batch ok": "several writes done as one",
     "batch refused": "a batch whose conditions did not hold",
     "removal asked for": "a removal by an operator",

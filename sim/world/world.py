@@ -20,7 +20,7 @@ from dynacache.node import Node
 from dynacache.types import Level
 
 from ..faults.apply import Trouble
-from ..faults.draw import STARTUP_S, client_names, node_names, subscriber_names
+from ..faults.draw import STARTUP_S, client_names, node_names, reader_names, subscriber_names
 from ..faults.schedule import Fault
 from ..options import FIRST_NAMESPACE, Options, factor_of
 from ..recording.evidence import Evidence, Gauge, NodeSnapshot, TableEvent
@@ -34,6 +34,7 @@ from .consensus import Consensus, ConsensusClient
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot
 from .heap import START_S, Heap
 from .machine import Machine
+from .near_reader import SimNearReader
 from .network import Network
 from .process import Settings
 from .recorder import Recorder
@@ -47,6 +48,7 @@ PORT = 7400
 GAUGE_INTERVAL_S = 1.0
 _RECOUNT_SHARE = 0.2
 _FIRST_SUBSCRIBER = 500
+_READER = 600
 _LISTENING_S = 1.0
 _ClientT = TypeVar("_ClientT", bound=SimClient)
 _FACTOR_OPERATION = -1
@@ -67,6 +69,7 @@ class World:
     clients: list[SimClient] = attrs.field(factory=list)
     subscribers: list[SimSubscriber] = attrs.field(factory=list)
     consensus: Consensus = attrs.field(factory=Consensus)
+    readers: list[SimNearReader] = attrs.field(factory=list)
     trouble: Trouble = attrs.field(init=False)
     history: list[OperationRecord] = attrs.field(factory=list)
     gauges: list[Gauge] = attrs.field(factory=list)
@@ -133,7 +136,8 @@ class World:
             subscriber = self._client(SimSubscriber, name, index, secret)
             subscriber.pause_s = options.subscriber_pause_s
             self.subscribers.append(subscriber)
-        names += followers
+        self.readers = [self._client(SimNearReader, name, _READER, secret) for name in reader_names(options)]
+        names += followers + reader_names(options)
         self.trouble = Trouble(self.heap, self.network, self.machines, names, self.recorder, self.draws)
 
     # Time
@@ -161,6 +165,8 @@ class World:
     def begin_safety(self, operations: Sequence[Operation], faults: Sequence[Fault]) -> None:
         """Put the workload and the faults on the heap, from now on."""
         self.safety_began_s = now_s = self.heap.now_s
+        for reader in self.readers:
+            reader.begin(self.options.near_staleness_s, operations)
         for fault in faults:
             if fault.at_s >= 0:
                 self.heap.at(now_s + fault.at_s, self.trouble.apply, fault)
@@ -183,6 +189,8 @@ class World:
                 machine.start()
         for subscriber in self.subscribers:
             subscriber.settle_down()
+        for reader in self.readers:
+            reader.stop()
         self.faults_end_s = self.heap.now_s
 
     def advance(self, seconds: float) -> None:
@@ -329,6 +337,8 @@ class World:
             happenings=tuple(recorder.happenings),
             subscribers=tuple(one for each in self.subscribers for one in each.subscribed),
             told=tuple(recorder.told),
+            shortcuts=tuple(one for each in self.readers for one in each.shortcuts_taken),
+            deliveries=tuple(one for each in self.readers for one in each.deliveries),
             reports=(*recorder.reports, *(report for each in observers for report in each.reports())),
             misses_heard=dict(recorder.misses_heard),
             reads_unheard=recorder.reads_unheard,

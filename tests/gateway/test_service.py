@@ -248,11 +248,11 @@ def test_schemathesis_finds_nothing(nodes, tmp_path) -> None:
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
     command = [sys.executable, "-m", "schemathesis.cli", "run", "openapi.json", "--url", web.url, "--checks", checks]
     command += ["--phases", "fuzzing", "--max-examples", "6", "--generation-deterministic"]
-    command += ["--suppress-health-check", "all"]
+    command += ["--suppress-health-check", "all", "--exclude-path", "/api/v1/listen"]  # That stream never ends.
     ran = subprocess.run(command, capture_output=True, text=True, cwd=tmp_path, check=False)
     assert ran.returncode == 0, ran.stdout + ran.stderr
     operations = sum(map(len, json.loads(description)["paths"].values()))
-    assert f"Tested: {operations}\n" in ran.stdout
+    assert f"Tested: {operations - 1}\n" in ran.stdout
     assert process.log("http.failed") == []
 
 

@@ -45,6 +45,7 @@ __all__ = [
     "substring",
     "touch",
     "ttl",
+    "value_to_store",
 ]
 
 
@@ -128,7 +129,7 @@ def set_value(
     """
     if if_absent + if_present + (if_version is not None) > 1:
         raise InvalidRequest("--if-absent, --if-present and --if-version are mutually exclusive")
-    stored = _value_to_store(value, json, raw_file)
+    stored = value_to_store(value, json, raw_file)
     version = None if if_version is None else parse_version(if_version, "--if-version")
     options: dict[str, Any] = {"only_if_absent": if_absent, "only_if_present": if_present, "version": version}
     written = context.client.set(
@@ -338,7 +339,8 @@ def persist(context: Context, key: str, *, level: LevelOption = None) -> Result:
     return Result({"key": key, "found": True}, text="persisted") if found else _not_found(key, None)
 
 
-def _value_to_store(text: str | None, as_json: bool, raw_file: str | None) -> Any:
+def value_to_store(text: str | None, as_json: bool, raw_file: str | None) -> Any:
+    """Return the value that VALUE, --json and --raw-file give."""
     if text is not None and raw_file is None:
         return parse_json(text) if as_json else text
     if text is not None or raw_file is None:

@@ -23,7 +23,7 @@ from dynacache.cli.output import (
 )
 from dynacache.formatting import format_timestamp
 
-__all__ = ["scan", "watch"]
+__all__ = ["describe_loss", "scan", "watch"]
 
 
 _Changes = Annotated[
@@ -111,12 +111,13 @@ def watch(
             else:
                 lost += item.count or 0
                 record = {"lost": item.count, "node": item.node}
-                text = _describe_loss(item.node, item.count)
+                text = describe_loss(item.node, item.count)
             print(json.dumps(jsonable(record)) if context.output == "json" else text, flush=True)
     return Result({"events": count, "lost": lost})
 
 
-def _describe_loss(node: str, count: int | None) -> str:
+def describe_loss(node: str, count: int | None, noun: str = "event") -> str:
+    """Return the line for an ``EventsLost``."""
     if count is None:
-        return f"events from {node} may have been lost: the node was unreachable"
-    return f"lost {plural(count, 'event')} from {node}: they were not read fast enough"
+        return f"{noun}s from {node} may have been lost: the node was unreachable"
+    return f"lost {plural(count, noun)} from {node}: they were not read fast enough"

@@ -45,7 +45,8 @@ def _routes() -> dict[str, list[tuple[Route, Endpoint]]]:
 
 def _unknown_operation(path: str) -> Problem:
     """Return the problem for a POST to a path under `PREFIX`, which other methods would take for a key."""
-    known = [each.path.removeprefix(PREFIX).strip("/") for each in ENDPOINTS if each.method == "POST"]
+    posted = [each.path for each in ENDPOINTS if each.method == "POST" and each.path.startswith(PREFIX)]
+    known = [each.removeprefix(PREFIX).strip("/") for each in posted]
     kind = path.partition("/")[0].lower().replace("_", "-")
     expected = ", ".join(each for each in known if each.startswith(f"{kind}/"))
     if not expected:

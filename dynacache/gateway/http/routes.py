@@ -3,7 +3,7 @@
 from typing import Final
 
 from dynacache.gateway.http import health, monitoring, openapi
-from dynacache.gateway.http.api import collections, keys
+from dynacache.gateway.http.api import channels, collections, keys
 from dynacache.gateway.http.dashboard import explain, page
 
 __all__ = ["ENDPOINTS"]
@@ -11,6 +11,7 @@ __all__ = ["ENDPOINTS"]
 ENDPOINTS: Final = [
     *keys.ENDPOINTS,
     *collections.ENDPOINTS,
+    *channels.ENDPOINTS,
     *health.ENDPOINTS,
     *monitoring.ENDPOINTS,
     *page.ENDPOINTS,

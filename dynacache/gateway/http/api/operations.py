@@ -28,6 +28,7 @@ class Invocation:
     """Those of the route itself that were given."""
     options: dict[str, Any]
     """The ``level`` and ``timeout``, as the client takes them."""
+    gateway: Gateway
 
 
 def success(headers: Mapping[str, str] | None = None, /, **members: object) -> Response:
@@ -62,8 +63,9 @@ def endpoint(
     *,
     is_read: bool = False,
     is_conditional: bool = False,
+    prefix: str = PREFIX,
 ) -> Endpoint:
-    """Return a route under `PREFIX`. Only a POST has arguments in its body.
+    """Return a route under a prefix. Only a POST has arguments in its body.
 
     ``is_conditional``: ``perform`` evaluates the conditional headers, which other routes refuse.
     """
@@ -77,7 +79,7 @@ def endpoint(
         _ = gateway.node  # raises at once if the node has not joined, where the client would wait
         cache = gateway.client.namespace(arguments.pop("namespace", ""))
         options = {"level": arguments.pop("consistency_level", None), "timeout": arguments.pop("timeout", None)}
-        return await perform(Invocation(request, cache, arguments, options))
+        return await perform(Invocation(request, cache, arguments, options, gateway))
 
     operation: dict[str, Any] = {
         "summary": summary,
@@ -99,7 +101,7 @@ def endpoint(
         ]
     if is_conditional:
         operation["parameters"] += [{"name": name, "in": "header", "schema": {"type": "string"}} for name in CONDITIONS]
-    return Endpoint(method, PREFIX + path, handle, operation, is_read=is_read, rule=Rule(READ, NO_KEYS))
+    return Endpoint(method, prefix + path, handle, operation, is_read=is_read, rule=Rule(READ, NO_KEYS))
 
 
 def _as_text(schema: Mapping[str, Any]) -> Mapping[str, Any]:
