@@ -89,7 +89,9 @@ class Load:
     loader: Invoke
     policy: Policy
     tags: Sequence[Key] = ()
-    _lease: Lease = attrs.field(init=False)
+    lease: Lease = attrs.field(init=False)
+    is_refreshing: bool = attrs.field(default=False, init=False)
+    """The call has returned, and its loader runs in the background."""
     _share: float | None = attrs.field(init=False)
     """The refresh share to ask with; None for a node of a release without leases."""
 
@@ -98,13 +100,13 @@ class Load:
         requests, policy = self.requests, self.policy
         timeout_s = policy.timeout_s or min(TIMEOUT_S, requests.options.timeout_s)
         self.loader.key = encode_key(self.key, requests.head)
-        self._lease = Lease(self.loader.key, requests.next_id(), policy.lease_ms, timeout_s)
+        self.lease = Lease(self.loader.key, requests.next_id(), policy.lease_ms, timeout_s)
         self._share = policy.refresh_share
 
     def run(self) -> Steps[Any]:
         """Return the cached or the loaded value."""
         runtime = self.runtime
-        found = _Found() if runtime.is_loading(self._lease.key) else (yield from self._look_up())
+        found = _Found() if runtime.is_loading(self.lease.key) else (yield from self._look_up())
         if found.value is MISSING:
             return (yield from self._load(found))
         if found.is_holder:
@@ -112,14 +114,15 @@ class Load:
                 has_room = runtime.refreshes < REFRESHES_LIMIT
                 runtime.refreshes += has_room
             if has_room:
+                self.is_refreshing = True
                 runtime.start(self._refresh(found))
             else:
-                yield [self._lease.release()]
+                yield [self.lease.release()]
         return found.value
 
     def _look_up(self) -> Steps[_Found]:
         """Read until there is a value, or this caller is to load it."""
-        runtime, key = self.runtime, self._lease.key
+        runtime, key = self.runtime, self.lease.key
         began_s = runtime.now_s()
         own: Event | None = None
         try:
@@ -146,10 +149,10 @@ class Load:
         """Read once."""
         if self.runtime.is_down:
             return _Found()
-        call = self.requests.fetch(self.key, level=self.policy.level, timeout=self._lease.timeout_s)
+        call = self.requests.fetch(self.key, level=self.policy.level, timeout=self.lease.timeout_s)
         call.hurried = True
         if self._share is not None:
-            self._lease.ask_with(call, self._share)
+            self.lease.ask_with(call, self._share)
         yield (call,)
         if isinstance(call.error, InvalidRequest) and self._share is not None:
             self._share = None
@@ -175,7 +178,7 @@ class Load:
 
     def _load(self, found: _Found) -> Steps[Any]:
         """Run the loader and store its result."""
-        runtime, lease = self.runtime, self._lease
+        runtime, lease = self.runtime, self.lease
         try:
             if found.is_holder:
                 keep_renewed(runtime, lease)
@@ -189,7 +192,7 @@ class Load:
             if found.is_holder and found.value is MISSING:
                 if isinstance(error, Exception):
                     yield [lease.release()]
-                else:
+                elif not isinstance(error, GeneratorExit):
                     runtime.start(_send(lease.release()))
             raise
         if runtime.is_down:
@@ -214,7 +217,7 @@ class Load:
 
     def _fill(self, value: Any, found: _Found) -> Call[Any] | None:
         """Return the write for a loader's result. Raises InvalidRequest for a value that cannot be encoded."""
-        ttl_s, timeout_s = self.policy.ttl_of(value, self.runtime.random), self._lease.timeout_s
+        ttl_s, timeout_s = self.policy.ttl_of(value, self.runtime.random), self.lease.timeout_s
         if ttl_s == 0:
             return None if found.value is MISSING else self.requests.delete(self.key, timeout=timeout_s)
         if found.token is None:
@@ -232,7 +235,7 @@ class Load:
         assert call.error is not None
         runtime.warn(text, call.error)
         # A refusal is quick, so only silence is a reason to skip the cache.
-        if call.reply is None and runtime.now_s() > call.deadline_s - self._lease.timeout_s / 2:
+        if call.reply is None and runtime.now_s() > call.deadline_s - self.lease.timeout_s / 2:
             with runtime.lock:
                 was_down, runtime.is_down = runtime.is_down, True
             if not was_down:
