@@ -13,6 +13,7 @@ import importlib.util
 import statistics
 import time
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import attrs
@@ -26,6 +27,7 @@ from dynacache.client.near import NearCache
 from dynacache.harness.local_cluster import running_cluster
 from dynacache.harness.processes import Child, ProcessGroup, free_ports
 from dynacache.harness.resources import cpu_seconds
+from dynacache.harness.traces import read_trace
 
 __all__ = ["measure_replay"]
 
@@ -91,9 +93,9 @@ def _ours_async(addresses: Sequence[str], pages: _Pages) -> float:
 def _cashews(port: int, client_side: bool, pages: _Pages) -> float:
     async def main() -> float:
         cache = importlib.import_module("cashews").Cache()
-        backend = cache.setup(f"redis://127.0.0.1:{port}", client_side=client_side, suppress=False)
-        if client_side:
-            backend._local_cache.size = NearCache().max_entries  # as much room as ours; it has no option for this
+        local = importlib.import_module("cashews.backends.memory").Memory(size=NearCache().max_entries)
+        options = {"client_side": True, "local_cache": local} if client_side else {}
+        cache.setup(f"redis://127.0.0.1:{port}", suppress=False, **options)
         await cache.init()
         try:
             return await pages.replay_async(cache(ttl=_TTL_S))
@@ -105,11 +107,11 @@ def _cashews(port: int, client_side: bool, pages: _Pages) -> float:
     return asyncio.run(main())
 
 
-def measure_replay(keys: Sequence[str], options: BenchOptions, log: Callable[[str], None]) -> Result:
+def measure_replay(trace: Path, options: BenchOptions, log: Callable[[str], None]) -> Result:
     """Run the benchmark. Raises StartFailed, or ValueError without cashews."""
     if not all(map(importlib.util.find_spec, ("cashews", "redis"))):
         raise ValueError("--replay needs cashews and redis-py: pip install 'dynacache[bench]'")
-    keys = keys[: options.requests or None]
+    keys = [key.decode("latin-1") for key in read_trace(trace, options.requests or None)]
     body = "v" * (512 if options.value_bytes is None else options.value_bytes)
     with ProcessGroup() as group, running_cluster(options.nodes, "1GiB") as cluster:
         (port,) = free_ports(1)

@@ -62,14 +62,14 @@ def describe(value: Any, depth: int = 0) -> str:
         inside = ",".join([describe(each, depth) for each in value])
         return f"{name}({inside})" if isinstance(value, tuple) else f"{name}[{inside}]"
     if isinstance(value, dict):
-        items = [f"{describe(key, depth)}:{describe(each, depth)}" for key, each in dict.items(value)]
+        items = [f"{describe(key, depth)}:{describe(each, depth)}" for key, each in value.items()]
         return name + "{" + ",".join(sorted(items) if kind is dict else items) + "}"
     if isinstance(value, set | frozenset):
         return name + "<" + ",".join(sorted(describe(each, depth) for each in value)) + ">"
     if isinstance(value, _PRINTABLE) or kind.__module__.partition(".")[0] in ("pathlib", "ipaddress"):
         zone = getattr(getattr(value, "tzinfo", None), "key", None)
         return f"{name}({str(value)!a}{f',{zone}' if zone else ''})"
-    raise InvalidRequest(f"cannot make a key from a {kind.__qualname__}; {_ADVICE}")
+    raise InvalidRequest(f"cannot make a key from the type {kind.__qualname__}; {_ADVICE}")
 
 
 def _name_of(named: Any) -> str:
@@ -126,7 +126,7 @@ class _Template(string.Formatter):
                 continue
             value = arguments[field] if field in arguments else self.get_field(field, (), arguments)[0]
             if isinstance(value, enum.Enum):
-                value = value.name or value.value
+                value = value.value
             if conversion or isinstance(value, _PRINTABLE):
                 part = format(self.convert_field(value, conversion), specification or "")
             else:

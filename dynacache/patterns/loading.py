@@ -61,7 +61,7 @@ def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]
 
 def peek(requests: Requests, key: Key, policy: Policy) -> Any:
     """Return a fresh value from the near cache, or `MISSING`."""
-    near = getattr(requests, "near", None)
+    near = requests.near
     if near is None or policy.level is not None:
         return MISSING
     return near.peek(key, MISSING, policy.refresh_s)

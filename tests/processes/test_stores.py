@@ -259,7 +259,7 @@ def test_cache_and_database_agree_after_a_restart(url, postgres):
 
 
 STAMPEDE = """
-import sys, threading, dynacache, psycopg
+import os, sys, threading, dynacache, psycopg
 from concurrent.futures import ThreadPoolExecutor
 
 cache = dynacache.Client(sys.argv[1])
@@ -267,7 +267,7 @@ cache = dynacache.Client(sys.argv[1])
 @cache.cached(key="report", ttl=600, timeout=60, max_wait=600, lease=float(sys.argv[3]))
 def report():
     with psycopg.connect(sys.argv[2], autocommit=True) as database:
-        database.execute("INSERT INTO queries VALUES (%s)", [__import__("os").getpid()])
+        database.execute("INSERT INTO queries VALUES (%s)", [os.getpid()])
         database.execute("SELECT pg_advisory_lock_shared(1)")
         return "done"
 

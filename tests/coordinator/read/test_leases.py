@@ -1,0 +1,73 @@
+"""Leases on whole nodes, message by message."""
+
+import pytest
+
+from dynacache.coordinator.read import leases
+from dynacache.errors import InvalidRequest
+from dynacache.wire.messages import BATCH, ERROR, FLAG_METADATA, GET, LEASE, MISS, SET, VALUE
+from tests.fake_cluster import FakeCluster
+
+
+def read(holder, key=b"k", level=1):
+    return [GET, key, level, 0, FLAG_METADATA, None, None, None, [holder, 1000, 0]]
+
+
+def is_granted(cluster, node, holder, key=b"k"):
+    return cluster.ask(node, read(holder, key), 0.05)[-1].get("l")
+
+
+@pytest.fixture
+def cluster():
+    return FakeCluster(4)
+
+
+def test_one_holder_through_any_node(cluster):
+    assert [is_granted(cluster, node, node.encode()) for node in cluster.nodes] == [True, False, False, False]
+    assert is_granted(cluster, "n2", b"n1")
+    assert not cluster.ask("n3", [LEASE, b"k", [b"n3", 0, 0]], 0.05)[2]
+    assert not is_granted(cluster, "n3", b"n3")
+    assert cluster.ask("n3", [LEASE, b"k", [b"n1", 0, 0]], 0.05)[2]
+    assert is_granted(cluster, "n3", b"n3")
+    cluster.run(1.0)
+    assert is_granted(cluster, "n4", b"n4")
+
+
+def test_a_read_that_began_before_the_release_gets_no_lease(cluster):
+    """It may have missed the holder's fill."""
+    assert is_granted(cluster, "n1", b"first")
+    (owner,) = [name for name, node in cluster.nodes.items() if node.gate.leases.held]
+    cluster._turn(
+        owner, [(7, [[GET, -1, *read(b"second", level=2)[1:]]]), (8, [[LEASE, -2, b"k", [b"first", 0, 0]]])], []
+    )
+    assert not cluster.nodes[owner].gate.leases.held
+    cluster.run(0.05)
+    assert not cluster.nodes[owner].gate.leases.held
+
+
+def test_a_hit_holds_no_lease(cluster):
+    assert cluster.ask("n1", read(b"a"), 0.05)[0] == MISS
+    cluster.ask_many("n1", [[SET, b"k", 1, b"value", 4], [LEASE, b"k", [b"a", 0, 0]]])
+    assert {cluster.ask(node, read(b"b"), 0.05)[0] for node in cluster.nodes} == {VALUE}
+    assert not any(node.gate.leases.held for node in cluster.nodes.values())
+
+
+def test_a_full_table_forgets_the_oldest(monkeypatch):
+    monkeypatch.setattr(leases, "LEASES_LIMIT", 2)
+    cluster = FakeCluster(1, copies=1)
+    assert all(is_granted(cluster, "n1", b"a", key) for key in (b"1", b"2", b"3"))
+    assert [is_granted(cluster, "n1", b"b", key) for key in (b"3", b"2", b"1")] == [False, False, True]
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        [LEASE, b"k"],
+        [LEASE, b"k", [b"", 1000, 0]],
+        [LEASE, b"k", [b"a", 10**9, 0]],
+        [LEASE, b"k", [b"a", 1000, "all"]],
+        [BATCH, [[LEASE, b"k", [b"a", 1000, 0]]]],
+    ],
+)
+def test_bad_requests(message):
+    reply = FakeCluster(1, copies=1).ask("n1", message)
+    assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)

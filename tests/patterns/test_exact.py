@@ -1,0 +1,31 @@
+"""A loaded value comes back with its own types."""
+
+import collections
+import http
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dynacache import InvalidRequest
+from dynacache.client.values import decode_value
+from dynacache.patterns.exact import encode_exact
+
+LEAVES = st.none() | st.integers(-5, 5) | st.text(max_size=2) | st.binary(max_size=2) | st.dates() | st.uuids()
+VALUES = st.recursive(
+    LEAVES | st.sets(st.tuples(st.integers(0, 3)), max_size=2),
+    lambda inner: st.lists(inner) | st.lists(inner).map(tuple) | st.dictionaries(st.integers(0, 3), inner),
+    max_leaves=8,
+)
+
+
+@given(VALUES)
+def test_round_trip(value):
+    assert decode_value(*encode_exact(value)) == value
+
+
+@pytest.mark.parametrize("value", [collections.namedtuple("Row", "id")(1), http.HTTPStatus.OK])
+def test_a_class_that_would_lose_its_attributes_is_refused(value):
+    for holder in (value, {"rows": [value]}):
+        with pytest.raises(InvalidRequest, match="serializer"):
+            encode_exact(holder)
