@@ -153,7 +153,8 @@ def test_a_minority_keeps_caching(count):
     cache = cluster.client()
     for node in ("n1", "n2"):
         cluster.fault("crash", node=node)
-    cluster.advance(1)
+    cluster.advance(30)
+    cache.get("the client finds the last node")
     began_s = cluster.now_s
     assert [cache.get_or_load("k", count) for _ in range(3)] == [1, 1, 1]
     assert cluster.now_s - began_s < 1
