@@ -11,7 +11,7 @@ Why both forms: a story is easiest to read one call after the other, and races n
 """
 
 import functools
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
 import attrs
@@ -27,11 +27,16 @@ from dynacache.client.sessions import Opened, SessionMemory, parse_token, reques
 from dynacache.client.values import Key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.patterns import cache_aside
+from dynacache.patterns.loading import Load
+from dynacache.patterns.policy import Policy
+from dynacache.patterns.steps import Invoke, Sleep, Step, perform
 from dynacache.wire.messages import CALL
 
 from .recording.history import OperationKind
 from .workload.operations import Operation
 from .world.clients import SimClient
+from .world.loaders import SimRuntime
 from .world.running import Running
 from .world.scans import walk_of
 
@@ -88,6 +93,7 @@ class Caller(SimClient):
     """The client core on the simulated network, for calls that a test makes."""
 
     _number: int = 0
+    runtime: SimRuntime = attrs.field(init=False, default=attrs.Factory(SimRuntime, takes_self=True))
 
     def call(self, pending: Pending[Any]) -> None:
         """Send one call; ``pending`` hears of its end."""
@@ -216,6 +222,8 @@ class SimulatedClient(Typed[AtOnce]):
     configure = _carried_out(Requests.configure)
     owners = _carried_out(Requests.owners)
     ping = _carried_out(Requests.ping)
+    get_or_load = cache_aside.get_or_load
+    cached = cache_aside.cached
 
     def __repr__(self) -> str:
         return f"<simulated client {self.name}>"
@@ -236,6 +244,31 @@ class SimulatedClient(Typed[AtOnce]):
                 result: R = ended.value
                 return result
             results = [pending.result() for pending in [self.begun(call, _said_of(call)) for call in calls]]
+
+    def carry_load(self, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
+        """Return a key's cached or loaded value. A background refresh runs while later calls let time pass."""
+        __tracebackhide__ = True
+        load = Load(self._caller.runtime, self.requests, key, Invoke(loader), policy, tags)
+        return perform(load.run(), self._take)
+
+    def _take(self, step: Step) -> Any:
+        runtime = self._caller.runtime
+        if isinstance(step, Invoke):
+            runtime.loading.append(step.key)
+            try:
+                return step.function()
+            finally:
+                runtime.loading.pop()
+        if not isinstance(step, Sleep):
+            return self._all(list(step), "get_or_load")
+        pause = Pending(self, self.requests.ping(), "get_or_load")
+        pause.call.deadline_s = runtime.now_s() + step.seconds
+
+        def wake() -> None:
+            pause.done = self._caller.heap.halted = True
+
+        runtime.wait(step, wake)
+        return pause.wait()
 
     @property
     def begin(self) -> Beginning:

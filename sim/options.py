@@ -125,6 +125,8 @@ class Options:
     """Operations a second on a strong namespace and on locks (``consensus``)."""
     consensus_lifetime_ms: int = 12_000
     """How long a strong key remembers operation ids, and a deleted one is kept."""
+    loads_per_s: float = 0.0
+    """Calls of ``get_or_load`` a second, from hosts of their own (``loads``)."""
     churn_keys_per_s: float = 0.0
     """New short-lived keys a second (``churn``)."""
     storage_limit_bytes: int = 64 * 1024 * 1024

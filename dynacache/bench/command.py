@@ -27,6 +27,7 @@ from dynacache.bench.options import BenchOptions
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_report, rest_report
+from dynacache.bench.replay import measure_replay
 from dynacache.bench.strong.run import measure_strong
 from dynacache.bench.throughput.run import measure_throughput
 from dynacache.bench.tls import measure_tls
@@ -78,6 +79,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_strong(options, _log)
     if options.near_cache:
         yield measure_near_cache(options, _log)
+    if options.replay:
+        yield measure_replay(options.replay, options, _log)
     if options.http:
         yield measure_http(options, _log)
     if options.tls:

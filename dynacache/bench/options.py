@@ -81,6 +81,10 @@ class BenchOptions:
     """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed, and 16 clients on
     one key.
     """
+    replay: Annotated[Path | None, Parameter(group=_SELECTORS)] = None
+    """Calls per second of a cached function with a near cache on this trace (its first --requests lines), beside
+    cashews on Redis. Needs redis-server and the `bench` extra. Runs one round on --nodes nodes.
+    """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     tls: _Benchmark = False

@@ -22,6 +22,7 @@ from . import (
     factors,
     healing,
     invalidation,
+    loads,
     membership,
     namespaces,
     pushing,
@@ -63,6 +64,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *settings.BUGS,
         *reports.BUGS,
         *answers.BUGS,
+        *loads.BUGS,
         *strong.BUGS,
         *pushing.BUGS,
     )

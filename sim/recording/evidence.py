@@ -19,6 +19,7 @@ from ..faults.schedule import Fault
 from ..options import Options
 from .consensus import ConsensusHistory
 from .history import OperationRecord, StoreEvent
+from .loads import LoadCall, LoaderRun
 from .pushed import Delivery, Shortcut
 
 __all__ = [
@@ -316,6 +317,8 @@ class Evidence:
     told: tuple[Told, ...] = ()
     shortcuts: tuple[Shortcut, ...] = ()
     deliveries: tuple[Delivery, ...] = ()
+    loader_runs: tuple[LoaderRun, ...] = ()
+    load_calls: tuple[LoadCall, ...] = ()
     reports: tuple[NodeReport, ...] = ()
     """The last of every process."""
     misses_heard: dict[int, int] = attrs.field(factory=dict)

@@ -57,6 +57,8 @@ class OperationKind(enum.StrEnum):
     """An operation on a collection, named by ``call``."""
     CONSENSUS = "consensus"
     """An operation on a strong namespace or a lock; it is recorded apart from this history."""
+    LOAD = "load"
+    """A ``get_or_load``, or a delete of its key; it leaves the records of ``recording.loads``."""
     SUBSCRIBE = "subscribe"
     """A subscriber begins; it leaves no record, but what it was told."""
 

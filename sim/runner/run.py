@@ -31,7 +31,7 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
-from ..workload import churn, collection_calls, consensus, counter_ttls, pipelines, strong
+from ..workload import churn, collection_calls, consensus, counter_ttls, loads, pipelines, strong
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
 from ..workload.operations import THINK_LIMIT_S, Operation
@@ -103,6 +103,7 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
         pipelines.draw,
         counter_ttls.draw,
         churn.draw,
+        loads.draw,
         strong.draw,
         consensus.draw,
     )

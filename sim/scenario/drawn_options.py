@@ -105,6 +105,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "pipelines_per_s": _stream(draws, "pipelines_per_s").weighted([(0.0, 2), (3.0, 1)]),
         "strong_per_s": _stream(draws, "strong_per_s").weighted([(0.0, 2), (8.0, 1)]),
         "consensus_per_s": _stream(draws, "consensus_per_s").weighted([(0.0, 5), (12.0, 1)]),
+        "loads_per_s": _stream(draws, "loads_per_s").weighted([(0.0, 5), (3.0, 1)]),
         "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
         "sessions": _stream(draws, "sessions").weighted([(0, 4), (1, 1), (4, 1)]),
         "sliding_share": _stream(draws, "sliding_share").choice([0.0, 0.4, 0.8]) if ttl else 0.0,

@@ -150,6 +150,10 @@ class SimClient:
         if not calls:
             self._conclude(running)
 
+    def send(self, members: list[Running]) -> None:
+        """Send calls together."""
+        self._attempt_batch(members)
+
     def _attempt(self, running: Running) -> None:
         self._submit(running, self.router.choose_for(running.call, self.heap.now_s))
 
@@ -162,7 +166,8 @@ class SimClient:
                 self._submit(batch.members[call], endpoint)
 
     def _settle_batch(self, batch: Batch) -> None:
-        again, delay_s = settle_all(list(batch.members), self.policy, self.heap.now_s, self._random)
+        addresses = len(self.router.endpoints)
+        again, delay_s = settle_all(list(batch.members), self.policy, self.heap.now_s, self._random, addresses)
         for call, running in batch.members.items():
             if call not in again:
                 self._finish(running)

@@ -27,12 +27,14 @@ from ..recording.evidence import Evidence, Gauge, NodeSnapshot, TableEvent
 from ..recording.history import OperationKind, OperationRecord, StoreCause
 from ..scenario.draws import Draws
 from ..scenario.node_config import config, prepare
+from ..workload.loads import loader_names
 from ..workload.operations import Operation
 from .clients import SimClient
 from .clocks import WallClock
 from .consensus import Consensus, ConsensusClient
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot
 from .heap import START_S, Heap
+from .loaders import SimLoader
 from .machine import Machine
 from .near_reader import SimNearReader
 from .network import Network
@@ -49,6 +51,7 @@ GAUGE_INTERVAL_S = 1.0
 _RECOUNT_SHARE = 0.2
 _FIRST_SUBSCRIBER = 500
 _READER = 600
+_FIRST_LOADER = 760
 _LISTENING_S = 1.0
 _ClientT = TypeVar("_ClientT", bound=SimClient)
 _FACTOR_OPERATION = -1
@@ -70,6 +73,7 @@ class World:
     subscribers: list[SimSubscriber] = attrs.field(factory=list)
     consensus: Consensus = attrs.field(factory=Consensus)
     readers: list[SimNearReader] = attrs.field(factory=list)
+    loaders: list[SimLoader] = attrs.field(factory=list)
     trouble: Trouble = attrs.field(init=False)
     history: list[OperationRecord] = attrs.field(factory=list)
     gauges: list[Gauge] = attrs.field(factory=list)
@@ -138,6 +142,11 @@ class World:
             self.subscribers.append(subscriber)
         self.readers = [self._client(SimNearReader, name, _READER, secret) for name in reader_names(options)]
         names += followers + reader_names(options)
+        self.loaders = [
+            self._client(SimLoader, name, index, secret)
+            for index, name in enumerate(loader_names(options), _FIRST_LOADER)
+        ]
+        names += loader_names(options)
         self.trouble = Trouble(self.heap, self.network, self.machines, names, self.recorder, self.draws)
 
     # Time
@@ -175,6 +184,8 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.subscribers[operation.client].subscribe, operation)
             elif operation.kind is OperationKind.CONSENSUS:
                 self.heap.at(now_s + operation.at_s, self.consensus.start, operation)
+            elif operation.kind is OperationKind.LOAD:
+                self.heap.at(now_s + operation.at_s, self.loaders[operation.client].start, operation)
             else:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
 
@@ -271,6 +282,8 @@ class World:
 
     def clients_rest(self) -> bool:
         """Tell whether every operation has ended."""
+        if any(loader.is_busy for loader in self.loaders):
+            return False
         return self.consensus.is_at_rest and not any(client.running for client in self.clients)
 
     def subscribers_know_all(self) -> bool:
@@ -336,6 +349,8 @@ class World:
             batches=tuple(recorder.batches),
             happenings=tuple(recorder.happenings),
             subscribers=tuple(one for each in self.subscribers for one in each.subscribed),
+            loader_runs=tuple(run for each in self.loaders for run in each.runs),
+            load_calls=tuple(call for each in self.loaders for call in each.calls),
             told=tuple(recorder.told),
             shortcuts=tuple(one for each in self.readers for one in each.shortcuts_taken),
             deliveries=tuple(one for each in self.readers for one in each.deliveries),
