@@ -76,17 +76,23 @@ class Acceptor:
     _buckets: dict[bytes, dict[bytes, None]] = attrs.field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Resume as the acceptor on disk if nothing of it is missing. Otherwise start as a new one."""
+        """Resume as the acceptor on disk if nothing of it is missing. Otherwise start as a new one.
+
+        Even a damaged disk tells that there is a configuration, so that a single node does not silently start empty.
+        """
         self.registers, self._identity = self.durable.table("strong"), self.durable.table("strong.identity")
         for name, register in self.registers.entries.items():
             self._account(name, b"", register)
         saved = msgpack.unpackb(self._identity.entries.get(b"", b"\xc0"))
-        if saved and self.durable.is_intact and saved[:2] == [self.node_id, self.cluster_id]:
+        is_own = saved is not None and saved[:2] == [self.node_id, self.cluster_id]
+        if is_own and saved[4]:
+            self.configuration = Configuration.from_wire(saved[4])
+        if is_own and self.durable.is_intact:
             self.generation, self._floor = saved[2:4]
-            self.configuration = saved[4] and Configuration.from_wire(saved[4])
-        else:
-            self._identity.delete(b"")
-            self._clear()
+            return
+        self._clear()
+        if saved is not None:
+            self.save()
 
     def save(self) -> None:
         """Record the identity, the floor and the configuration."""

@@ -57,7 +57,8 @@ _OUTCOME: Final = struct.Struct(">?Q")
 def check_request(request: Request) -> None:
     """Raise ``RequestError`` for what no state of the key could make valid."""
     _check_size(len(request.payload))
-    check_increment(request.delta)
+    if request.delta:
+        check_increment(request.delta)
     context = request.context
     if context is not None and (len(context) != _VERSION.size or context[:-8] != _version(request.key, 0)[:-8]):
         raise InvalidContext("the version is malformed or belongs to another key")

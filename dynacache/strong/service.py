@@ -13,7 +13,7 @@ from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder
-from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, parse
+from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.coordinator.read.scan import scan_fields
 from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable, TimedOut
 from dynacache.events import ConnectionId, Message
@@ -61,14 +61,16 @@ class Service:
     key_order: KeyOrder
 
     def serve(
-        self, connection: ConnectionId, message: Message, hops: int, follows: bool, namespace: NamespaceSettings
+        self,
+        connection: ConnectionId,
+        message: Message,
+        hops: int,
+        follows: bool,
+        namespace: NamespaceSettings,
+        parsed: Request | None,
     ) -> None:
         """Serve a request on one key. ``follows``: the previous one on its key was forwarded, so this one is too."""
-        if message[0] != GET and message[0] not in WRITE_FIELDS:
-            raise unsupported("collections" if message[0] == CALL else "this request")
-        settings, is_read = self.settings, message[0] == GET
-        timeout_ms = settings.read_timeout_ms if is_read else settings.write_timeout_ms
-        request = parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
+        request, is_read = parsed or self._parse(message), message[0] == GET
         if is_read and request.flags & FLAG_RECORD:
             raise unsupported("the export of records")
         if request.tags or request.fill is not None or request.payload_flags & PAYLOAD_SLIDING:
@@ -84,6 +86,13 @@ class Service:
         self.group.wake()
         operation = KeyOperation(self.group, connection, request.rid, request, namespace)
         self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)
+
+    def _parse(self, message: Message) -> Request:
+        kind, settings = message[0], self.settings
+        if kind != GET and kind not in WRITE_FIELDS:
+            raise unsupported("collections" if kind == CALL else "this request")
+        timeout_ms = settings.read_timeout_ms if kind == GET else settings.write_timeout_ms
+        return parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
 
     def lock(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve ``LOCK``. A lease lasts longer by the allowed clock skew, so that it never ends early."""

@@ -56,13 +56,14 @@ class State:
         """Parse a state. Empty bytes are a key that was never written."""
         if not packed:
             return cls()
-        *fields, marks_bytes, recent_bytes, retried_bytes = _HEADER.unpack_from(packed)
-        recent_at = _HEADER.size + marks_bytes
-        retried_at = recent_at + recent_bytes
-        payload_at = retried_at + retried_bytes
-        fields += packed[_HEADER.size : recent_at], packed[recent_at:retried_at], packed[retried_at:payload_at]
-        fields.append(packed[payload_at:])
-        return cls(*fields)
+        flags, expire_ms, changed_ms, version, created_ms, forgotten_ms, *sizes = _HEADER.unpack_from(packed)
+        recent_at = _HEADER.size + sizes[0]
+        retried_at = recent_at + sizes[1]
+        payload_at = retried_at + sizes[2]
+        return cls(
+            flags, expire_ms, changed_ms, version, created_ms, forgotten_ms, packed[_HEADER.size : recent_at],
+            packed[recent_at:retried_at], packed[retried_at:payload_at], packed[payload_at:],
+        )  # fmt: skip
 
     def pack(self) -> bytes:
         """Return the form that acceptors store."""

@@ -10,9 +10,9 @@ import pytest
 from dynacache import AsyncLock, ConnectionLost, Lock, LockLost, RetryPolicy
 from dynacache.client.locks import Lease
 from dynacache.client.retries import settle, settle_all
-from dynacache.wire.messages import FLAG_RETRY, NUMBER
-from dynacache.wire.retries import WRITE_FIELDS
-from tests.strong.nodes import REQUESTS, strong_cluster
+from dynacache.wire.messages import FLAG_RECORD, FLAG_RETRY, GET, NUMBER, RESULT
+from dynacache.wire.retries import WRITE_FIELDS, mark_retry
+from tests.strong.nodes import REQUESTS, Nodes, strong_cluster
 
 STRONG = attrs.evolve(REQUESTS, strong={"s"})
 
@@ -20,6 +20,14 @@ STRONG = attrs.evolve(REQUESTS, strong={"s"})
 def lost(call):
     call.deadline_s, call.error = 10.0, ConnectionLost("closed")
     return call
+
+
+def test_other_namespaces_ignore_the_retry_flag_and_a_get_keeps_that_bit():
+    nodes = Nodes(1)
+    call = REQUESTS.set("k", 1)
+    mark_retry(call.message)
+    assert nodes.call("n1", call)
+    assert nodes.ask("n1", [GET, call.key, 0, 0, FLAG_RECORD])[0] == RESULT
 
 
 def test_clients_learn_which_namespaces_are_strong():

@@ -160,7 +160,9 @@ def test_an_acceptor_resumes_only_from_an_intact_disk():
     fresh = Acceptor("n1", b"cluster", 3, durable)
     assert (fresh.serves(1, 1), fresh.registers.entries, fresh.used_bytes) == (False, {}, 0)
     durable.is_intact = True
-    assert Acceptor("n1", b"cluster", 4, durable).generation == 4
+    again = Acceptor("n1", b"cluster", 4, durable)
+    assert (again.generation, again.configuration) == (3, acceptor.configuration)
+    assert Acceptor("n1", b"another cluster", 5, durable).configuration is None
 
 
 def test_an_acceptor_that_is_added_again_starts_empty():
