@@ -116,8 +116,8 @@ class Gate:
     """For the requests that name no key, by kind."""
     command: Callable[[ConnectionId, Message], None]
     """Runs an admin command."""
-    strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings], None]
-    """Serves a request on a key of a strong namespace."""
+    strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
+    """Serves a request on a key of a strong namespace. A plain set comes already parsed."""
     batcher: Batcher = attrs.field(init=False)
     leases: Leases = attrs.field(init=False)
     is_pinned: Callable[[ConnectionId, bytes], bool] | None = attrs.field(default=None, init=False)
@@ -208,7 +208,7 @@ class Gate:
             or not 0 < level <= _HIGHEST_LEVEL
             or type(timeout_ms) is not int
             or not 0 < timeout_ms <= self.settings.longest_timeout_ms
-            or (flags and flags != FLAG_RETRY)
+            or flags
             or count > 6
             or cluster.is_stopping
             or not self.turn.clock_safe
@@ -219,7 +219,7 @@ class Gate:
         if not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
             if namespace.is_strong:
-                self.strong(connection, message, hops, False, namespace)
+                self.strong(connection, message, hops, False, namespace, None)
                 return
             if namespace.read_level and not (count > 3 and message[3]):
                 level = namespace.read_level
@@ -258,7 +258,7 @@ class Gate:
                 operation_id is not None
                 and (type(operation_id) is not bytes or len(operation_id) > OPERATION_ID_LIMIT_BYTES)
             )
-            or flags
+            or (flags and flags != FLAG_RETRY)
             or condition
             or context is not None
             or count > 13
@@ -271,7 +271,9 @@ class Gate:
         if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
             if namespace.is_strong:
-                self.strong(connection, message, hops, False, namespace)
+                checked = Request(SET, rid, key, level, timeout_ms, flags or 0, payload_flags, payload, ttl_ms)
+                checked.operation_id = operation_id
+                self.strong(connection, message, hops, False, namespace, checked if count < 13 else None)
                 return
             ttl_ms = namespace.lifetime_ms(ttl_ms)
             if namespace.sliding:
@@ -337,7 +339,7 @@ class Gate:
         reading = only_reads(message)
         namespace = self._namespace_of(message)
         if namespace.is_strong and kind != LEASE:
-            self.strong(connection, message, hops, follows, namespace)
+            self.strong(connection, message, hops, follows, namespace, None)
             return
         placed = self._placed(message, namespace, hops) if namespace.replication_factor else message
         request = self._parsed(placed, reading, namespace)
