@@ -107,6 +107,8 @@ class PersistentNode:
         self._held: deque[tuple[int, int, Effects]] = deque()
         self._held_bytes = 0
         self._inputs: list[Input] = []
+        self._early_notes: list[Note] = []
+        """What the node logged while it was loaded, before its first turn."""
         self._slices: Iterator[None] | None = None
         self._wants_snapshot = False
         self._snapshot_bytes = 0
@@ -126,6 +128,7 @@ class PersistentNode:
             self._state.unsaved = StateLoader(node, stored).unsaved
             self._linking_until_s = inf
             stored.tables.clear()
+        self._early_notes = [each for each in node.turn.effects.others if isinstance(each, Note)]
         node.replay.is_durable = True
         node.namespaces.changed.append(self._follow_settings)
         node.engine.store.ghosts.on_leave = self._records.add_ghosts
@@ -166,6 +169,8 @@ class PersistentNode:
         if self._records.position != self._seen:
             self._changed(now_s)
         if self._linking_until_s is not None:
+            effects.others += self._early_notes
+            self._early_notes.clear()
             self._wait_for_links(now_s)
         if self._synced == self._seen and self._writing is None:
             return effects
@@ -182,8 +187,8 @@ class PersistentNode:
 
     @property
     def has_news(self) -> bool:
-        """Whether a batch has brought the next turn forward."""
-        return bool(self._inputs)
+        """Whether a turn should follow the last batch: for a callback, or between the slices of a snapshot."""
+        return bool(self._inputs) or self._slices is not None
 
     def _changed(self, now_s: float) -> None:
         self._seen = position = self._records.position

@@ -249,10 +249,8 @@ class StateLoader:
         hints, now_ms, unsaved = self.node.hints, self.node.turn.now_ms, self.unsaved
         for name, (partition, record, stored_ms, counted) in self.stored.tables.get(_HINTS, {}).items():
             target, _, key = name.partition(b"\0")
-            age_ms = now_ms - stored_ms
-            is_wanted = age_ms < hints.settings.lifetime_ms and namespace_of(key) not in unsaved
-            self.left_out += not (
-                is_wanted and hints.add(target.decode(), partition, key, record, now_ms, counted=counted, age_ms=age_ms)
+            self.left_out += namespace_of(key) in unsaved or not hints.add(
+                target.decode(), partition, key, record, now_ms, counted=counted, age_ms=now_ms - stored_ms
             )
 
     def _load_partitions(self) -> None:

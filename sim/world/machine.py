@@ -7,8 +7,8 @@ deadlines. Everything of a life hangs on its ``Process``; ``crash`` cuts that of
 Invariant: one turn at a time; while the process is paused, or busy with a slow turn, what arrives waits and is handed
 over together. Nothing of an earlier life acts in a later one.
 
-Why memory is lost with the process: a node keeps nothing on disk yet. An exception that leaves ``Node.handle`` is
-itself a violation: it ends the run.
+Memory is lost with the process, and only the disk stays, if the run has disks. An exception that leaves ``Node.handle``
+is itself a violation: it ends the run.
 """
 
 from collections.abc import Callable
@@ -37,9 +37,12 @@ from ..scenario.draws import Draws
 from .before_bootstrap import answer_before_birth
 from .clocks import WallClock
 from .connections import Connection, Connections
+from .disks import Disk
 from .heap import Heap
 from .network import UNACKNOWLEDGED_LIMIT_S, Address, End, Network
+from .observer import Observer
 from .peering import Peering
+from .persistence import Logged, report_restored
 from .process import Hellos, Process, Settings, birth_of
 from .recorder import Recorder
 from .traffic import send_effects
@@ -73,6 +76,13 @@ class Machine:
     """How long one turn keeps the process busy."""
     lives: int = 0
     name: str = attrs.field(init=False)
+    disk: Disk | None = attrs.field(init=False, default=None)
+    disk_extra_s: float = 0.0
+    """How much longer each batch of the log takes."""
+    _logged: Logged | None = None
+    _former: Observer | None = None
+    """Of the last process that had a disk, until the next has loaded it."""
+    _is_tampered: bool = False
     _busy_until_s: float = 0.0
     _turn_due: bool = False
     _waiting: list[tuple[End, bytes | None]] = attrs.field(factory=list)
@@ -83,6 +93,8 @@ class Machine:
         """Stand at the network."""
         self.name = self.settings.name
         self.network.hosts[self.settings.address] = self
+        if self.config.persistence.data_dir:
+            self.disk = Disk(self.draws.stream("disk", self.name))
 
     @property
     def node(self) -> Node | None:
@@ -102,6 +114,8 @@ class Machine:
         wall_ms = self.clock.now_ms(now_s)
         incarnation = (wall_ms & (1 << 48) - 1) << 16 | draws.integer(0, 65_535)
         birth = birth_of(settings, incarnation)
+        if self.disk is not None:
+            self._logged = Logged(self.disk, self.heap, self.recorder, birth, lambda: self.disk_extra_s, self._soon)
         hellos = Hellos(settings, self.draws, birth)
         connections = Connections(self.heap, self.network, settings.peer_high_water_bytes, self._soon)
         peering = Peering(self, self.heap, self.network, connections, hellos.initiator, self._answered, self.draws)
@@ -110,11 +124,16 @@ class Machine:
         self.recorder.machine(self.name, "started", incarnation)
         self._tend_birth()
 
-    def crash(self, silent: bool = False) -> None:
-        """Kill the process; ``silent``: as if the power went, so that nobody is told."""
+    def crash(self, silent: bool = False, tamper: Callable[[Disk], None] | None = None) -> None:
+        """Kill the process; ``silent``: as if the power went, so that nobody is told. ``tamper`` harms the disk."""
+        self._is_tampered |= tamper is not None and self.process is not None
         process = self._end("crashed")
         if process is None:
             return
+        if self.disk is not None and silent:
+            self.disk.crash()
+        if self.disk is not None and tamper is not None:
+            tamper(self.disk)
         others = self.network.abandon(self, silent)
         if silent:
             self.network.silent.add(self.name)
@@ -175,9 +194,18 @@ class Machine:
         process.peering.end()
         self._waiting.clear()
         self._datagrams.clear()
-        if process.observer is not None:
+        logged, self._logged = self._logged, None
+        detail: dict[str, Any] = {}
+        if process.observer is not None and logged is not None:
+            is_written = logged.end(is_clean=kind == "stopped")
+            is_durable = (is_written or self.config.persistence.fsync == "always") and not self._is_tampered
+            promised = (self.recorder.sequence, self.heap.now_s) if is_written else logged.promised
+            detail = {"is_durable": is_durable, "promised": promised}
+            self._former = process.observer
+            self.recorder.reports += process.observer.reports()
+        elif process.observer is not None:
             process.observer.lost()
-        self.recorder.machine(self.name, kind, process.incarnation)
+        self.recorder.machine(self.name, kind, process.incarnation, **detail)
         return process
 
     # The network's side
@@ -272,7 +300,11 @@ class Machine:
             inputs.insert(0, LoopLag(now_s - process.wake_s))
             process.wake_s = now_s
         try:
-            effects = node.handle(Instant(now_s, self.clock.now_ms(now_s)), received, inputs)
+            for released in self._logged.finish() if self._logged is not None else ():
+                self._perform(process, released)
+            if self.process is not process:
+                return
+            effects = (self._logged or node).handle(Instant(now_s, self.clock.now_ms(now_s)), received, inputs)
         except Exception as error:
             self.failed(self, error)
             return
@@ -335,7 +367,7 @@ class Machine:
         birth, now_s = process.birth, self.heap.now_s
         if not self.paused:
             if birth.former_cluster is not None:  # the server replaces its node; a new life loses the same
-                self.crash()
+                self.crash(tamper=Disk.wipe)
                 self.start()
                 return
             for question in birth.tick(now_s):
@@ -383,11 +415,25 @@ class Machine:
         now_s = self.heap.now_s
         instant = Instant(now_s, self.clock.now_ms(now_s))
         me, random = outcome.entry, self.draws.random("node", self.name, self.lives)
+        logged = self._logged
+        complete = outcome.complete or (logged is not None and logged.is_restart)
+        tables = None if logged is None else logged.tables
         node = Node(
-            self.config, me.node_id, me.generation, process.birth, outcome.table, outcome.complete, random, instant
+            self.config, me.node_id, me.generation, process.birth, outcome.table, complete, random, instant, tables
         )
         self.settings.prepare(node)
+        try:
+            started = [] if logged is None else logged.start(node)
+        except Exception as error:
+            self.failed(self, error)
+            return
         process.begin(node, self.recorder)
+        if self._former is not None and process.observer is not None and logged is not None:
+            report_restored(self._former, process.observer)
+            self.recorder.machine(self.name, "restored", is_tampered=self._is_tampered, hybrid_ms=node.turn.now_ms)
+            self._former, self._is_tampered = None, self._is_tampered and node.turn.disk_failed
+        for effects in started:
+            self._perform(process, effects)
         process.connections.inputs = process.connections.open_links()
         process.wake_s = now_s
         self.recorder.machine(self.name, "serving", me.generation, complete=outcome.complete)

@@ -63,7 +63,7 @@ def _nobody(partition: int, since_ms: int) -> None:
 
 def _since(records: list[bytes], time: int) -> list[bytes]:
     """Return what can be believed of a stale source. What is older and missing here may have been deleted."""
-    pairs = [(key, packed.since(record, max(0, time))) for key, record in zip(records[::2], records[1::2], strict=True)]
+    pairs = zip(records[::2], [packed.since(each, time, with_context=True) for each in records[1::2]], strict=True)
     return [field for key, record in pairs if record is not None for field in (key, packed.wire(record))]
 
 

@@ -1,0 +1,62 @@
+"""I22: a node restarts with what its fsync policy promised.
+
+Every record and hint that a restarted node holds, and every absence of one, was its state at some moment since its
+promise. That is the last turn whose messages left under ``always``, two seconds before it under ``everysec``, and the
+end of the process after a graceful stop.
+
+Exemptions: the disk was damaged or replaced, or the entry expired or was evicted while the node loaded.
+"""
+
+from collections.abc import Iterator, Sequence
+from math import inf
+
+from dynacache.versioning import packed
+
+from ..recording.evidence import Evidence, MachineEvent, Violation
+from ..recording.history import StoreCause, StoreEvent
+from .exemptions import exempt
+
+__all__ = ["check"]
+
+_WINDOWS_S = {"always": 0.0, "everysec": 2.0, "no": inf}
+
+
+def check(evidence: Evidence) -> list[Violation]:
+    """Return a violation for each key that a restart set back too far."""
+    found: list[Violation] = []
+    exits: dict[str, MachineEvent] = {}
+    for event in evidence.machines:
+        if "promised" in event.detail:
+            exits[event.node_id] = event
+        elif event.kind == "restored" and not exempt("I22", "disk damaged or replaced", event.detail["is_tampered"]):
+            found += _restart(evidence, exits[event.node_id], event)
+    return found
+
+
+def _restart(evidence: Evidence, ended: MachineEvent, restored: MachineEvent) -> Iterator[Violation]:
+    sequence, at_s = ended.detail["promised"]
+    at_s -= 0.0 if ended.kind == "stopped" and ended.detail["is_durable"] else _WINDOWS_S[evidence.options.fsync]
+    events: dict[tuple[str, bytes], list[StoreEvent]] = {}
+    for event in evidence.store_events:
+        if event.node_id == ended.node_id and event.sequence < restored.sequence:
+            events.setdefault((event.place, event.key), []).append(event)
+    for (_, key), changes in events.items():
+        last = changes[-1]
+        if last.sequence < ended.sequence or last.cause in (StoreCause.EXPIRE, StoreCause.EVICT):
+            continue
+        earlier = [each for each in changes if each.sequence < ended.sequence]
+        due = [each for each in earlier if each.incarnation != ended.incarnation or _is_due(each, sequence, at_s)]
+        allowed = [due[-1].after if due else None, *(each.after for each in earlier[len(due) :])]
+        if not _is_among(last.after, allowed, restored.detail["hybrid_ms"]):
+            text = f"{ended.node_id} restarted without a change that it had to keep under {evidence.options.fsync}"
+            yield Violation("I22", key, text, (*(each.sequence for each in due[-1:]), ended.sequence, last.sequence))
+
+
+def _is_due(event: StoreEvent, sequence: int, at_s: float) -> bool:
+    return event.sequence <= sequence and event.at_s <= at_s
+
+
+def _is_among(record: bytes | None, allowed: Sequence[bytes | None], now_ms: int) -> bool:
+    return any(
+        packed.same(record, each) or (not record and each and not packed.clean(each, now_ms)) for each in allowed
+    )

@@ -1,0 +1,153 @@
+"""Simulated clusters that restart from their disks."""
+
+import pytest
+
+from dynacache.errors import DynacacheError
+from sim.cluster import SimulatedCluster
+from sim.world.disks import Disk
+
+SHORT_GRACE = {"hint_lifetime_ms": 3_000, "longest_timeout_ms": 5_000, "tombstone_grace_ms": 20_000}
+
+
+def start(fsync, **options):
+    return SimulatedCluster.start(fsync=fsync, partition_count=16, exchange_interval_s=1.0, **options)
+
+
+def node(cluster, name):
+    return cluster.world.machines[name].node
+
+
+def stored(cluster, name):
+    disk: Disk = cluster.world.machines[name].disk
+    return b"".join(disk.read(each, 0, size) for each, size in disk.sizes().items())
+
+
+def test_a_crashed_node_fetches_only_what_it_missed():
+    cluster = start("everysec", compact_above_bytes=1 << 30)
+    cache = cluster.client()
+    cache.set_many({f"k{number}": bytes(500) for number in range(2_000)}, level="all")
+    cluster.advance(2)
+    cluster.fault("disk_slow", node="n3", extra_s=5.0)
+    cache.set_many({f"k{number}": b"new" for number in range(20)}, level="all")
+    cluster.fault("disk_full", node="n3")
+    cluster.fault("crash", node="n3")
+    cluster.settle()
+    assert 0 < node(cluster, "n3").transfer.bytes_in < 2_000 * 500 / 5
+    assert node(cluster, "n3").engine.roots == node(cluster, "n1").engine.roots
+
+
+@pytest.mark.parametrize("fsync", ["always", "everysec"])
+@pytest.mark.parametrize("others_crash", [False, True])
+def test_a_node_that_was_down_beyond_the_grace_period_brings_nothing_back(fsync, others_crash):
+    cluster = start(fsync, **SHORT_GRACE)
+    cache = cluster.client()
+    cache.set_many({"deleted": 1, "kept": 2}, level="all")
+    cluster.advance(2)
+    cluster.fault("crash", node="n3")
+    cache.delete("deleted")
+    cluster.advance(30)
+    assert node(cluster, "n1").engine.statistics().tombstones == 0
+    if others_crash:
+        cluster.fault("power", down_s=1.0)
+    cluster.settle()
+    assert cache.get_many(["deleted", "kept"], level="all") == {"kept": 2}
+
+
+@pytest.mark.parametrize("fsync", ["always", "everysec"])
+def test_a_cluster_that_was_down_beyond_the_grace_period_keeps_its_data(fsync):
+    cluster = start(fsync, **SHORT_GRACE)
+    cache = cluster.client()
+    cache.set_many({"kept": 1, "deleted": 2})
+    cache.set("expired", 3, ttl=20)
+    cache.set("tagged", 4, tags=["t"])
+    cache.invalidate_tag("t")
+    cache.delete("deleted")
+    cluster.advance(2)
+    for name in cluster.nodes:
+        cluster.fault("crash", node=name)
+    cluster.advance(60)
+    cluster.settle()
+    assert cache.get_many(["kept", "deleted", "expired", "tagged"], level="all") == {"kept": 1}
+
+
+def test_hints_survive_a_restart():
+    cluster = start("always")
+    cache = cluster.client()
+    cluster.fault("crash", node="n3")
+    cache.set_many({f"k{number}": number for number in range(10)})
+    cluster.advance(3)
+    cluster.fault("stop", node="n1", within_s=2.0, down_s=1.0)
+    cluster.fault("crash", node="n2", down_s=3.0)
+    cluster.advance(8)
+    assert sum(node(cluster, name).hints.counts().get("n3", 0) for name in ("n1", "n2")) == 10
+
+
+def test_one_failed_disk_fails_no_write_and_counts_for_none():
+    cluster = start("always")
+    cache = cluster.client()
+    cluster.fault("disk_full", node="n1")
+    cache.set("first", 0)
+    cluster.advance(2)
+    assert node(cluster, "n1").turn.disk_failed
+    for number in range(10):
+        cache.set(f"k{number}", number, level="strict_quorum")
+        with pytest.raises(DynacacheError, match="n1: it cannot write to its disk"):
+            cache.set(f"k{number}", number, level="all")
+    cluster.fault("disk_full", node="n2")
+    cluster.advance(2)
+    with pytest.raises(DynacacheError):
+        cache.set("last", 0)
+    with pytest.raises(DynacacheError):
+        cache.invalidate_tag("t")
+
+
+def test_damage_is_repaired_from_the_replicas():
+    cluster = start("always")
+    cache = cluster.client()
+    cache.set_many({f"k{number}": number for number in range(50)}, level="all")
+    cluster.fault("disk_damage", node="n2")
+    cluster.settle()
+    assert cluster.world.recorder.coverage["note disk.damaged"]
+    assert node(cluster, "n2").engine.held()[0] == 50
+
+
+def test_a_namespace_that_opts_out_is_kept_off_the_disk_and_refilled_by_peers():
+    cluster = start("always")
+    cache = cluster.client()
+    sessions = cache.namespace("sessions")
+    sessions.set("before", b"first secret", level="all")
+    sessions.configure({"persistent": False})
+    sessions.set("after", b"second secret", level="all")
+    cache.set("plain", 1)
+    cluster.advance(2)
+    assert not any(b"secret" in stored(cluster, name) for name in cluster.nodes)
+
+    cluster.fault("crash", node="n1")
+    cluster.settle()
+    assert node(cluster, "n1").engine.held()[0] == 3
+    cluster.fault("power", down_s=1.0)
+    cluster.settle()
+    assert (cache.get("plain"), sessions.get("before"), sessions.get("after")) == (1, None, None)
+
+    sessions.set("third", 3, level="all")
+    sessions.configure({"persistent": True})
+    cluster.advance(2)
+    cluster.fault("power", down_s=1.0)
+    cluster.settle()
+    assert sessions.get("third") == 3
+
+
+def test_a_write_to_a_large_collection_logs_only_its_page():
+    cluster = start("always", nodes=1, compact_above_bytes=1 << 30)
+    cache = cluster.client()
+    scores, queue = cache.sorted_set("scores"), cache.list("queue")
+    scores.add_many({f"m{number}": number for number in range(5_000)})
+    queue.push_right(*range(1_000))
+    before = len(stored(cluster, "n1"))
+    scores.add("m7", -1)
+    assert len(stored(cluster, "n1")) - before < before / 20
+    queue.trim(300, 700)
+    expected = scores.range(0, -1), queue.range(0, -1)
+    cluster.fault("power", down_s=1.0)
+    cluster.settle()
+    assert (scores.range(0, -1), queue.range(0, -1)) == expected
