@@ -25,7 +25,7 @@ from dynacache.errors import UnavailableError
 
 from .cluster_client import Caller, Pending, SimulatedClient, short
 from .faults import draw as fault_draw
-from .faults.schedule import FAULT_KINDS, Fault
+from .faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS, Fault
 from .options import Options
 from .world.world import PORT, World
 
@@ -162,7 +162,9 @@ class SimulatedCluster:
         time until it happens. A duration that is left out lasts until ``heal``; who left stays away. Raises ValueError
         for a kind, argument or name that there is not.
         """
-        defaults = {name: _DEFAULTS[name] for name in FAULT_KINDS.get(kind, ()) if name in _DEFAULTS}
+        defaults = {
+            name: _DEFAULTS[name] for name in (FAULT_KINDS | DISK_FAULT_KINDS).get(kind, ()) if name in _DEFAULTS
+        }
         fault = Fault(after_s, kind, defaults | arguments)
         known = (*self.world.machines, *self.world.trouble.clients)
         for name in sorted(_NAMING.intersection(fault.arguments)):

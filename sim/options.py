@@ -129,6 +129,9 @@ class Options:
     """Calls of ``get_or_load`` a second, from hosts of their own (``loads``)."""
     churn_keys_per_s: float = 0.0
     """New short-lived keys a second (``churn``)."""
+    fsync: str = ""
+    """The policy of the nodes' data directories; empty for a run without disks."""
+    compact_above_bytes: int = 16 * 1024
     storage_limit_bytes: int = 64 * 1024 * 1024
     eviction: str = "lru"
     ghost_share: float = 0.03

@@ -24,6 +24,7 @@ from dynacache.bench.memory.soak import soak
 from dynacache.bench.monitoring.run import measure_monitoring
 from dynacache.bench.near_cache import measure_near_cache
 from dynacache.bench.options import BenchOptions
+from dynacache.bench.persistence import measure_persistence
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_report, rest_report
@@ -81,6 +82,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_near_cache(options, _log)
     if options.replay:
         yield measure_replay(options.replay, options, _log)
+    if options.persistence:
+        yield measure_persistence(options, _log)
     if options.http:
         yield measure_http(options, _log)
     if options.tls:

@@ -85,6 +85,10 @@ class BenchOptions:
     """Calls per second of a cached function with a near cache on this trace (its first --requests lines), beside
     cashews on Redis. Needs redis-server and the `bench` extra. Runs one round on --nodes nodes.
     """
+    persistence: _Benchmark = False
+    """Write throughput of one node under each fsync policy, its restart with --entries entries, and pauses during a
+    snapshot. Includes Redis with an append-only file if installed.
+    """
     http: _Benchmark = False
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     tls: _Benchmark = False

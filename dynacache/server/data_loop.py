@@ -198,7 +198,7 @@ class DataLoop:
 
     def replace_core(self, core: Core) -> None:
         """Hand the loop to another core, and report to it every connection that is open."""
-        self.core = core
+        self.core, self._pauses = core, PauseWatch()  # loading a data directory is no pause
         self.transport.inputs[:] = [
             Connected(each.number, each.role, each.node_id, each.outbound)
             for each in self.transport.by_number.values()

@@ -37,6 +37,7 @@ from . import (
     i19_levels,
     i20_reports,
     i21_history,
+    i22_durability,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -65,6 +66,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I19": i19_levels.check,
     "I20": i20_reports.check,
     "I21": i21_history.check,
+    "I22": i22_durability.check,
 }
 """Invariant to its checker."""
 

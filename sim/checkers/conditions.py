@@ -43,7 +43,7 @@ class Conditions:
             (evidence.start_s + fault.at_s, evidence.start_s + max(fault.at_s, 0.0) + _active_s(fault), fault.kind)
             for fault in evidence.faults
         ]
-        exits = [event for event in evidence.machines if event.kind in _EXITS]
+        exits = [event for event in evidence.machines if event.kind in _EXITS and not event.detail.get("is_durable")]
         return cls(evidence.options, faults, exits, clock_slack_s(evidence), settled_at_s(evidence))
 
     def fault_during(self, operation: OperationRecord) -> bool:

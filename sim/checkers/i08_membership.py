@@ -23,7 +23,9 @@ __all__ = ["DETECTION_S", "QUIET_S", "check"]
 QUIET_S = 45.0
 """After this long without any fault a verdict rests on nothing but the protocol."""
 
-_HARMLESS_TO_OTHERS = frozenset({"crash", "stop", "join", "memory", "leave", "remove", "wipe", "repair_now"})
+_HARMLESS_TO_OTHERS = frozenset(
+    {"crash", "stop", "join", "memory", "leave", "remove", "wipe", "repair_now", "disk_damage"}
+)
 """Faults that leave the network, the clocks and the processes of all other members as they are."""
 
 _HEALTHY_LOSS = 0.02

@@ -38,7 +38,7 @@ _RECONNECT_S = 10.0
 _SKEW_S = 1.0
 """Twice the allowed skew."""
 _CLOCK_FAULTS = frozenset({"clock_offset", "clock_drift", "clock_wrong"})
-_RESTARTS = frozenset({"crash", "stop", "join", "wipe", "blackout", "leave", "remove"})
+_RESTARTS = frozenset({"crash", "stop", "join", "wipe", "blackout", "leave", "remove", "power", "disk_damage"})
 """Faults after which a process has not measured the clocks of unreachable members."""
 _LOSSES = frozenset({"crashed", "stopped", "halted"})
 """What ends a process, and with it all that it knows."""
@@ -172,7 +172,7 @@ def lost_while_spreading(evidence: Evidence, operation: OperationRecord) -> bool
     lost = {
         (event.node_id, event.incarnation)
         for event in evidence.machines
-        if event.kind in _LOSSES and begin_s <= event.at_s <= end_s + _SPREAD_S
+        if event.kind in _LOSSES and not event.detail.get("is_durable") and begin_s <= event.at_s <= end_s + _SPREAD_S
     }
     return len(lost) >= write_quorum(evidence.options, operation.arguments.get("namespace", b"").decode())
 

@@ -14,6 +14,7 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.storage.eviction.ghosts import GHOST_BYTES
 
 from ..scenario.draws import Draws
+from ..world.disks import Disk
 from ..world.heap import Heap
 from ..world.machine import Machine
 from ..world.network import Network
@@ -158,11 +159,11 @@ class Trouble:
         change(factor_s)
         self._lasting(duration_s, lambda: change(-factor_s))
 
-    def _crash(self, node: str, down_s: float) -> None:
+    def _crash(self, node: str, down_s: float, tamper: Callable[[Disk], None] | None = None) -> None:
         machine = self.machines[node]
         if machine.process is not None:
             silent = self.draws.stream("silent", node, machine.lives).chance(_SILENT_SHARE)
-            machine.crash(silent)
+            machine.crash(silent, tamper)
             self._lasting(down_s, machine.start)
 
     def _stop(self, node: str, within_s: float, down_s: float) -> None:
@@ -180,7 +181,7 @@ class Trouble:
 
     def _wipe(self, nodes: list[str], apart_s: float, down_s: float) -> None:
         first, *others = nodes
-        self._crash(first, down_s)
+        self._crash(first, down_s, Disk.wipe)
         if others:
             self._lasting(apart_s, lambda: None if self.has_ended else self._wipe(others, apart_s, down_s))
 
@@ -191,6 +192,35 @@ class Trouble:
     def _blackout(self, duration_s: float) -> None:
         nodes = list(self.machines)
         self._cut(nodes, nodes, duration_s)
+
+    # Disks
+
+    def _power(self, down_s: float) -> None:
+        for name, machine in self.machines.items():
+            if machine.process is not None:
+                machine.crash(silent=True)
+                self._lasting(self.draws.stream("power", name, machine.lives).uniform(0.1, down_s), machine.start)
+
+    def _disk_full(self, node: str, duration_s: float) -> None:
+        self._break_disk(node, "is_full", duration_s)
+
+    def _disk_error(self, node: str, duration_s: float) -> None:
+        self._break_disk(node, "fails_syncs", duration_s)
+
+    def _break_disk(self, node: str, switch: str, duration_s: float) -> None:
+        disk = self.machines[node].disk
+        if disk is not None and not getattr(disk, switch):
+            setattr(disk, switch, True)
+            self._lasting(duration_s, lambda: setattr(disk, switch, False))
+
+    def _disk_slow(self, node: str, extra_s: float, duration_s: float) -> None:
+        machine = self.machines[node]
+        if not machine.disk_extra_s:
+            machine.disk_extra_s = extra_s
+            self._lasting(duration_s, lambda: setattr(machine, "disk_extra_s", 0.0))
+
+    def _disk_damage(self, node: str, down_s: float) -> None:
+        self._crash(node, down_s, Disk.damage)
 
     # Places
 

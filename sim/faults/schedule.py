@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import attrs
 
-__all__ = ["FAULT_KINDS", "Fault", "from_json", "to_json"]
+__all__ = ["DISK_FAULT_KINDS", "FAULT_KINDS", "Fault", "from_json", "to_json"]
 
 FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
     "cut": ("sources", "targets", "duration_s"),  # nothing from any source reaches any target; streams stall or break
@@ -46,6 +46,15 @@ FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
 }
 """Kinds and their arguments."""
 
+DISK_FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
+    "power": ("down_s",),  # every machine loses power at once, and each is started again within down_s
+    "disk_full": ("node", "duration_s"),  # writes to the disk fail
+    "disk_error": ("node", "duration_s"),  # syncs fail, and drop what they were to write
+    "disk_slow": ("node", "extra_s", "duration_s"),  # every batch of the log takes longer
+    "disk_damage": ("node", "down_s"),  # killed, and a byte or a file of its disk is lost
+}
+"""Those of runs with data directories, which are drawn apart."""
+
 
 @attrs.frozen
 class Fault:
@@ -57,7 +66,7 @@ class Fault:
 
     def __attrs_post_init__(self) -> None:
         """Check kind and arguments."""
-        wanted = FAULT_KINDS.get(self.kind)
+        wanted = FAULT_KINDS.get(self.kind) or DISK_FAULT_KINDS.get(self.kind)
         if wanted is None:
             raise ValueError(f"fault: got kind {self.kind!r}, expected one of {', '.join(sorted(FAULT_KINDS))}")
         if set(self.arguments) != set(wanted):

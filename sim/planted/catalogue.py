@@ -26,6 +26,7 @@ from . import (
     membership,
     namespaces,
     pushing,
+    persistence,
     replication,
     reports,
     rules,
@@ -67,6 +68,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *loads.BUGS,
         *strong.BUGS,
         *pushing.BUGS,
+        *persistence.BUGS,
     )
 }
 """Every planted bug, by name."""

@@ -24,6 +24,7 @@ import attrs
 from dynacache.types import Level
 
 from ..checkers.exemptions import counting
+from ..faults import disks
 from ..faults import draw as fault_draw
 from ..faults.schedule import Fault
 from ..options import Options
@@ -108,7 +109,8 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
         consensus.draw,
     )
     operations = tuple(sorted((each for part in parts for each in part(options, draws)), key=lambda each: each.at_s))
-    return Scenario(options, operations, fault_draw.draw(options, draws))
+    faults = sorted((*fault_draw.draw(options, draws), *disks.draw(options, draws)), key=lambda each: each.at_s)
+    return Scenario(options, operations, tuple(faults))
 
 
 def run(seed: int, *, keep: bool = False, **fixed: Any) -> Result:

@@ -211,6 +211,7 @@ def _collections(draws: Draws) -> dict[str, Any]:
 def _limits(draws: Draws) -> dict[str, Any]:
     return {
         "storage_limit_bytes": _storage_limit_bytes(draws),
+        "fsync": _stream(draws, "fsync").weighted([("", 15), ("always", 2), ("everysec", 2), ("no", 0.3)]),
         "eviction": _eviction(draws),
         "ghost_share": _ghost_share(draws),
         "hint_target_limit_count": _stream(draws, "hint_count").weighted([(200_000, 3), (20, 1), (3, 0.5)]),

@@ -15,6 +15,7 @@ from dynacache.config import (
     HintConfig,
     MembershipConfig,
     ObservabilityConfig,
+    PersistenceConfig,
     RepairConfig,
     StorageSettings,
     TransferConfig,
@@ -62,6 +63,7 @@ def config(options: Options) -> Config:
         membership=MembershipConfig.simulated(),
         repair=_repair_config(options),
         transfer=_transfer_config(options),
+        persistence=PersistenceConfig(options.fsync and "disk", options.fsync or "no", options.compact_above_bytes),
         observability=ObservabilityConfig(options.subscribers > 0, options.prefix_delimiter),
     )
 

@@ -64,6 +64,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
         ),
         "requests under way": len(node.in_flight.pending),
         "invalidated tags to retire": max(0, _retirable_tags(node) - node.config.coordination.tag_epochs_limit),
+        "failed disk": int(node.turn.disk_failed),
         "partitions to be filled": len(engine.warming),
         "stale partitions": len(engine.stale - BitMap(full)),
         "departing partitions": len(node.exchange.departing),

@@ -47,3 +47,10 @@ def test_monitoring(bench):
     assert all(each["with"] > 0 and each["without"] > 0 for each in report["comparisons"])
     assert set(report["http_requests"]) == {"/api/v1/cluster", "/metrics"}
     assert figures["failed requests"] == 0
+
+
+@pytest.mark.processes
+def test_persistence(bench):
+    report, figures = bench("--persistence --entries 2000 --rounds 1 --seconds 0.1 --keys 100 --connections 2")
+    assert [each["entries"] for each in report["restarts"]] == [500, 2_000]
+    assert (report["snapshot"]["entries"], figures["failed requests"]) == (2_000, 0)

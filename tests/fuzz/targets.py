@@ -29,6 +29,7 @@ from dynacache.wire.codec import frame_of_messages, pack_message
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor, Initiator
 from tests.fuzz.backups import backup_files, backup_seeds
+from tests.fuzz.data_directory import data_directory, data_directory_seeds
 
 __all__ = ["TARGETS", "Choices", "World", "run_one", "seeds"]
 
@@ -276,6 +277,7 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     signed_datagrams,
     membership_streams,
     backup_files,
+    data_directory,
 )
 
 
@@ -294,4 +296,5 @@ def seeds() -> list[bytes]:
     found += [bytes((target, *range(40))) for target in (1, 3, 5, 6, 7)]
     found += [bytes((4,)) + b"dg\x01\x01" + bytes(40)]
     found += [bytes((TARGETS.index(backup_files),)) + seed for seed in backup_seeds()]
+    found += [bytes((TARGETS.index(data_directory),)) + seed for seed in data_directory_seeds()]
     return found
