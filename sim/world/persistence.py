@@ -165,8 +165,7 @@ def report_restored(former: Observer, observer: Observer) -> None:
     for (place, key), before in list(former.held.items()):
         after = held.get((place, key))
         if after is not None and packed.same(before, after):
-            observer.held[place, key] = before
-            del held[place, key]
+            observer.held[place, key] = after if after == before else before  # else only its local flags differ
         elif after is None and not place and packed.clean(before, node.turn.now_ms) is None:
             observer.held[place, key] = before
             observer.changed(place, key, None, StoreCause.EXPIRE)
