@@ -35,9 +35,10 @@ _EXACT: Final = Codec(encode_exact)
 
 def set_exactly(requests: Requests, key: Key, value: Any, **options: Any) -> Call[Written]:
     """Return the ``set`` of a loaded value. A client's own serializer decides the types for itself."""
-    if requests.codec is BUILT_IN and type(value) not in _SCALARS:
-        requests = attrs.evolve(requests, codec=_EXACT)
-    return requests.set(key, value, **options)
+    call = requests.set(key, value, **options)
+    if requests.codec is BUILT_IN and _marked(value) is not value:
+        return attrs.evolve(requests, codec=_EXACT).set(key, value, **options)
+    return call
 
 
 def _marked(value: Any) -> Any:

@@ -12,12 +12,11 @@ from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.patterns.steps import Runtime, Sleep, Steps
 from dynacache.types import Level
+from dynacache.wire.leases import LEASE_AT
 from dynacache.wire.messages import LEASE
 
 __all__ = ["Lease", "keep_renewed"]
 
-_LEASE_AT: Final = 9
-"""The position of the lease in a GET."""
 _TIMEOUT_AT: Final = 5
 _TICK_S: Final = 0.1
 _RENEWALS: Final = 4
@@ -35,11 +34,14 @@ class Lease:
     renew_s: float = 0.0
     """When the next renewal is due."""
 
-    def ask_with(self, read: Call[Any], refresh_share: float) -> None:
-        """Make a read ask for the lease if the value is missing, or within this last share of its lifetime."""
-        message = read.message
-        message += [None] * (_LEASE_AT + 1 - len(message))
-        message[_LEASE_AT] = [self.holder, self.lease_ms, refresh_share]
+    def attach(self, call: Call[Any], refresh_share: float = 0) -> None:
+        """Make a fill release the lease, or a read ask for it.
+
+        A read gets it if the value is missing, or within the last ``refresh_share`` of its lifetime.
+        """
+        message = call.message
+        message += [None] * (LEASE_AT[message[0]] - len(message))
+        message.append([self.holder, self.lease_ms, refresh_share])
 
     def renewal(self, now_s: float) -> Call[bool]:
         """Return the call that renews the lease."""

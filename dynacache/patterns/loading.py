@@ -31,7 +31,7 @@ from dynacache.patterns.leases import Lease, keep_renewed
 from dynacache.patterns.policy import TIMEOUT_S, Policy
 from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
 from dynacache.types import Level
-from dynacache.wire.messages import MISS, VALUE
+from dynacache.wire.messages import DELETE, MISS, VALUE
 
 __all__ = ["MISSING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
 
@@ -152,7 +152,7 @@ class Load:
         call = self.requests.fetch(self.key, level=self.policy.level, timeout=self.lease.timeout_s)
         call.hurried = True
         if self._share is not None:
-            self.lease.ask_with(call, self._share)
+            self.lease.attach(call, self._share)
         yield (call,)
         if isinstance(call.error, InvalidRequest) and self._share is not None:
             self._share = None
@@ -198,7 +198,7 @@ class Load:
         if runtime.is_down:
             return value
         if fill is not None:
-            yield [fill, lease.release()] if found.is_holder else [fill]
+            yield [fill, lease.release()] if fill.message[0] == DELETE else [fill]
             if fill.error is None:
                 return value
             self._failed("a loaded value was not stored", fill)
@@ -228,6 +228,8 @@ class Load:
             self.requests, self.key, value, ttl=ttl_s, tags=self.tags, fill=found.token, level=level, timeout=timeout_s
         )
         call.hurried = True
+        if found.is_holder:
+            self.lease.attach(call)
         return call
 
     def _failed(self, text: str, call: Call[Any]) -> None:

@@ -141,6 +141,24 @@ def test_a_stale_value_is_refreshed_in_a_thread(cache):
     until(lambda: cache.get_or_load("k", threading.get_ident, **options) != here, 60, "another thread refreshes")
 
 
+def test_a_hit_comes_from_the_near_cache(cache, servers):
+    near = dynacache.NearCache(max_staleness=600)
+    with dynacache.Client(servers, namespace=cache.requests.namespace, near_cache=near) as client:
+        count = itertools.count()
+
+        @client.cached(**PATIENT)
+        def rows(table):
+            return [(table, next(count))]
+
+        until(lambda: rows("a") and client.near_cache_statistics().hits, 60, "a near-cache hit")
+        rows("a").append("changed by the caller")
+        assert rows("a") == [("a", 0)]
+        rows.invalidate("a")
+        assert rows("a") == [("a", 1)]
+        cache.delete(rows.key("a"))
+        until(lambda: rows("a") == [("a", 2)], 60, "another client's invalidation arrives")
+
+
 def test_a_loader_may_ask_for_its_own_key(cache):
     assert cache.get_or_load("k", lambda: cache.get_or_load("k", lambda: 1, max_wait=600, **PATIENT), **PATIENT) == 1
 

@@ -4,8 +4,8 @@ A read can ask for the key's lease. It is granted, with a fill token, if the key
 the lease. Leases are kept only in the memory of the first reachable owner, so each side of a network partition grants
 its own. They save work and are never needed for correctness: the fill token decides whether a value is stored.
 
-The lease is taken before the read, and given back if the read finds a fresh value. A holder releases it after its fill.
-The next holder's read therefore starts after that fill, and cannot miss it.
+The lease is taken before the read, and given back if the read finds a fresh value. The holder's fill releases it, so
+the next holder's read starts after that fill and cannot miss it.
 """
 
 from collections import OrderedDict
@@ -67,6 +67,13 @@ class Leases:
         elif is_held and request.flags:
             self.held[number] = _SHARED, self.held[number][1]
         self.turn.effects.send(connection, (DONE, request.rid, is_held))
+
+    def release(self, request: Request) -> None:
+        """End the lease of a fill that has been stored or refused."""
+        if request.lease is not None:
+            number = fingerprint(request.key)
+            if self.held.get(number, (None,))[0] == request.lease[0]:
+                del self.held[number]
 
     def _take(self, number: int, holder: bytes, lease_ms: int) -> bytes:
         """Give the lease to ``holder`` unless another has it. Return who holds it now."""

@@ -4,8 +4,8 @@ import pytest
 
 from dynacache.coordinator.read import leases
 from dynacache.errors import InvalidRequest
-from dynacache.wire.messages import BATCH, ERROR, FLAG_METADATA, GET, LEASE, MISS, SET, VALUE
-from tests.fake_cluster import FakeCluster
+from dynacache.wire.messages import BATCH, DELETE, ERROR, FLAG_METADATA, GET, LEASE, MISS, SET, VALUE
+from tests.fake_cluster import CLIENT, FakeCluster
 
 
 def read(holder, key=b"k", level=1):
@@ -35,20 +35,31 @@ def test_one_holder_through_any_node(cluster):
 def test_a_read_that_began_before_the_release_gets_no_lease(cluster):
     """It may have missed the holder's fill."""
     assert is_granted(cluster, "n1", b"first")
-    (owner,) = [name for name, node in cluster.nodes.items() if node.gate.leases.held]
-    cluster._turn(
-        owner, [(7, [[GET, -1, *read(b"second", level=2)[1:]]]), (8, [[LEASE, -2, b"k", [b"first", 0, 0]]])], []
-    )
-    assert not cluster.nodes[owner].gate.leases.held
+    (owner,) = [name for name, node in cluster.nodes.items() if node.updater.leases.held]
+    cluster.ask(owner, read(b"second", level=2), 0.0)
+    cluster._turn(owner, [(CLIENT + 1, [[LEASE, 1, b"k", [b"first", 0, 0]]])], [])
     cluster.run(0.05)
-    assert not cluster.nodes[owner].gate.leases.held
+    assert [(reply[0], reply[-1]["l"]) for reply in cluster.replies[cluster.next_rid - 1]] == [(MISS, False)]
+    assert is_granted(cluster, owner, b"third")
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_fill_releases_the_lease_through_any_node(cluster, is_overtaken):
+    for node in cluster.nodes:
+        key = node.encode()
+        token = cluster.ask("n1", read(b"a", key), 0.05)[-1]["f"]
+        if is_overtaken:
+            cluster.ask("n2", [DELETE, key], 0.05)
+        fill = [SET, key, 1, b"value", 1, 0, 0, 0, 0, None, None, None, token, None, [b"a", 1000, 0]]
+        assert cluster.ask(node, fill, 0.05)[2] is not is_overtaken
+        assert not any(each.updater.leases.held for each in cluster.nodes.values())
 
 
 def test_a_hit_holds_no_lease(cluster):
     assert cluster.ask("n1", read(b"a"), 0.05)[0] == MISS
     cluster.ask_many("n1", [[SET, b"k", 1, b"value", 4], [LEASE, b"k", [b"a", 0, 0]]])
     assert {cluster.ask(node, read(b"b"), 0.05)[0] for node in cluster.nodes} == {VALUE}
-    assert not any(node.gate.leases.held for node in cluster.nodes.values())
+    assert not any(node.updater.leases.held for node in cluster.nodes.values())
 
 
 def test_a_full_table_forgets_the_oldest(monkeypatch):
