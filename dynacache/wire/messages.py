@@ -27,7 +27,7 @@ LEASE                 rid, key, [holder, lease_ms (0 releases), 0], level=0, tim
                       with every client); answered by DONE, which says whether the holder had it
 SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
                       context=nil, operation_id=nil, tags=nil (list of 1 to 64), fill=nil (the token of a miss),
-                      seen=nil
+                      seen=nil, lease=nil (as in LEASE; a fill releases it)
 DELETE                rid, key, level=0, timeout_ms=0, flags=0, condition=0, context=nil, operation_id=nil, seen=nil
 TOUCH                 rid, key, ttl_ms (0 removes the TTL), level=0, timeout_ms=0, seen=nil, operation_id=nil, flags=0
 INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil, ttl_on_create=false,

@@ -23,14 +23,13 @@ from dynacache.coordinator.turn import Turn
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.cursors import unpack_cursor
+from dynacache.wire.leases import LEASE_AT
 from dynacache.wire.messages import (
     ANSWERS_LIMIT_BYTES,
     BATCH,
     DELETE,
     ERROR,
     FORWARD,
-    GET,
-    LEASE,
     SCAN,
     SET,
 )
@@ -202,7 +201,7 @@ class Forwarder:
         route = self.cluster.routes.route(partition)
         if not route.coordinates:
             return list(route.forward_to)
-        has_lease = message[0] == LEASE or (message[0] == GET and len(message) > 9 and message[9] is not None)
+        has_lease = message[0] in LEASE_AT and len(message) > LEASE_AT[message[0]]
         return [*self.earlier_owners(partition, hops, has_lease), LOOPBACK]
 
     def _send(self, forwarded: _Forwarded) -> None:

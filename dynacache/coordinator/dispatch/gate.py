@@ -33,7 +33,6 @@ from dynacache.coordinator.dispatch.requests import (
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.collection_calls import Caller
-from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.read.operation import Then
 from dynacache.coordinator.read.ranges import reply_with_part
 from dynacache.coordinator.read.reader import Reader
@@ -119,12 +118,10 @@ class Gate:
     strong: Callable[[ConnectionId, Message, int, bool, NamespaceSettings, Request | None], None]
     """Serves a request on a key of a strong namespace. A plain set comes already parsed."""
     batcher: Batcher = attrs.field(init=False)
-    leases: Leases = attrs.field(init=False)
     is_pinned: Callable[[ConnectionId, bytes], bool] | None = attrs.field(default=None, init=False)
     """Says which requests go to the key's first owner, for clients that cannot route them there themselves."""
 
     def __attrs_post_init__(self) -> None:
-        self.leases = Leases(self.turn, self.local)
         self.batcher = Batcher(
             self.turn, self.cluster, self.settings, self.key_order, self.updater, self.forwarder, self._read_one
         )
@@ -361,7 +358,7 @@ class Gate:
         elif reading:
             self._read(connection, request, partition, route)
         elif kind == LEASE:
-            self.leases.serve(connection, request)
+            self.updater.leases.serve(connection, request)
         else:
             self.turn.counters.writes += int(kind != SET)
             if request.seen is not None:
@@ -372,7 +369,7 @@ class Gate:
         """Return a request with a lease, and whether another node grants it. Any owner may serve a fresh value."""
         if self.cluster.version < 2 or not self.forwarder.earlier_owners(partition, hops, has_lease=True):
             return request, False
-        if request.operation == LEASE or self.leases.is_needed(request, partition):
+        if request.operation != GET or self.updater.leases.is_needed(request, partition):
             return request, True
         return attrs.evolve(request, lease=None), False
 
@@ -436,7 +433,7 @@ class Gate:
             minimum = parse_context(request.context, fingerprint(request.key))
         then: Then = partial(reply_with_part, request) if request.wants_part else reply_to_read
         if request.lease is not None:
-            then = self.leases.begin_read(request)
+            then = self.updater.leases.begin_read(request)
         level, flags = request.level, request.flags
         if request.seen is not None:
             digest = follow(self.turn, request.seen)

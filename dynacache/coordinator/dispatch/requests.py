@@ -77,6 +77,7 @@ _FIELDS: dict[int, tuple[str, ...]] = {
         "tags",
         "fill",
         "seen",
+        "lease",
     ),
     DELETE: ("level", "timeout_ms", "flags", "condition", "context", "operation_id", "seen"),
     TOUCH: ("ttl_ms", "level", "timeout_ms", "seen", "operation_id", "flags"),

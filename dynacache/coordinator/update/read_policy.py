@@ -47,6 +47,9 @@ def needs_first_owner(request: Request) -> bool:
 
 def always_reads(request: Request, route: Route, is_lagging: bool) -> bool:
     """Return whether an update reads a quorum whatever the local record is."""
+    if request.lease is not None and request.fill is not None and request.level == Level.ONE and not request.flags:
+        # A loader's fill reaches the first owner, as deletes do. One that this node has missed still wins later.
+        return is_lagging or not route.complete
     if _is_conditional(request) or request.operation == TOUCH:
         return True
     if request.level in STRICT_LEVELS and len(route.readers) > 1:

@@ -23,6 +23,7 @@ from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
+from dynacache.coordinator.read.leases import Leases
 from dynacache.coordinator.read.operation import Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.sessions import mark_of
@@ -72,9 +73,11 @@ class Updater:
     reader: Reader
     writer: Writer
     parts: InParts = attrs.field(init=False)
+    leases: Leases = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.parts = InParts(self.turn, self.in_flight, self.start)
+        self.leases = Leases(self.turn, self.local)
 
     def start(self, connection: ConnectionId, request: Request, rest: Operate | None = None) -> None:
         """Run a single update, or the next slice of one."""
@@ -176,6 +179,7 @@ class Updater:
         operations, updates = self.operations, job.updates
         refused = [position for position, update in enumerate(updates) if not operations.holds(update)]
         if refused:
+            self.leases.release(updates[0].request)
             reply = self._batch_reply(job, refused, []) if job.is_batch else operations.refusal(updates[0], route)
             self.turn.effects.send(job.connection, reply)
             return
@@ -229,6 +233,8 @@ class Updater:
         is_overwrite = overwrites(request)
         if change.stored is not None:
             self.local.put(route, update.partition, request.key, change.stored)
+        if request.lease is not None:
+            self.leases.release(request)
         if is_overwrite and request.operation_id is not None:
             self.writer.operations.remember(request.operation_id, request.key)
         answer = self.parts.answer(connection, request, change.reply, change.rest)
