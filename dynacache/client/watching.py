@@ -55,7 +55,9 @@ POLL_WAIT_S: Final = 5.0
 RETRY_FIRST_S: Final = 0.2
 """Pause after a node could not be reached; doubles at each repetition."""
 
-RETRY_LONGEST_S: Final = 5.0
+RETRY_LONGEST_S: Final = 1.0
+"""What is published at a restarted node before the next attempt is lost."""
+
 LOOK_S: Final = 0.5
 """How often a subscription checks who the members are."""
 FAREWELL_S: Final = 1.0

@@ -8,6 +8,7 @@ from contextlib import closing
 
 import dynacache
 from dynacache.cli import main
+from dynacache.gateway.http.api.channels import _Events
 from tests.gateway.web import Web
 from tests.processes.nodes import HOST, until
 
@@ -40,6 +41,14 @@ def test_a_stream_gets_messages_from_other_nodes_until_it_is_closed(cluster, web
         assert "$opaque" in next_event(response)[1]["data"]
         response.close()
     until(lambda: publish("a", None) == 0, 30, "the subscription is closed")
+
+
+def test_streams_share_their_events_within_a_limit():
+    events = _Events(limit_bytes=1000)
+    first, again, other = (events.encode(dynacache.Message(b"c", 1, bytes([byte]) * 900)) for byte in (1, 1, 2))
+    assert (first is again, other) == (True, None)
+    del first, again
+    assert events.held_bytes == 0
 
 
 def test_bad_requests_get_problems(web):

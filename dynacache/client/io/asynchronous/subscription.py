@@ -160,9 +160,11 @@ class AsyncSubscription(Generic[ItemT]):
                     call = one.next_call()
                     await self._run((call,))
                     items = one.answered(call, wall_ms_now())
+                    del call  # neither the reply nor the items may stay in memory while this task waits
                     self._move()
                     if items:
                         await self._sender.send(items)
+                    del items
                     if one.pause_s:
                         await anyio.sleep(one.pause_s)
             except DynacacheError as error:

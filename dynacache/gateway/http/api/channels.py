@@ -1,11 +1,14 @@
 """Pub/sub over HTTP: a route to publish, and a stream of server-sent events.
 
 A stream is an ordinary subscription of the gateway's client. It polls only as fast as the HTTP client reads, so a slow
-reader loses messages at the nodes and is told so, and one that stops reading is disconnected.
+reader loses messages at the nodes and is told so, and one that stops reading is disconnected. Until then it
+holds a batch of events from each node. Those are shared by all streams, and their total size is bounded.
 """
 
 import contextlib
+import hashlib
 import json
+import weakref
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
@@ -14,19 +17,24 @@ import trio
 from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
-from dynacache.client.channels import Message
+from dynacache.client.channels import Listening, Message, listening
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.watching import EventsLost
+from dynacache.client.watching import EventsLost, Interest
 from dynacache.errors import DynacacheError
 from dynacache.gateway.http.api.arguments import KEY, KEYS, KEYS_LIMIT, PATTERN, VALUE, list_of
 from dynacache.gateway.http.api.operations import Invocation, endpoint, success, success_schema
 from dynacache.gateway.http.api.values import key_to_json, to_json
+from dynacache.server.server import Server
 
 __all__ = ["ENDPOINTS", "KEEP_ALIVE_S"]
 
 KEEP_ALIVE_S: Final = 15.0
 """A quiet stream gets a comment this often, so that proxies keep it open."""
 
+_HELD_VALUES: Final = 4
+"""All streams together hold events of at most this many times the size of the largest value."""
+_EVENT_BYTES: Final = 400
+_CHUNK_BYTES: Final = 32 * 1024
 _PREFIX: Final = "/api/v1"
 _MEDIA_TYPE: Final = "text/event-stream"
 
@@ -36,11 +44,55 @@ def _event(name: str, document: object) -> bytes:
     return b"event: %b\ndata: %b\n\n" % (name.encode(), json.dumps(document, allow_nan=False).encode())
 
 
-def _event_of(item: Message | EventsLost) -> bytes:
-    if isinstance(item, EventsLost):
-        return _event("lost", {"node": item.node, "count": item.count})
-    assert isinstance(item.channel, bytes)
-    return _event("message", {"channel": key_to_json(item.channel), **to_json("data", item.data)})
+@attrs.define(eq=False)
+class _Event:
+    """An encoded message, counted for as long as any stream holds it."""
+
+    text: bytes
+    owner: "_Events"
+
+    def __del__(self) -> None:
+        self.owner.held_bytes -= len(self.text) + _EVENT_BYTES
+
+
+@attrs.define(eq=False)
+class _Events:
+    """The messages that wait to be written to a node's streams."""
+
+    limit_bytes: int
+    held_bytes: int = 0
+    _by_content: weakref.WeakValueDictionary[object, _Event] = attrs.field(factory=weakref.WeakValueDictionary)
+
+    def encode(self, message: Message) -> _Event | None:
+        """Return a message's event, or None if there is no room for it."""
+        content = message.channel, message.flags, hashlib.blake2b(message.payload, digest_size=16).digest()
+        event = self._by_content.get(content)
+        if event is None and self.held_bytes < self.limit_bytes:
+            assert isinstance(message.channel, bytes)
+            text = _event("message", {"channel": key_to_json(message.channel), **to_json("data", message.data)})
+            event = self._by_content[content] = _Event(text, self)
+            self.held_bytes += len(text) + _EVENT_BYTES
+        return event
+
+
+_events: "weakref.WeakKeyDictionary[Server, _Events]" = weakref.WeakKeyDictionary()
+
+
+@attrs.frozen
+class _Streaming(Interest[_Event]):
+    """Encodes messages as they arrive, so that no stream keeps a copy of its own."""
+
+    listening: Listening
+    events: _Events
+
+    def request(self, number: int) -> list[Any]:
+        return self.listening.request(number)
+
+    def items(self, node: str, fields: list[Any], asked_s: float) -> list[_Event | EventsLost]:
+        return [
+            each if isinstance(each, EventsLost) else self.events.encode(each) or EventsLost(node, 1)
+            for each in self.listening.items(node, fields, asked_s)
+        ]
 
 
 class _EventStream(Response):
@@ -48,7 +100,7 @@ class _EventStream(Response):
 
     media_type = _MEDIA_TYPE
 
-    def __init__(self, call: Invocation, messages: AsyncSubscription[Message]) -> None:
+    def __init__(self, call: Invocation, messages: AsyncSubscription[_Event]) -> None:
         self.status_code, self._call, self._messages = 200, call, messages
         self.init_headers({"x-accel-buffering": "no"})
 
@@ -79,7 +131,12 @@ class _EventStream(Response):
         try:
             while True:
                 item = await self._messages.get(KEEP_ALIVE_S)
-                await write(b":\n\n" if item is None else _event_of(item))
+                if isinstance(item, _Event):
+                    for start in range(0, len(item.text), _CHUNK_BYTES):
+                        await write(item.text[start : start + _CHUNK_BYTES])
+                else:
+                    await write(b":\n\n" if item is None else _event("lost", {"node": item.node, "count": item.count}))
+                del item
                 await trio.lowlevel.checkpoint()
         except DynacacheError as error:
             await write(_event("failed", {"error": type(error).__name__, "detail": str(error)}))
@@ -92,7 +149,10 @@ async def _publish(call: Invocation) -> Response:
 
 async def _listen(call: Invocation) -> Response:
     channels, patterns = call.arguments.get("channel", ()), call.arguments.get("pattern", ())
-    messages = call.cache.listen(*channels, patterns=patterns, timeout=call.options["timeout"])
+    cache, server = call.cache, call.gateway.server
+    events = _events.setdefault(server, _Events(_HELD_VALUES * server.config.memory.value_limit_bytes))
+    interest = _Streaming(listening(cache.requests.head, cache.requests.codec, channels, patterns), events)
+    messages = AsyncSubscription(cache.carrier, interest, call.options["timeout"] or cache.carrier.timeout_s, cache.run)
     return _EventStream(call, await messages.__aenter__())
 
 
