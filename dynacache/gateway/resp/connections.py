@@ -110,6 +110,8 @@ class RespConnection:
     connection: Connection
     session: Session
     _is_new: bool = attrs.field(default=True, init=False)
+    _is_settled: bool = attrs.field(default=False, init=False)
+    """The connection was last brought in line with a plain session."""
     _has_hung_up: bool = attrs.field(default=False, init=False)
     _finish_by_s: float = attrs.field(default=math.inf, init=False)
     _timer_s: float = attrs.field(default=math.inf, init=False)
@@ -129,12 +131,14 @@ class RespConnection:
         connection, session, loop = self.connection, self.session, self.owner.loop
         if not connection.open:
             return
-        session.answer(replies, monotonic_now())
+        session.answer(replies)
+        if not session.is_plain:
+            session.advance(monotonic_now())
         sent_bytes = self._flush()
         if connection.output_bytes or connection.number in loop.admission.flows:
             self._withheld += [(reply[0], reply[1]) for reply in replies]
             self._release(sent_bytes)
-        if session.requests or connection.reader.pending_bytes:
+        if session.requests:
             self.owner.call_soon(self)
 
     def resume(self, now_s: float) -> list[Message]:
@@ -174,7 +178,7 @@ class RespConnection:
         connection, transport = self.connection, self.owner.loop.transport
         if self._has_hung_up:  # reported again although it is not watched: the socket has failed
             self._finish_by_s = min(self._finish_by_s, monotonic_now() + _FINISH_S)
-        self._has_hung_up = True
+        self._has_hung_up, self._is_settled = True, False
         may_finish = self._finish_by_s == math.inf or (self.session.is_running and monotonic_now() < self._finish_by_s)
         if connection.open and may_finish:
             self._flush()
@@ -195,7 +199,7 @@ class RespConnection:
         return None
 
     def _feed(self, data: bytes | memoryview) -> list[Message]:
-        connection = self.connection
+        connection, session = self.connection, self.session
         if self._is_new:
             self._is_new = False
             self.owner.loop.transport.choose_encryption(connection, bytes(data[:1]))
@@ -203,14 +207,14 @@ class RespConnection:
             data = connection.tls.decrypt(data)
             if connection.tls.has_output:
                 self.owner.loop.transport.send(connection, b"")
-        self.session.receive(bytes(data), connection.heard_s)
+        session.receive(bytes(data), connection.heard_s)
+        if session.output or not (session.is_plain and self._is_settled):
+            self._release(self._flush())
         return self._take_requests()
 
     def _take_requests(self) -> list[Message]:
         connection, session = self.connection, self.session
         requests, session.requests = session.requests, []
-        if session.output or not session.is_plain or connection.reader.pending_bytes or session.parser.pending_bytes:
-            self._release(self._flush())
         grant = connection.grant
         if grant is not None and not grant.is_root:
             requests = self.owner.loop.transport.access.screen(grant, requests, session.client.address)
@@ -218,19 +222,25 @@ class RespConnection:
 
     def _flush(self) -> int:
         """Send the session's output and bring the connection in line with its state. Return the bytes sent."""
-        connection, session, owner = self.connection, self.session, self.owner
-        transport, data = owner.loop.transport, session.take_output()
+        connection, session = self.connection, self.session
+        data = session.take_output()
         if data:
-            transport.send(connection, data)
-        if not connection.open:
-            return 0
-        if session.is_plain and not (connection.output_bytes or connection.reader.pending_bytes or self._has_hung_up):
-            connection.reader.pending_bytes = session.parser.pending_bytes
-            return len(data)
+            self.owner.loop.transport.send(connection, data)
+        if connection.open and (connection.output_bytes or not (session.is_plain and self._is_settled)):
+            self._follow_session()
+        return len(data)
+
+    def _follow_session(self) -> None:
+        connection, session, owner = self.connection, self.session, self.owner
+        transport = owner.loop.transport
+        self._is_settled = session.is_plain and not self._has_hung_up
         owner.unread_bytes += session.unread_bytes - self._unread_bytes
         self._unread_bytes = session.unread_bytes
-        connection.reader.pending_bytes = session.waiting_bytes
-        session.is_held = session.is_held or bool(connection.output_bytes)
+        if connection.reader.pending_bytes > (waiting_bytes := session.waiting_bytes):
+            owner.call_soon(self)  # admission control learns of it with the next offer
+        connection.reader.pending_bytes = waiting_bytes
+        if connection.output_bytes:
+            session.is_held, session.is_plain = True, False
         if session.due_s != self._timer_s:
             self._timer_s = session.due_s
             if session.due_s < math.inf:
@@ -239,10 +249,8 @@ class RespConnection:
             transport.close(connection)
         elif self._has_hung_up and (session.is_blocked or (session.is_idle and not connection.output_bytes)):
             transport.lose(connection)
-            return 0
         if connection.number in transport.by_number:
             transport.watch(connection)
-        return len(data)
 
     def _release(self, sent_bytes: int) -> None:
         if not self.session.holds_replies:

@@ -8,6 +8,7 @@ length is then compared with the real one. Whatever fails that check is parsed b
 """
 
 import re
+from collections.abc import Sequence
 from typing import Final
 
 import attrs
@@ -22,11 +23,21 @@ ARGUMENT_BYTES: Final = 128
 _SPLIT_LIMIT_COUNT: Final = 64
 _LINES: Final = {b"*%d" % count: 2 * count + 1 for count in range(1, _SPLIT_LIMIT_COUNT + 1)}
 """The lines of a command, by its first one."""
-_HEADERS: Final = [b"$%d" % length for length in range(1025)]
+_ALIKE_FROM_LINES: Final = 20
 _LENGTH: Final = re.compile(rb"[*$](0|-?[1-9][0-9]{0,17})\r")
 _WORD: Final = re.compile(rb"""([^\s"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""", re.DOTALL)
 _ESCAPE: Final = re.compile(rb"\\(x[0-9a-fA-F]{2}|.)", re.DOTALL)
 _ESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
+
+
+class _Headers(dict[int, bytes]):
+    """The header of a bulk string, by its length."""
+
+    def __missing__(self, length: int) -> bytes:
+        return b"$%d" % length
+
+
+_HEADERS: Final = _Headers({length: b"$%d" % length for length in range(1025)})
 
 
 class _Malformed(Exception):
@@ -49,9 +60,9 @@ class Parser:
     pending_bytes: int = attrs.field(default=0, init=False)
     """What is held of an incomplete command."""
 
-    def feed(self, data: bytes) -> list[list[bytes]]:
+    def feed(self, data: bytes) -> list[Sequence[bytes]]:
         """Return the commands that ``data`` completes. After malformed input, set `error` and return no more."""
-        commands: list[list[bytes]] = []
+        commands: list[Sequence[bytes]] = []
         if self.error is not None:
             return commands
         if not self.pending_bytes:
@@ -70,12 +81,14 @@ class Parser:
             self.error, self._arguments, self.pending_bytes = f"Protocol error: {error}", [], 0
         return commands
 
-    def _split(self, data: bytes, commands: list[list[bytes]]) -> bytes:
+    def _split(self, data: bytes, commands: list[Sequence[bytes]]) -> bytes:
         """Take the leading commands that splitting at CRLF gets right; return the rest."""
         if len(data) + _SPLIT_LIMIT_COUNT * ARGUMENT_BYTES > self.limit_bytes:
             return data
         lines = data.split(b"\r\n")
-        at, last, headers = 0, len(lines) - 1, _HEADERS
+        at, last = 0, len(lines) - 1
+        if last >= _ALIKE_FROM_LINES:
+            at = _split_alike(lines, commands)
         while at < last:
             end = at + _LINES.get(lines[at], last + 1)
             if end > last:
@@ -83,15 +96,14 @@ class Parser:
             command = lines[at + 2 : end : 2]
             header = at + 1
             for argument in command:
-                size = len(argument)
-                if lines[header] != (headers[size] if size <= 1024 else b"$%d" % size):
+                if lines[header] != _HEADERS[len(argument)]:
                     return b"\r\n".join(lines[at:])
                 header += 2
             commands.append(command)
             at = end
         return lines[at] if at == last else b"\r\n".join(lines[at:])
 
-    def _parse(self, data: bytes, commands: list[list[bytes]]) -> None:
+    def _parse(self, data: bytes, commands: list[Sequence[bytes]]) -> None:
         at, may_split = 0, self.pending_bytes > 0
         self._wanted_bytes = 0
         while at < len(data):
@@ -144,6 +156,21 @@ class Parser:
         self._arguments_bytes += size + ARGUMENT_BYTES
         self._missing -= 1
         return stop + 2
+
+
+def _split_alike(lines: list[bytes], commands: list[Sequence[bytes]]) -> int:
+    """Take a pipeline whose commands all have the same number of words, column by column. Return the lines taken."""
+    width = _LINES.get(lines[0], len(lines))
+    count = (len(lines) - 1) // width
+    end = count * width
+    if not count or lines[:end:width].count(lines[0]) < count:
+        return 0
+    columns = [lines[at:end:width] for at in range(2, width, 2)]
+    for at, column in enumerate(columns):
+        if lines[2 * at + 1 : end : width] != list(map(_HEADERS.__getitem__, map(len, column))):
+            return 0
+    commands += zip(*columns, strict=True)
+    return end
 
 
 def _length(data: bytes, at: int, end: int, what: str) -> int:

@@ -8,7 +8,8 @@ Input that cannot be started yet is kept unparsed, so a long pipeline costs litt
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
+from itertools import islice
 from types import GeneratorType
 from typing import Any, Final
 
@@ -19,10 +20,10 @@ from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.commands import dispatch, strings
-from dynacache.gateway.resp.parser import Parser
+from dynacache.gateway.resp.parser import ARGUMENT_BYTES, Parser
 from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, Sleep
 from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
-from dynacache.gateway.resp.routing import LARGE_BYTES, MASK
+from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -54,7 +55,13 @@ _FIRST_JOB_ID: Final = 1 << 56
 _OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
+_ESCAPED: Final = frozenset(b"\0{")
+"""The first bytes of the keys that the default namespace escapes."""
 _RETRY_LIMIT: Final = 3
+
+
+def _id_format(origin: bytes) -> bytes:
+    return origin.replace(b"%", b"%%") + b"%d"
 
 
 @attrs.define(eq=False)
@@ -75,8 +82,8 @@ class Session:
     """Call `receive`, `answer` or `advance`, then take `requests` and `output`."""
 
     client: Client
-    origin: bytes
-    """Random bytes that make this connection's operation ids unique."""
+    _identity: bytes = attrs.field(converter=_id_format)
+    """Formats operation ids. It is given as random bytes that no other connection has."""
     notify: Callable[[], None] = lambda: None
     """Called when something other than those three methods has given the session work or output."""
 
@@ -88,12 +95,15 @@ class Session:
     """When a sleeping script needs `advance`."""
     is_held: bool = attrs.field(default=False, init=False)
     """Set this while the client is not taking its replies. No command starts then."""
+    is_plain: bool = attrs.field(default=False, init=False)
+    """Nothing waits and no mode is on, so plain commands start as they arrive and replies cause no more work."""
     parser: Parser = attrs.field(init=False)
     unread_bytes: int = attrs.field(default=0, init=False)
 
     _output_bytes: int = attrs.field(default=0, init=False)
+    _pins: Pins = attrs.field(init=False)
     _unread: deque[bytes] = attrs.field(factory=deque, init=False)
-    _queue: deque[list[bytes]] = attrs.field(factory=deque, init=False)
+    _queue: deque[Sequence[bytes]] = attrs.field(factory=deque, init=False)
     _queue_bytes: int = attrs.field(default=0, init=False)
     _next_slot: int = attrs.field(default=1, init=False)
     _due_slot: int = attrs.field(default=1, init=False)
@@ -119,6 +129,7 @@ class Session:
     def __attrs_post_init__(self) -> None:
         client = self.client
         self.parser = Parser(client.shared.request_limit_bytes)
+        self._pins = client.shared.pins
         client.wake, client.push = self._wake, self._push
         client.shared.clients[client.number] = client
 
@@ -126,18 +137,6 @@ class Session:
     def is_idle(self) -> bool:
         """Whether every complete command has been answered."""
         return self._due_slot == self._next_slot and not self._queue and not self._unread
-
-    @property
-    def is_plain(self) -> bool:
-        """Whether every complete command has started and none is a script, so only replies can cause work."""
-        return not (
-            self._queue
-            or self._unread
-            or self._scripts
-            or self._early
-            or self.client.transaction
-            or self.client.is_closing
-        )
 
     @property
     def is_running(self) -> bool:
@@ -163,14 +162,24 @@ class Session:
 
     def receive(self, data: bytes, now_s: float) -> None:
         """Take bytes from the client."""
-        self._unread.append(data)
-        self.unread_bytes += len(data)
+        if self.is_plain:
+            self._pins.now_s = now_s
+            parser = self.parser
+            commands = parser.feed(data)
+            count = len(commands)
+            self.commands += count
+            started = self._start_plain(commands) if self._next_slot + count - self._due_slot <= WINDOW else 0
+            if started == count and not parser.pending_bytes and parser.error is None:
+                return
+            self._enqueue(commands[started:], len(data))
+        else:
+            self._unread.append(data)
+            self.unread_bytes += len(data)
         self.advance(now_s)
 
-    def answer(self, replies: list[Message], now_s: float) -> None:
-        """Take native replies."""
+    def answer(self, replies: list[Message]) -> None:
+        """Take native replies. Unless the session `is_plain` afterwards, `advance` it."""
         output, early, read_keys = self.output, self._early, self._read_keys
-        self.client.shared.pins.now_s = now_s
         for reply in replies:
             kind, slot = reply[0], reply[1]
             if kind == VALUE and slot in read_keys and reply[2] == PAYLOAD_RAW:
@@ -182,20 +191,20 @@ class Session:
                 del read_keys[slot]
                 text = b"$-1\r\n" if self.client.protocol == 2 else b"_\r\n"
             else:
+                self.is_plain = False
                 self._answer_other(reply)
                 continue
             if slot == self._due_slot and not early:
                 output.append(text)
                 self._due_slot = slot + 1
             else:
+                self.is_plain = False
                 self._write(slot, text)
-        if self._scripts or self._queue or self._unread or self._unsent or self.parser.error:
-            self.advance(now_s)
 
     def advance(self, now_s: float) -> None:
         """Start whatever can start."""
         client = self.client
-        client.shared.pins.now_s = now_s
+        self._pins.now_s, self.is_plain = now_s, False
         while True:
             if self._scripts:
                 self._run_scripts(now_s)
@@ -213,21 +222,23 @@ class Session:
                 self.unread_bytes -= len(data)
                 commands = self.parser.feed(data)
                 self.commands += len(commands)
-                self._queue += commands
-                self._queue_bytes = len(data) + 128 * len(commands)
+                self._enqueue(commands, len(data))
             else:
                 self._queue_bytes = 0
                 if self.parser.error or not client.is_authenticated:
                     self._check_input()
+                elif not (self._early or self.parser.pending_bytes):
+                    self.is_plain = self._may_start_plain()
                 return
 
     def take_output(self) -> bytes:
         """Return the bytes for the client."""
         data = b"".join(self.output)
         self.output.clear()
-        if self._output_bytes >= OUTPUT_LIMIT_BYTES:
-            self.notify()
-        self._output_bytes = 0
+        if self._output_bytes:
+            if self._output_bytes >= OUTPUT_LIMIT_BYTES:
+                self.notify()
+            self._output_bytes = 0
         return data
 
     def close(self) -> None:
@@ -241,42 +252,55 @@ class Session:
 
     # Starting commands
 
+    def _enqueue(self, commands: list[Sequence[bytes]], size_bytes: int) -> None:
+        self._queue += commands
+        self._queue_bytes = size_bytes + ARGUMENT_BYTES * len(commands)
+
+    def _may_start_plain(self) -> bool:
+        client = self.client
+        return client.is_authenticated and not (
+            client.transaction or client.channels or client.patterns or self._fallible
+        )
+
+    def _start_plain(self, commands: Iterable[Sequence[bytes]]) -> int:
+        """Start the leading commands that are a plain GET or SET, and return how many there were."""
+        requests, head, pins = self.requests, self.client.head, self._pins
+        has_pins = pins.last_until_s > pins.now_s
+        first = slot = self._next_slot
+        for words in commands:
+            count = len(words)
+            if count < 2 or not 0 < len(key := words[1]) <= USER_KEY_LIMIT_BYTES:
+                break
+            if head:
+                key = head + key
+            elif key[0] in _ESCAPED:
+                break
+            if has_pins and pins.until_s[hash(key) & MASK] > pins.now_s:
+                break
+            if count == 2 and words[0] in _GET:
+                requests.append((GET, slot, key))
+                self._read_keys[slot] = key
+            elif count == 3 and words[0] in _SET and len(words[2]) <= LARGE_BYTES:
+                requests.append((SET, slot, key, PAYLOAD_RAW, words[2], 0, 0, 0, 0, 0, None, self._identity % slot))
+                self._last_write = slot
+            else:
+                break
+            slot += 1
+        self._next_slot = slot
+        return slot - first
+
     def _start_some(self) -> bool:
         """Start queued commands, up to the first that is not a plain GET or SET. Return whether any started."""
-        client, queue, pins = self.client, self._queue, self.client.shared.pins
-        first = slot = self._next_slot
-        last = self._due_slot + WINDOW if self._early_bytes < EARLY_LIMIT_BYTES else 0
-        if client.is_authenticated and not (client.transaction or client.channels or client.patterns or self._fallible):
-            requests, read_keys, head, origin = self.requests, self._read_keys, client.head, self.origin
-            now_s = pins.now_s
-            pinned = pins.until_s if pins.last_until_s > now_s else None
-            while queue and slot < last:
-                words = queue[0]
-                count = len(words)
-                key = words[1] if count > 1 else b""
-                if not 0 < len(key) <= USER_KEY_LIMIT_BYTES or not (head or 0 != key[0] != 123):  # 123 is "{"
-                    break
-                if head:
-                    key = head + key
-                if pinned is not None and pinned[hash(key) & MASK] > now_s:
-                    break
-                if count == 2 and words[0] in _GET:
-                    requests.append((GET, slot, key))
-                    read_keys[slot] = key
-                elif count == 3 and words[0] in _SET and len(words[2]) <= LARGE_BYTES:
-                    identity = b"%b%d" % (origin, slot)
-                    requests.append((SET, slot, key, PAYLOAD_RAW, words[2], 0, 0, 0, 0, 0, None, identity))
-                    self._last_write = slot
-                else:
-                    break
-                queue.popleft()
-                slot += 1
-            self._next_slot = slot
-        if not queue or slot >= last or (self._fallible and queue[0][0] != self._fallible_name):
-            return slot > first
+        queue = self._queue
+        room = self._due_slot + WINDOW - self._next_slot if self._early_bytes < EARLY_LIMIT_BYTES else 0
+        started = self._start_plain(islice(queue, room)) if self._may_start_plain() else 0
+        for _ in range(started):
+            queue.popleft()
+        if not queue or started == room or (self._fallible and queue[0][0] != self._fallible_name):
+            return started > 0
+        words, slot = queue.popleft(), self._next_slot
         self._next_slot += 1
-        words = queue.popleft()
-        self._start(slot, words[0], dispatch(client, words))
+        self._start(slot, words[0], dispatch(self.client, words))
         return True
 
     def _start(self, slot: int, name: bytes, plan: Plan) -> None:
@@ -313,7 +337,7 @@ class Session:
         return job
 
     def _send(self) -> None:
-        route = self.client.shared.pins.route
+        route = self._pins.route
         while self._unsent and len(self._jobs) < WINDOW:
             job, position = self._jobs[self._next_job_id] = self._unsent.popleft()
             request: Request = job.ask.requests[position].copy()
@@ -321,7 +345,7 @@ class Session:
             self._next_job_id += 1
             at = _OPERATION_ID_AT.get(request[0])
             if at is not None and not (request[at - 3] or request[at - 2]):  # no flags and no condition
-                request[at] = b"%b%d" % (self.origin, request[1])
+                request[at] = self._identity % request[1]
             if not only_reads(request) and job.slot > self._last_write:
                 self._last_write = job.slot
             route(request)
@@ -387,6 +411,8 @@ class Session:
         while not self._running and self._due_slot in self._scripts:
             self._running, self._script_bytes = self._due_slot, 0
             self._step(None)
+        if self._sleep is not None and self.due_s == math.inf:
+            self.due_s = now_s + (0 if self._is_woken else self._sleep.seconds)
 
     def _step(self, outcome: Any) -> None:
         """Run the current script until it waits or ends."""
@@ -407,7 +433,6 @@ class Session:
                 self._ask(slot, step)
             else:
                 self._sleep = step
-                self.due_s = self.client.shared.pins.now_s + (0 if self._is_woken else step.seconds)
             return
         del self._scripts[slot]
         self._running, self._is_woken = 0, False

@@ -102,6 +102,8 @@ BITFIELD bitstring [OVERFLOW WRAP|SAT|FAIL] SET|INCRBY <fieldtype> <offset> <int
 PFADD <sketch> <member> [<member>]; PFCOUNT <sketch> [<sketch>]
 PING [<value>]; ECHO <value>; NOSUCHCOMMAND [a]; CLIENT SETNAME a|b; CLIENT GETNAME; PUBLISH news <value>; EXEC|DISCARD
 """
+_STEPS = 89_819
+"""A prime with a prime half, so that the powers of any number take long to repeat."""
 _TEMPLATES = [template.strip() for template in re.split(r"[;\n]", TEMPLATES) if template.strip()]
 _NOT_MUTATED = ("SPOP", "SRANDMEMBER", "HRANDFIELD", "ZRANDMEMBER", "PFADD", "MOVE", "COPY")
 """Mutated, these would answer at random or show a documented difference."""
@@ -125,7 +127,7 @@ class Commands:
     def __init__(self, random):
         self.random = random
         # No two TTLs are close, so that comparing them does not depend on when they were set.
-        self._steps = iter(random.sample(range(1, 90_000), 89_999))
+        self._step = random.randrange(1, _STEPS)
 
     def draw(self):
         random, template = self.random, self.random.choice(_TEMPLATES)
@@ -156,7 +158,8 @@ class Commands:
         if not is_placeholder:
             word = part
         elif name in ("ttl", "at"):
-            word = f"{next(self._steps) * 1000 + (4_000_000_000 if name == 'at' else 0)}{ending}"
+            self._step = self._step * 7919 % _STEPS
+            word = f"{self._step * 1000 + (4_000_000_000 if name == 'at' else 0)}{ending}"
         elif name in _KEYS:
             word = self.random.choice(_KEYS[name] if self.random.random() < 0.93 else _ANY_KEY)
         else:

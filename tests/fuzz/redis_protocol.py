@@ -1,0 +1,58 @@
+"""Fuzz targets for the Redis listener. No error of any kind may come out of them."""
+
+from random import Random
+
+from dynacache.bench.load.resp import encode_command
+from dynacache.gateway.resp.parser import ARGUMENT_BYTES, LINE_LIMIT_BYTES, Parser
+from dynacache.gateway.resp.table import COMMANDS
+from tests.gateway.resp.local import Local
+from tests.gateway.resp.random_commands import Commands
+
+_LIMIT_BYTES = 100 * ARGUMENT_BYTES
+_ODD_WORDS = (b"", b"0", b"-1", b"1", b"2", b"9223372036854775807", b"-9223372036854775808", b"1e308", b"-inf", b"(")
+_ODD_WORDS += (b"\0", b"{", b"[", b"\r\n", b"\xff", b"x" * 1025, b"l1", b"z1", b"h1", b"s1", b"LIMIT", b"COUNT", b"*")
+_NAMES = [name.split(b"|") for name in COMMANDS]
+
+
+def _parsed(pieces: list[bytes]) -> tuple[list[list[bytes]], str | None]:
+    parser, commands = Parser(_LIMIT_BYTES), []
+    for piece in pieces:
+        commands += map(list, parser.feed(piece))
+        assert parser.pending_bytes <= _LIMIT_BYTES + LINE_LIMIT_BYTES
+    return commands, parser.error
+
+
+def resp_parser(data: bytes) -> None:
+    """The commands and the error do not depend on how the bytes are cut, and a command survives encoding."""
+    step, data = 1 + sum(data[:1]) % 23, data[1:]
+    commands, error = whole = _parsed([data])
+    assert _parsed([data[at : at + step] for at in range(0, len(data), step)]) == whole
+    small = [command for command in commands if len(command) < 50]
+    assert _parsed([b"".join(encode_command(*command) for command in small)]) == (small, None)
+    assert error is None or error.isprintable()
+
+
+def resp_commands(data: bytes) -> None:
+    """Commands with odd words, and raw bytes, into a session on a node. Each must be answered, or block."""
+    random, local = Random(data), Local()
+    session, drawn = local.open(), Commands(random)
+    for _ in range(40):
+        words = drawn.draw().words if random.random() < 0.8 else [*random.choice(_NAMES)]
+        for _ in range(random.choice((0, 0, 1, 2, 4))):
+            at = random.randint(1, len(words))
+            words[at : at + random.randrange(2)] = [random.choice(_ODD_WORDS)]
+        output = local.ask(session, words)
+        assert output.endswith(b"\r\n") or session.is_blocked or local.shared.blocked, words
+        if not session.is_idle or session.client.is_closing:
+            local.close(session)
+            session = local.open()
+    session.receive(data, local.now_s)
+    local.settle(session)
+    local.close(session)
+    assert not local.shared.blocked
+
+
+def resp_seeds() -> list[bytes]:
+    """Inputs for `resp_parser`."""
+    command = encode_command(b"SET", b"key", b"a\r\nb")
+    return [b"\3" + command * 3, b"\0PING\r\nSET a \"b\\x41\\n\" 'c'\n", b"\1*-1\r\n*0\r\n*1\r\n$99999999\r\n"]

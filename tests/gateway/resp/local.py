@@ -1,0 +1,110 @@
+"""Sessions on one node core, without sockets or real time."""
+
+from random import Random
+
+from dynacache.bench.load.resp import encode_command
+from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.placement.partitions import partition_of_key
+from dynacache.config import Config
+from dynacache.events import Connected, Disconnected
+from dynacache.gateway.resp.client import Client, Shared
+from dynacache.gateway.resp.session import Session
+from dynacache.node import Node
+from dynacache.types import Instant, Role
+from dynacache.wire.codec import frame_of_messages
+from tests.gateway.resp.link import words_of
+
+LIMIT_BYTES = 64 * 1024
+PARTITIONS = 64
+
+
+class Local:
+    """A node that is alone in its cluster, and the `Host` of its sessions."""
+
+    def __init__(self):
+        self.now_s, self.sessions, self.connections = 1000.0, {}, 0
+        birth = Birth(node_id="node", incarnation=self.wall_ms() << 16, host="127.0.0.1", port=7400, founders=1)
+        birth.tick(self.now_s)
+        founders = [Candidate("node", 1, "127.0.0.1", 7400, "", 1)]
+        table = BirthRecord.of_candidates(founders, PARTITIONS, 3).first_table(founders)
+        self.node = Node(Config(), "node", self.wall_ms() << 16, birth, table, True, Random(1), self._now())
+        self.shared = Shared(self, Random(1), LIMIT_BYTES, 4 * LIMIT_BYTES)
+
+    def open(self):
+        self.connections += 1
+        client = Client(self.shared, self.connections, "test", is_authenticated=True)
+        session = self.sessions[client.number] = Session(client, b"%d:" % client.number)
+        self.node.handle(self._now(), [], [Connected(client.number, Role.CLIENT, None, outbound=False)])
+        return session
+
+    def close(self, session):
+        session.close()
+        del self.sessions[session.client.number]
+        self.node.handle(self._now(), [], [Disconnected(session.client.number, None)])
+
+    def send(self, session, *commands):
+        session.receive(b"".join(encode_command(*words_of(command)) for command in commands), self.now_s)
+
+    def turn(self, later_s=0.001):
+        """Serve the requests that the sessions have made."""
+        self.now_s += later_s
+        received = []
+        for number, session in self.sessions.items():
+            session.advance(self.now_s)
+            if session.requests:
+                frame_of_messages(session.requests)  # a forwarding node must be able to encode them
+                received.append((number, session.requests))
+                session.requests = []
+        for number, replies in self.node.handle(self._now(), received).sends.items():
+            if number in self.sessions:
+                self.sessions[number].answer(replies)
+                self.sessions[number].advance(self.now_s)
+
+    def settle(self, session, turns=200):
+        """Return a session's output once it has answered everything, or after so many turns."""
+        output = session.take_output()
+        while turns and not session.is_idle and not session.client.is_closing:
+            self.turn()
+            output, turns = output + session.take_output(), turns - 1
+        return output
+
+    def ask(self, session, *commands):
+        self.send(session, *commands)
+        return self.settle(session)
+
+    def _now(self):
+        return Instant(self.now_s, self.wall_ms())
+
+    def wall_ms(self):
+        return int(1_700_000_000_000 + self.now_s * 1000)
+
+    def partition_of(self, key):
+        return partition_of_key(key, self.node.cluster.partition_shift)
+
+    def partitions(self, namespace):
+        return range(PARTITIONS)
+
+    def subscribe(self, client, channels, patterns, done):
+        done(None)
+
+    def information(self):
+        return {"Server": {"redis_mode": "standalone"}}
+
+    def settings(self):
+        return {"databases": 16}
+
+    def is_open(self):
+        return True
+
+    def authenticate(self, client, password):
+        return True
+
+    def unavailable(self):
+        return None
+
+    def authorize(self, client, requests):
+        return None
+
+    def unsubscribe(self, client):
+        return None
