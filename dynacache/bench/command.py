@@ -25,6 +25,7 @@ from dynacache.bench.monitoring.run import measure_monitoring
 from dynacache.bench.near_cache import measure_near_cache
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.persistence import measure_persistence
+from dynacache.bench.redis_protocol import measure_resp
 from dynacache.bench.repair.anti_entropy import exchange_cases, rest_cases
 from dynacache.bench.repair.idle import idle_figures
 from dynacache.bench.repair.report import exchange_report, rest_report
@@ -88,6 +89,8 @@ def _selected(options: BenchOptions) -> Iterator[Result]:
         yield measure_http(options, _log)
     if options.tls:
         yield measure_tls(options, _log)
+    if options.resp:
+        yield measure_resp(options, _log)
     if options.types:
         yield types_report(measured_types(options, _log))
     if options.exchange:

@@ -93,6 +93,10 @@ class BenchOptions:
     """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
     tls: _Benchmark = False
     """Throughput with TLS, and with TLS and a token, against a plain cluster. Runs 3 --rounds of 1 --seconds."""
+    resp: _Benchmark = False
+    """Throughput of GET and SET over the Redis protocol and the native one, through the same node. Also runs
+    redis-benchmark against that node and against Redis, if they are installed.
+    """
     hit_ratio: Annotated[tuple[Path, ...], Parameter(negative=(), show_default=False, group=_SELECTORS)] = ()
     """Hit ratio of each eviction policy on this trace, against exact LRU, the optimum and the libraries of the `bench`
     extra; repeatable.

@@ -394,8 +394,10 @@ class DataLoop:
                     chunks = chunks_of[number] = [pack_message(each) for each in own] if own else []
                 chunks.append(packed)
         for number, chunks in chunks_of.items():
-            own = sends.pop(number, [])
             connection = self.transport.by_number.get(number)
+            if connection is not None and connection.dialect is not None:
+                continue  # a new topology is of no use to it
+            own = sends.pop(number, [])
             if connection is not None:
                 try:
                     pieces = [frame_of_packed(chunks, len(chunks))] if are_small else pieces_of_packed(chunks)

@@ -30,6 +30,7 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor, Initiator
 from tests.fuzz.backups import backup_files, backup_seeds
 from tests.fuzz.data_directory import data_directory, data_directory_seeds
+from tests.fuzz.redis_protocol import resp_commands, resp_parser, resp_seeds
 
 __all__ = ["TARGETS", "Choices", "World", "run_one", "seeds"]
 
@@ -278,6 +279,8 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     membership_streams,
     backup_files,
     data_directory,
+    resp_parser,
+    resp_commands,
 )
 
 
@@ -297,4 +300,5 @@ def seeds() -> list[bytes]:
     found += [bytes((4,)) + b"dg\x01\x01" + bytes(40)]
     found += [bytes((TARGETS.index(backup_files),)) + seed for seed in backup_seeds()]
     found += [bytes((TARGETS.index(data_directory),)) + seed for seed in data_directory_seeds()]
+    found += [bytes((TARGETS.index(each),)) + seed for each in (resp_parser, resp_commands) for seed in resp_seeds()]
     return found
