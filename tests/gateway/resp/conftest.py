@@ -41,5 +41,5 @@ def link(connect):
 
 @pytest.fixture
 def cache(resp_cluster):
-    with dynacache.connect(f"{HOST}:{resp_cluster[0].port}") as client:
+    with dynacache.Client(f"{HOST}:{resp_cluster[0].port}") as client:
         yield client

@@ -21,9 +21,11 @@ def words_of(command):
 class Link:
     """Bulk strings, integers and arrays are bytes, ints and lists. Any other reply is (its mark, its content)."""
 
-    def __init__(self, port, protocol=2):
+    def __init__(self, port, protocol=2, tls=None):
         self.socket = socket.create_connection((HOST, port), 60)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            self.socket = tls.wrap_socket(self.socket, server_hostname=HOST)
         self.lines = self.socket.makefile("rb")
         if protocol == 3:
             assert self("HELLO 3")[0] == "%"

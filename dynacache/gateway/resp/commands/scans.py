@@ -80,7 +80,7 @@ def _collect(
             raise CommandError("ERR too many keys for one reply; use SCAN, or a narrower pattern")
         if not cursor or unpack_cursor(cursor)[0] >= stop:
             return cursor, found
-        count = PAGE_LIMIT_COUNT if len(keys) >= count and count < len(found) else count
+        count = min(max(count, len(found)), PAGE_LIMIT_COUNT)  # a large partition takes few rounds
 
 
 @command("SCAN", -2, READ, note="A page holds whole partitions, so it can be larger than `COUNT`.")

@@ -203,5 +203,8 @@ def _run_watched(client: Client, commands: Sequence[_Queued], watched: dict[byte
             "EXECABORT Transaction discarded: with WATCH, it must SET or DEL every watched key, and be atomic (single"
             " writes to different keys with one hash tag)"
         )
+    (request, *others), (entry, *_) = [request for ask in asks for request in ask.requests], watched.values()
+    if not others and (entry.found or request[0] == SET):  # a strong namespace has no batches
+        return (yield Ask([request], lambda reply: [asks[0].outcome([reply])] if reply[2] else NULL_ARRAY))
     replies = yield _batch(asks)
     return NULL_ARRAY if replies is None else replies

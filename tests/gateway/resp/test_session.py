@@ -1,0 +1,173 @@
+"""Sessions on a node core, step by step."""
+
+from pathlib import Path
+
+import pytest
+
+from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
+from dynacache.gateway.resp import native
+from dynacache.gateway.resp.manual import command_tables
+from dynacache.gateway.resp.routing import PIN_S, Pins
+from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, WINDOW
+from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, GET, MISS, PAYLOAD_RAW, SET, VALUE
+from tests.fake_cluster import FakeCluster
+from tests.gateway.resp.local import LIMIT_BYTES, Local
+
+
+@pytest.fixture
+def local():
+    return Local()
+
+
+@pytest.fixture
+def session(local):
+    return local.open()
+
+
+def test_replies_are_written_in_the_order_of_the_commands(local, session):
+    local.send(session, "SET a 1", "PING", "GET b", "GET c")
+    set_a, get_b, get_c = (request[1] for request in session.requests)
+    session.answer([(VALUE, get_c, PAYLOAD_RAW, b"c"), (MISS, get_b, 0)])
+    assert session.take_output() == b""
+    session.answer([(DONE, set_a, True)])
+    assert session.take_output() == b"+OK\r\n+PONG\r\n$-1\r\n$1\r\nc\r\n"
+
+
+@pytest.mark.parametrize(
+    ("error", "prefix"), [(NotEnoughReplicas, b"-CLUSTERDOWN"), (OutOfMemory, b"-OOM"), (ConnectionLost, b"-UNCERTAIN")]
+)
+@pytest.mark.parametrize("command", ["SET a 1", "SET a 1 EX 5", "INCR a", "MSET a 1", "FLUSHDB"])
+def test_a_failed_write_is_never_ok_and_never_repeated(local, session, command, error, prefix):
+    local.send(session, command)
+    session.answer([(ERROR, session.requests.pop()[1], error.code, "line\r\n+OK")])
+    session.advance(local.now_s)
+    assert (session.take_output(), session.requests) == (prefix + b" line  +OK\r\n", [])
+
+
+@pytest.mark.parametrize(("later", "is_repeated"), [("GET b", True), ("SET a 2", False)])
+def test_a_lost_read_is_repeated_unless_a_write_has_followed_it(local, session, later, is_repeated):
+    local.send(session, "GET a", later)
+    (lost, _), session.requests = session.requests, []
+    session.answer([(ERROR, lost[1], ConnectionLost.code, "closed")])
+    session.advance(local.now_s)
+    assert [request[2] for request in session.requests] == [b"a"] * is_repeated
+
+
+def test_requests_in_flight_and_output_are_bounded(local, session):
+    local.send(session, *["GET a"] * 3 * WINDOW)
+    assert len(session.requests) == WINDOW
+    assert local.settle(session) == b"$-1\r\n" * 3 * WINDOW
+    local.send(session, *["COMMAND"] * 1000)
+    assert len(session.take_output()) < 2 * OUTPUT_LIMIT_BYTES
+
+
+def test_replies_and_transactions_have_a_size_limit(local, session):
+    big = ["SET", "a", bytes(LIMIT_BYTES // 2)]
+    assert local.ask(session, big) == b"+OK\r\n"
+    assert local.ask(session, ["MGET", *"a" * 20]).startswith(b"-ERR the reply would be larger")
+    assert len(local.ask(session, "MULTI", *["GET a", "PING"] * 20, "EXEC")) < 5 * LIMIT_BYTES
+    assert b"-ERR a transaction can have at most" in local.ask(session, "MULTI", big, big, big)
+    assert local.ask(session, "EXEC").startswith(b"-EXECABORT")
+
+
+def test_only_a_transaction_of_single_writes_with_one_hash_tag_is_a_batch(local, session):
+    def first_requests(*commands):
+        local.send(session, "MULTI", *commands, "EXEC")
+        kinds = [request[0] for request in session.requests]
+        assert b"-" not in local.settle(session)
+        return kinds
+
+    assert first_requests("SET {t}a 1", "SADD {t}b 1", "MSET {t}c 1 {t}d 1") == [BATCH]
+    assert first_requests("SET {t}a 1", "SADD b 1") == [SET]
+    assert first_requests("SET {t}a 1", "GET {t}c") == [SET]
+    assert first_requests("SET a 1", "SET c 1", "SADD b 1") == [SET, SET]
+
+
+def test_a_write_just_before_a_watched_transaction_commits_aborts_it(local, session):
+    other = local.open()
+    local.ask(session, "SET a 1", "WATCH a", "MULTI", "SET a 2")
+    local.send(session, "EXEC")
+    local.turn()
+    (batch,), session.requests = session.requests, []
+    local.ask(other, "SET a 3")
+    session.requests = [batch]
+    assert local.settle(session) + local.ask(session, "GET a") == b"*-1\r\n$1\r\n3\r\n"
+
+
+@pytest.mark.parametrize("command", ["INCR a", "SET b 1", "SET a 2 NX", "HSET a f 1"])
+def test_a_watch_that_cannot_be_honored_runs_nothing(local, session, command):
+    assert b"-EXECABORT" in local.ask(session, "WATCH a", "MULTI", command, "EXEC")
+    assert local.ask(session, "DBSIZE") == b":0\r\n"
+
+
+def test_compare_and_set_commands_lose_no_concurrent_update(local):
+    sessions = [local.open() for _ in range(8)]
+    for at, session in enumerate(sessions):
+        local.send(session, f"SETRANGE a {at} x", "BITFIELD n INCRBY u8 0 1")
+    for session in sessions:
+        assert b"-" not in local.settle(session, 2000)
+    assert local.ask(sessions[0], "MGET a n") == b"*2\r\n$8\r\nxxxxxxxx\r\n$1\r\n\x08\r\n"
+
+
+@pytest.mark.parametrize("write", ["RPUSH a 3", "LPOP a"])
+def test_rename_moves_a_write_that_arrives_while_it_copies(local, session, write):
+    other = local.open()
+    local.ask(session, "RPUSH a 1 2", "EXPIRE a 100")
+    local.send(session, "RENAME a b")
+    for _ in range(3):
+        local.turn()
+    (deletion,), session.requests = session.requests, []
+    local.ask(other, write)
+    expected, session.requests = local.ask(other, "LRANGE a 0 -1"), [deletion]
+    assert local.settle(session) == b"+OK\r\n"
+    assert local.ask(session, "LRANGE b 0 -1", "EXISTS a", "TTL b") == expected + b":0\r\n:100\r\n"
+
+
+def test_a_move_whose_push_fails_puts_the_element_back(local, session):
+    local.ask(session, "RPUSH a 1 2")
+    local.send(session, "LMOVE a b LEFT RIGHT")
+    for _ in range(3):
+        local.turn()
+    push = session.requests.pop()
+    assert (push[0], push[2]) == (CALL, b"b")
+    session.answer([(ERROR, push[1], OutOfMemory.code, "full")])
+    assert local.settle(session) + local.ask(session, "LRANGE a 0 -1") == b"-OOM full\r\n*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
+
+
+def test_blocked_clients_are_served_in_order_and_a_closed_one_takes_nothing(local, session):
+    gone, first, second = waiting = [local.open() for _ in range(3)]
+    for each in waiting:
+        assert local.ask(each, "BLPOP jobs 0") == b""
+    local.close(gone)
+    local.ask(session, "RPUSH jobs 1 2")
+    assert [local.settle(each, 10)[-3:] for each in (first, second)] == [b"1\r\n", b"2\r\n"]
+    assert not local.shared.blocked
+
+
+@pytest.mark.parametrize(("later_s", "is_forwarded"), [(0, True), (PIN_S, False)])
+def test_after_a_forwarded_write_a_key_is_served_by_its_first_owner_for_a_while(later_s, is_forwarded):
+    cluster, pins = FakeCluster(), Pins(100.0)
+    name = cluster.owners(b"a")[-1]
+    node = cluster.nodes[name]
+    node.gate.is_pinned = lambda _, key: pins.has(key)
+    pins.route(native.delete(b"a"))
+    pins.now_s += later_s
+    for count, request in enumerate([native.put(b"a", b"1"), [GET, 0, b"a"]], 1):
+        pins.route(request)
+        assert cluster.ask(name, [request[0], *request[2:]])[0] in (DONE, VALUE)
+        assert node.counters.forwarded == count * is_forwarded
+
+
+def test_a_bitmap_reads_as_a_string(local, session):
+    local.ask(session, "SETBIT a 1 1", "SETBIT a 7 1")
+    assert local.ask(session, "GET a") == b"$1\r\nA\r\n"
+    assert local.ask(session, "GET a", "DEL a").startswith(b"-WRONGTYPE")
+
+
+def test_a_request_from_a_web_page_closes_the_connection(local, session):
+    session.receive(b"POST / HTTP/1.1\r\nHost: localhost\r\n\r\nSET a 1\r\n", local.now_s)
+    assert (session.client.is_closing, session.requests, session.take_output()) == (True, [], b"")
+
+
+def test_the_manual_lists_the_command_table():
+    assert (Path(__file__).parents[3] / "docs/reference/redis-commands.md").read_text() == command_tables()
