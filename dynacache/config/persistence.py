@@ -21,7 +21,7 @@ class PersistenceConfig:
     fsync: str = "everysec"
     """When the log is synced: `always` (before each acknowledgement), `everysec`, or `no` (every 30 seconds)."""
 
-    compact_above_bytes: int = 8 * 1024 * 1024
+    compact_above_bytes: int = 32 * 1024 * 1024
     """The log is compacted when it is larger than this and twice as large as the live data."""
 
     buffer_bytes: int = 16 * 1024 * 1024

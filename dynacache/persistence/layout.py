@@ -58,11 +58,11 @@ class Frame:
     rows: bytes = b""
     records: bytes = b""
 
-    def encode(self, segment: int, offset: int) -> bytes:
-        """Return the frame as it is stored at this position."""
+    def encode(self, segment: int, offset: int) -> list[bytes]:
+        """Return the pieces of the frame as it is stored at this position."""
         checksum = crc32(self.records, crc32(self.rows))
         fields = _FIELDS.pack(MAGIC, self.kind, len(self.rows), len(self.records), checksum)
-        return b"".join((fields, _header_checksum(fields, segment, offset), self.rows, self.records))
+        return [fields + _header_checksum(fields, segment, offset), self.rows, self.records]
 
 
 @attrs.frozen

@@ -24,6 +24,9 @@ from dynacache.versioning.pages import assembled
 
 __all__ = ["RecordChanges", "RecordLoader"]
 
+_KEPT_BUFFER_BYTES = 1024 * 1024
+"""The packer is reused, because a new buffer costs a page fault every few records."""
+
 _ENTRY_BYTES = 8
 _GHOST_BYTES = 40
 _PAGE_BYTES = 4_096
@@ -42,6 +45,7 @@ class RecordChanges:
     _bases: dict[bytes, bytes | None] = attrs.field(factory=dict)
     """For keys that have become large collections, the record as of the last frame."""
     _ghosts: list[ShardGhost] = attrs.field(factory=list)
+    _packer: msgpack.Packer = attrs.field(factory=msgpack.Packer)
 
     def changed(self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
         """Collect a change. This is the engine's listener."""
@@ -81,7 +85,9 @@ class RecordChanges:
             if isinstance(record := records[key], Collected):
                 collections.append(_page_changes(key, base, record))
                 del records[key]
-        content: bytes = msgpack.packb([records, collections, ghosts])
+        content: bytes = self._packer.pack([records, collections, ghosts])
+        if len(content) > _KEPT_BUFFER_BYTES:
+            self._packer = msgpack.Packer()
         return content
 
 

@@ -95,9 +95,9 @@ class LogWriter:
 
     def _append(self, number: int, frames: list[Frame]) -> None:
         for frame in frames:
-            content = frame.encode(number, self._segments[number])
-            self.directory.append(segment_name(number), content)
-            self._segments[number] += len(content)
+            pieces = frame.encode(number, self._segments[number])
+            self.directory.append(segment_name(number), *pieces)
+            self._segments[number] += sum(map(len, pieces))
 
     def _resume(self) -> None:
         number = max(self._segments)

@@ -70,11 +70,11 @@ class DataDirectory:
         self.rename(_TEMPORARY, name)
         _sync(self._descriptor)
 
-    def append(self, name: str, content: bytes) -> None:
+    def append(self, name: str, *pieces: bytes) -> None:
         """Add bytes to an existing file."""
-        descriptor, left = self._file(name), memoryview(content)
-        while left:
-            left = left[os.write(descriptor, left) :]
+        descriptor = self._file(name)
+        if (count := os.writev(descriptor, pieces)) < sum(map(len, pieces)):
+            self.append(name, b"".join(pieces)[count:])
 
     def truncate(self, name: str, size: int) -> None:
         """Cut a file off."""

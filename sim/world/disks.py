@@ -60,9 +60,10 @@ class Disk:
             raise OSError(errno.EIO, "Input/output error")
         self._unlinked.clear()
 
-    def append(self, name: str, content: bytes) -> None:
+    def append(self, name: str, *pieces: bytes) -> None:
         """Add bytes to a file. A full disk takes a part of them."""
         self._step()
+        content = b"".join(pieces)
         self._file(name).content += content[: self.draws.integer(0, len(content) - 1)] if self.is_full else content
         if self.is_full:
             raise OSError(errno.ENOSPC, "No space left on device")

@@ -24,7 +24,7 @@ def data_directory(data: bytes) -> None:
         changed = {name if choice else MANIFEST: content}
     else:
         frame = Frame(Kind.CHANGES, content) if choice == 2 else Frame(Kind.CHANGES, b"", content)
-        changed = {name: files[name] + frame.encode(segment_number(name) or 0, len(files[name]))}
+        changed = {name: files[name] + b"".join(frame.encode(segment_number(name) or 0, len(files[name])))}
     lone = Lone(disk_of(files | changed), now_s=200.0)
     assert not scan(lone.disk, "n1").damaged
 

@@ -101,7 +101,7 @@ def test_a_torn_value_that_contains_frames_is_not_read_as_frames():
     lone.set(b"kept", b"value")
     lone.flush()
     (name,), before = set(lone.disk.sizes()) - {MANIFEST}, lone.records()
-    lone.disk.append(name, bytes(30) + files_of(lone.disk)[name] + Frame(Kind.SYNCED).encode(1, 0))
+    lone.disk.append(name, bytes(30) + files_of(lone.disk)[name], *Frame(Kind.SYNCED).encode(1, 0))
     again = Lone(lone.disk, now_s=LATER_S)
     assert (again.records(), again.stored.damaged) == (before, {})
 

@@ -3,13 +3,18 @@
 import json
 import os
 import resource
+import shutil
 from pathlib import Path
 
 import pytest
 
 from dynacache import Client
 from dynacache.errors import Unconfirmed
-from tests.processes.nodes import HOST, Nodes, Process, filled, founding, free_ports, nodes_in, until
+from dynacache.persistence.layout import FORMAT
+from tests.processes.nodes import HOST, ROOT, Nodes, Process, filled, founding, free_ports, nodes_in, until
+
+
+pytestmark = pytest.mark.processes
 
 
 @pytest.fixture
@@ -55,6 +60,42 @@ def test_a_cluster_restarts_without_seeds_and_keeps_everything(nodes):
         assert set(cache.set_of("members").members()) == set(range(1_000)) - {7}
         assert cache.namespace("pages").get("home", level="one") == "page"
         assert cache.namespace("pages").settings()["settings"]["default_ttl_ms"] == 3_600_000
+
+
+@pytest.mark.parametrize("version", range(1, FORMAT + 1))
+def test_the_stored_directory_of_each_format_is_read(nodes, version):
+    (port,) = free_ports(1)
+    shutil.copytree(ROOT / "tests" / "persistence" / "samples" / f"format-{version}", nodes.folder / str(port))
+    process = start(nodes, port, "--name", "sample")
+    filled(process)
+    assert not process.log("disk.damaged")
+    with Client([f"{HOST}:{port}"], timeout=30) as cache:
+        found = cache.get_many(["value", "ttl", "counter", "deleted", "tagged", "expired"])
+        assert found == {"value": {"a": [1, 2]}, "ttl": b"bytes", "counter": 5}
+        assert cache.ttl("ttl") > 0
+        assert set(cache.set_of("set").members()) == set(range(100)) - {7}
+        assert cache.hash("hash").get("f") == "v"
+        assert cache.sorted_set("scores").range(0, 9) == [("m", 1.5)]
+        assert cache.list("list").range(0, 9) == ["a", "b"]
+        assert (cache.bitmap("bits").get(9), cache.hyperloglog("distinct").count()) == (True, 2)
+        assert cache.namespace("strong").get("k") == "agreed"
+        assert cache.namespace("volatile").get("k") is None
+        assert cache.namespace("volatile").settings()["settings"]["persistent"] is False
+
+
+def test_members_that_all_restart_at_other_addresses_find_each_other_through_a_seed(nodes):
+    def started(ports, options):
+        return [
+            nodes.start(port, "--name", name, "--data-dir", str(nodes.folder / name), *options(port))
+            for name, port in zip("ab", ports, strict=True)
+        ]
+
+    ports = free_ports(4)
+    processes = started(ports[:2], lambda port: founding(ports[:2], port))
+    nodes.agree(processes)
+    for process in processes:
+        process.kill()
+    nodes.agree(started(ports[2:], lambda _: ["--seed", f"{HOST}:{ports[2]}"]))
 
 
 def test_a_directory_that_is_locked_foreign_or_newer_is_refused_untouched(nodes):
