@@ -46,11 +46,17 @@ class CachedFunction(Protocol[P, R, Done]):
         """Return the cache key for these arguments."""
 
     @overload
+    def __get__(  # a class method
+        self: "CachedFunction[Concatenate[type[T], Q], R, Done]", instance: T | None, owner: type[T], /
+    ) -> "CachedFunction[Q, R, Done]": ...
+    @overload
     def __get__(self, instance: None, owner: type, /) -> Self: ...
     @overload
     def __get__(
-        self: "CachedFunction[Concatenate[Any, Q], R, Done]", instance: object, owner: type | None = None, /
+        self: "CachedFunction[Concatenate[T, Q], R, Done]", instance: T, owner: type, /
     ) -> "CachedFunction[Q, R, Done]": ...
+    @overload
+    def __get__(self, instance: object, owner: type, /) -> Self: ...  # a static method
 
 
 class CachedDecorator(Protocol):

@@ -141,14 +141,28 @@ def _load(cache: _Cache, key: Key, loader: Callable[[], Any], policy: Policy, ta
     return _perform(cache.run, Load(AsyncRuntime.of(cache), cache.requests, key, Invoke(loader), policy, tags).run())
 
 
+@overload
 async def get_or_load(
     self: _Cache,
     key: Key,
-    loader: Callable[[], Awaitable[T]] | Callable[[], T],
+    loader: Callable[[], Awaitable[T]],
     *,
     tags: Iterable[Key] = (),
     **options: Unpack[LoadOptions],
 ) -> T:
+    """With an async loader."""
+
+
+@overload
+async def get_or_load(
+    self: _Cache, key: Key, loader: Callable[[], T], *, tags: Iterable[Key] = (), **options: Unpack[LoadOptions]
+) -> T:
+    """With a plain loader."""
+
+
+async def get_or_load(
+    self: _Cache, key: Key, loader: Callable[[], Any], *, tags: Iterable[Key] = (), **options: Unpack[LoadOptions]
+) -> Any:
     """Return the value of a key. On a miss, await ``loader()``, store its result and return that.
 
     One caller in the cluster runs its loader while the others wait. A result is not stored if the key was written or
@@ -156,7 +170,7 @@ async def get_or_load(
     those of `LoadOptions`. A loader that is not async runs in the event loop, so it must not block.
     """
     policy, checked_tags = checked_load(loader, tags, options)
-    value: T = peek(self.requests, key, policy)
+    value = peek(self.requests, key, policy)
     return await _load(self, key, loader, policy, checked_tags) if value is MISSING else value
 
 
