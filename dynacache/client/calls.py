@@ -53,7 +53,7 @@ class Call(Generic[ResultT]):
     partition: int | None = None
     """The partition to route by, for a call without a key."""
     hurried: bool = False
-    """The caller can do without it, so it is retried only at once, and about once for each node."""
+    """The caller can do without it, so after a refusal it is retried at once, and about once for each node."""
 
     spread: int = 0
     """How many of the key's owners to skip, in rotation."""

@@ -30,6 +30,7 @@ from dynacache.errors import (
     Overloaded,
     ProtocolError,
     ReplicasFull,
+    TimedOut,
     UnavailableError,
     UncertainError,
 )
@@ -135,7 +136,7 @@ def _delay_s(
         return None
     if isinstance(error, AuthenticationFailed):  # another node may accept it, but waiting does not help
         return 0.0 if call.attempts <= addresses else None
-    if call.hurried:
+    if call.hurried and (call.reply is not None or not isinstance(error, TimedOut | Overloaded)):
         return 0.0 if call.attempts <= addresses else None
     if policy.fail_fast and call.reply is None and type(error) is UnavailableError:
         return 0.0 if call.address is None and len({*call.tried, call.endpoint}) < addresses else None

@@ -4,6 +4,7 @@ import atexit
 import hashlib
 import math
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
@@ -66,6 +67,7 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         options = dict(params.get("OPTIONS") or {})
         for name in ("MAX_ENTRIES", "CULL_FREQUENCY"):  # the nodes evict by memory
             options.pop(name, None)
+        self._load_timeout = options.get("timeout", options.get("TIMEOUT"))
         self.client = _client_for(location, options)
         """The process's `dynacache.Client`, for everything beyond Django's interface."""
 
@@ -110,18 +112,22 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         ttl = self.get_backend_timeout(timeout)
         if not callable(default) or not ttl:
             return super().get_or_set(key, default, timeout, version)
-        return self.client.get_or_load(self._key(key, version), default, ttl=ttl)
+        return self.client.get_or_load(self._key(key, version), default, ttl=ttl, timeout=self._load_timeout)
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
         """Add to a number atomically and keep its timeout. Raises ValueError if the key does not exist."""
         name = self._key(key, version)
-        if self.client.exists(name):
+        before = self.client.fetch(name)
+        if before.found:
             try:
                 # If the key has gone since the check, the counter that this creates expires at once.
                 total = self.client.increment(name, delta, ttl=TTL_MINIMUM_S, ttl_on_create=True)
             except WrongType as error:
                 raise TypeError(f"Key {key!r} does not hold a number") from error
-            if total != delta or (left_s := self.client.ttl(name)) is None or left_s > TTL_MINIMUM_S:
+            if total != delta or before.value == 0:
+                return total
+            time.sleep(10 * TTL_MINIMUM_S)
+            if self.client.exists(name):
                 return total
         raise ValueError(f"Key {key!r} not found")
 

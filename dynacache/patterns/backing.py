@@ -59,6 +59,10 @@ class Backing:
         if not isinstance(given["write_behind"], WriteBehind | None):
             raise InvalidRequest(f"write_behind: got {self.behind!r:.80}, expected a WriteBehind or None")
 
+    @property
+    def _timeout_s(self) -> float:
+        return self.policy.timeout_s or TIMEOUT_S
+
     def cache_key(self, key: object) -> Key:
         """Return the cache key of a row. Raises InvalidRequest."""
         if isinstance(key, bool) or not isinstance(key, str | int | UUID):
@@ -94,7 +98,7 @@ class Backing:
             yield self._write([Change(key, value, runtime.wall_ns())])
         except BaseException as error:  # the database may have committed it
             if not isinstance(error, GeneratorExit):
-                yield [self.requests.delete(name, timeout=TIMEOUT_S)]
+                yield [self.requests.delete(name, timeout=self._timeout_s)]
             raise
         removal = self.requests.delete(name)
         yield [removal]
@@ -140,7 +144,9 @@ class Backing:
             queue = runtime.add_queue(self, Queue(runtime, options, tag, self._write, self._settle))
         value = copy.deepcopy(value)
         ttl_s = min(self.policy.lifetime_s or math.inf, _PENDING_TTL_S)
-        call = set_exactly(self.requests, self.cache_key(key), value, ttl=ttl_s, tags=[queue.tag], timeout=TIMEOUT_S)
+        call = set_exactly(
+            self.requests, self.cache_key(key), value, ttl=ttl_s, tags=[queue.tag], timeout=self._timeout_s
+        )
         call.hurried = True
         yield from queue.reserve(key)
         try:
@@ -156,12 +162,12 @@ class Backing:
         if not keys:
             return
         names = [self.cache_key(key) for key in keys]
-        reads = [self.requests.fetch(name, level="quorum", timeout=TIMEOUT_S, max_staleness=0) for name in names]
+        reads = [self.requests.fetch(name, level="quorum", timeout=self._timeout_s, max_staleness=0) for name in names]
         for read in reads:
             read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
         yield reads
         removals = [
-            self.requests.delete(name, timeout=TIMEOUT_S)
+            self.requests.delete(name, timeout=self._timeout_s)
             for name, read in zip(names, reads, strict=True)
             if not any(each.startswith(_PENDING) and each != tag for each in _tags_in(read.reply))
         ]

@@ -4,7 +4,7 @@ import functools
 import inspect
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, Concatenate, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 
 import attrs
 
@@ -46,17 +46,11 @@ class CachedFunction(Protocol[P, R, Done]):
         """Return the cache key for these arguments."""
 
     @overload
-    def __get__(  # a class method
-        self: "CachedFunction[Concatenate[type[T], Q], R, Done]", instance: T | None, owner: type[T], /
-    ) -> "CachedFunction[Q, R, Done]": ...
-    @overload
-    def __get__(self, instance: None, owner: type, /) -> Self: ...
+    def __get__(self, instance: None, owner: type, /) -> "CachedFunction[..., R, Done]": ...  # may be a class method
     @overload
     def __get__(
-        self: "CachedFunction[Concatenate[T, Q], R, Done]", instance: T, owner: type, /
+        self: "CachedFunction[Concatenate[Any, Q], R, Done]", instance: object, owner: type, /
     ) -> "CachedFunction[Q, R, Done]": ...
-    @overload
-    def __get__(self, instance: object, owner: type, /) -> Self: ...  # a static method
 
 
 class CachedDecorator(Protocol):

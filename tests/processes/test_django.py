@@ -92,7 +92,7 @@ def test_threads_share_a_client_and_lose_no_increment(cache, servers, params):
 
 
 def test_a_key_that_vanishes_during_incr_is_not_created(cache, monkeypatch):
-    monkeypatch.setattr(cache.client, "exists", lambda key: True)
+    monkeypatch.setattr(cache.client, "fetch", lambda key: dynacache.Fetched(5, True))
     with pytest.raises(ValueError, match="not found"):
         cache.incr("gone")
     until(lambda: cache.get("gone") is None, 60, "the key expires")
