@@ -112,6 +112,8 @@ class NamespaceSettings:
             )
         if self.mode == "strong" and (used := [name for name in _NOT_FOR_STRONG if getattr(self, name)]):
             raise InvalidRequest(f"mode: a strong namespace does not support {', '.join(used)}")
+        if self.mode == "strong" and not self.persistent:
+            raise InvalidRequest("mode: a strong namespace is always persistent on nodes with a data directory")
         object.__setattr__(self, "is_strong", self.mode == "strong")
         object.__setattr__(self, "read_level", _LEVELS.index(self.default_read_level))
         object.__setattr__(self, "write_level", _LEVELS.index(self.default_write_level))

@@ -204,6 +204,8 @@ class Strong:
     def statistics(self) -> dict[str, int]:
         """Return counters and gauges."""
         return {
+            "strong_unavailable": int(self.group.configuration is not None and bool(self.group.why_unavailable())),
+            "strong_limit_bytes": self.group.limit_bytes,
             "strong_operations": self.proposer.operations,
             "strong_prepares": self.proposer.prepares,
             "strong_retries": self.proposer.conflicts,

@@ -72,7 +72,7 @@ class _Round(Pending):
             if is_enough or not self._is_enough([*self.answers, *self.waiting.values()]):
                 self.is_over = True
                 if is_enough:
-                    self.group.usage = self.usage
+                    self.group.usage, self.group.quorum = self.usage, self.answers.keys()
                 self.group.in_flight.pending.pop(self.request_id, None)
                 self.finished(list(self.answers.values()) if is_enough else None)
         return self.is_over
@@ -101,6 +101,8 @@ class Group:
     is_awake: bool = attrs.field(default=False, init=False)
     usage: float = attrs.field(default=0.0, init=False)
     """The largest fraction of its memory limit that an acceptor of the last quorum was using."""
+    quorum: Collection[Member] = attrs.field(default=(), init=False)
+    """The acceptors whose answers completed the last round."""
     proposer: bytes = attrs.field(init=False)
     """Identifies this process in ballots."""
     _peers: dict[NodeId, tuple[int, int]] = attrs.field(factory=dict, init=False)

@@ -245,6 +245,8 @@ class KeyOperation(_Answered):
         if request.flags & FLAG_RECEIPT and group.configuration is not None:
             asked = [each.node_id for each in group.connections(group.configuration).values()]
             metadata["r"] = {"coordinator": group.cluster.node_id, "level": Level.STRONG, "asked": asked}
+            if self.is_read:
+                metadata["r"]["answered"] = [each.node_id for each in group.quorum]
         if request.seen is not None:
             metadata["v"] = make_mark(group.turn.clock.last)
         return metadata

@@ -3,9 +3,9 @@
 import pytest
 
 from dynacache.errors import InvalidRequest, NotEnoughReplicas, NotReady, UncertainError
-from dynacache.events import TablesSynced
+from dynacache.events import Effects, TablesSynced
 from dynacache.persistence.tables import DurableTables
-from dynacache.strong.acceptor import BALLOT, Acceptor
+from dynacache.strong.acceptor import BALLOT, NO_BALLOT, QUERY, Acceptor
 from dynacache.strong.configuration import Configuration, Member
 from dynacache.wire.messages import ERROR, HOLDS, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS
 from tests.strong.nodes import LIFETIME_S, REQUESTS, Nodes, strong_cluster
@@ -163,6 +163,21 @@ def test_an_acceptor_resumes_only_from_an_intact_disk():
     again = Acceptor("n1", b"cluster", 4, durable)
     assert (again.generation, again.configuration) == (3, acceptor.configuration)
     assert Acceptor("n1", b"another cluster", 5, durable).configuration is None
+
+
+def test_an_acceptor_refuses_requests_of_another_epoch():
+    nodes = strong_cluster()
+    group = nodes.nodes["n1"].strong.group
+    outdated, answers = group.configuration, []
+    nodes.kill("n3")
+    nodes.restart("n3")
+    nodes.run(1)
+    for configuration in (outdated, group.configuration):
+        group.turn.effects = effects = Effects()
+        group.ask(configuration, QUERY, [b"\x02lock"], answers.append)
+        nodes.perform("n1", effects)
+        nodes.run(0.1)
+    assert answers == [None, [[NO_BALLOT]] * 2]
 
 
 def test_an_acceptor_that_is_added_again_starts_empty():

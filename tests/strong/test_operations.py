@@ -40,7 +40,8 @@ def test_every_operation_is_seen_through_every_node(size):
         first.increment("k")
     assert first.get_and_set("k", 40) == "cde"
     assert last.increment("k", 2, level="strong") == 42
-    assert first.fetch("k", receipt=True).receipt.level == Level.STRONG
+    receipt = first.fetch("k", receipt=True).receipt
+    assert (receipt.level, len(receipt.answered)) == (Level.STRONG, min(size, 5) // 2 + 1)
     assert last.get_and_delete("k") == 42
     assert (first.exists("k"), bool(first.delete("k"))) == (False, False)
     assert first.fetch("k").miss_reason == MissReason.DELETED
@@ -156,6 +157,10 @@ def test_what_is_unsupported_or_malformed_is_refused():
     cache.set("k", bytes(VALUE_LIMIT_BYTES))
     with pytest.raises(InvalidRequest, match=f"allows {VALUE_LIMIT_BYTES}"):
         cache.append("k", b"x")
+    with pytest.raises(InvalidRequest, match="in a strong namespace"):
+        cache.report("explain", KEY)
+    with pytest.raises(InvalidRequest, match="always persistent"):
+        cache.configure({"persistent": False})
     with pytest.raises(InvalidContext):
         cache.compare_and_set("other", cache.fetch("k").version, 1)
     for message in (

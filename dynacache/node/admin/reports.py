@@ -146,7 +146,10 @@ class Reports:
 
     def explain(self, key: bytes) -> dict[str, Any]:
         """Return what this node knows about a key."""
-        return self.explainer.explain(self._placed(key))
+        placed = self._placed(key)
+        if self.members.namespaces.of(placed).is_strong:
+            raise InvalidRequest("explain: the key is in a strong namespace; use `fetch` or `dynacache strong status`")
+        return self.explainer.explain(placed)
 
     def _placed(self, key: bytes) -> bytes:
         """Return a client's key with its replication factor. Raises ``InvalidRequest`` or ``NotReady``."""
