@@ -177,6 +177,7 @@ class Beginning(Typed[Any]):
     invalidate_tag = _begun(Requests.invalidate_tag)
     invalidate_pattern = _begun(Requests.invalidate_pattern)
     flush = _begun(Requests.flush)
+    publish = _begun(Requests.publish)
     settings = _begun(Requests.settings)
     configure = _begun(Requests.configure)
 
@@ -218,6 +219,7 @@ class SimulatedClient(Typed[AtOnce]):
     invalidate_tag = _carried_out(Requests.invalidate_tag)
     invalidate_pattern = _carried_out(Requests.invalidate_pattern)
     flush = _carried_out(Requests.flush)
+    publish = _carried_out(Requests.publish)
     settings = _carried_out(Requests.settings)
     configure = _carried_out(Requests.configure)
     owners = _carried_out(Requests.owners)

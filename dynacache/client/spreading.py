@@ -34,7 +34,7 @@ _LEVEL_AT: Final = {GET: 3, CALL: 5}
 _MARK_AT: Final = {GET: 7, CALL: 9}
 """Where a session puts its mark."""
 _LEASE_AT: Final = 9
-"""Only the first owner grants leases."""
+"""A loader's lease differs from call to call, and does not change a hit."""
 _ONE, _STRONG = int(Level.ONE), int(Level.STRONG)
 
 
@@ -72,7 +72,7 @@ class Spreader:
             if key is None or not (call.staleness_s or key_hash(key) in self.hot) or not _may_spread(message):
                 continue
             at = _LEVEL_AT[message[0]]
-            answer = self._answer(key, fingerprint(msgpack.packb((message[3 : at + 1], message[at + 2 :]))))
+            answer = self._answer(key, fingerprint(msgpack.packb((message[3 : at + 1], message[at + 2 : _LEASE_AT]))))
             trial = Trial(call, answer, now_s, message[at])
             trials.append(trial)
             if answer.is_steady and not 0 < call.staleness_s <= now_s - answer.asked_s:
@@ -127,12 +127,12 @@ def _may_spread(message: list[Any]) -> bool:
     mark_at = _MARK_AT[message[0]]
     if len(message) > mark_at and message[mark_at] is not None:
         return False
-    return message[0] != GET or (len(message) <= _LEASE_AT and not message[5] & FLAG_NEAR)
+    return message[0] != GET or not message[5] & FLAG_NEAR
 
 
 def _digest(reply: Reply) -> int:
-    """Hash a reply without its request id and receipt."""
+    """Hash a reply without its request id, its receipt and the refusal of a lease."""
     last = reply[-1]
-    if type(last) is dict and "r" in last:
-        last = {name: value for name, value in last.items() if name != "r"}
+    if type(last) is dict:
+        last = {name: value for name, value in last.items() if name != "r" and (name != "l" or value is not False)}
     return fingerprint(msgpack.packb((reply[0], reply[2:-1], last)))

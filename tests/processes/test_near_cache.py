@@ -13,6 +13,7 @@ import dynacache
 from dynacache import NearCache
 from dynacache.bench import near_cache as benchmark
 from dynacache.bench.options import BenchOptions
+from dynacache.cluster.placement.partitions import key_hash
 from tests.processes.nodes import HOST, free_ports, until
 
 GUARD_S = 30
@@ -143,3 +144,16 @@ def test_a_hot_key_is_read_from_every_replica(servers):
         for value in range(30):
             cache.set("hot", value, level="one")
             assert [cache.get("hot") for _ in range(4)] == [value] * 4
+
+
+def test_a_hot_loaded_key_is_spread_and_loaded_once(servers):
+    def served():
+        return [cache.report("statistics", address=address)["reads"] for address in servers]
+
+    loads = []
+    with dynacache.Client(servers, namespace="spread") as cache:
+        cache.shortcuts.set_hot("any", [key_hash(cache.requests.head + b"loaded")])
+        before = served()
+        assert {cache.get_or_load("loaded", lambda: loads.append(1) or 7, ttl=3000) for _ in range(90)} == {7}
+        assert max(end - start for start, end in zip(before, served(), strict=True)) <= 45
+    assert loads == [1]
