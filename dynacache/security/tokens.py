@@ -18,6 +18,7 @@ __all__ = ["TOKENS_LIMIT", "Tokens"]
 
 TOKENS_LIMIT: Final = 1_000
 """The most tokens that are valid at one time."""
+_LATEST_COUNT: Final = 100
 _CREATED: Final = b"T+"
 _REVOKED: Final = b"T-"
 
@@ -29,6 +30,8 @@ class Tokens:
     catalogue: Catalogue
     valid: dict[str, Grant] = attrs.field(factory=dict, init=False)
     """By id."""
+    _revoked: dict[str, None] = attrs.field(factory=dict, init=False)
+    """The ids of the latest revocations."""
     _from_file: dict[str, Grant] = attrs.field(factory=dict, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -71,9 +74,19 @@ class Tokens:
             rows.append({"id": token_id, **grant.describe(), "source": source, "created_ms": entry and entry[0] >> 16})
         return sorted(rows, key=lambda row: (row["name"], row["id"]))
 
+    def latest_revoked(self) -> list[dict[str, str]]:
+        """Return the ids and names of recently revoked tokens, so that a revocation can be repeated."""
+        grants = (self._from_file.get(token_id) or self._created(token_id) for token_id in self._revoked)
+        return [{"id": grant.id, "name": grant.name} for grant in grants if grant is not None]
+
     def _follow(self, name: bytes) -> None:
         if name.startswith((_CREATED, _REVOKED)):
-            self._refresh(name[2:].decode(errors="replace"))
+            token_id = name[2:].decode(errors="replace")
+            self._refresh(token_id)
+            if self.is_revoked(token_id):
+                self._revoked[token_id] = None
+                if len(self._revoked) > _LATEST_COUNT:
+                    del self._revoked[next(iter(self._revoked))]
 
     def _refresh(self, token_id: str) -> None:
         grant = None if self.is_revoked(token_id) else self._from_file.get(token_id) or self._created(token_id)

@@ -91,7 +91,7 @@ def list_all(context: Context, *, file: _File = None) -> Result:
 def revoke(context: Context, name: str, *, file: _File = None) -> Result:
     """Revoke a token, and close the connections that use it.
 
-    Exits with 3 if there is no such token, and with 5 if a node has not confirmed the revocation yet.
+    Exits with 3 if there is no such token, and with 5 if a node has not confirmed the revocation. It is safe to repeat.
 
     Parameters
     ----------
@@ -102,10 +102,10 @@ def revoke(context: Context, name: str, *, file: _File = None) -> Result:
     grants = [] if file is None else read_token_file(file)
     rows = _tokens(context)[0] if file is None else [_row(each) for each in grants]
     rows = [row for row in rows if name in (row["name"], row["id"])]
+    if not rows and file is None:
+        rows = [row for row in context.client.report("tokens")["revoked"] if name in (row["name"], row["id"])]
     if not rows:
-        return Result(
-            {"revoked": []}, error=f"no valid token has the name or id {name!r:.80}", exit_code=EXIT_NOT_FOUND
-        )
+        return Result({"revoked": []}, error=f"no token has the name or id {name!r:.80}", exit_code=EXIT_NOT_FOUND)
     ids, notes = [row["id"] for row in rows], []
     if file is not None:
         hashes = [each.verifier.hex() for each in grants if each.id in ids]
@@ -115,7 +115,7 @@ def revoke(context: Context, name: str, *, file: _File = None) -> Result:
     else:
         for each in ids:
             context.client.command("token_revoke", {"token_id": each})
-        if any(row["source"] == "file" for row in rows):
+        if any(row.get("source") == "file" for row in rows):
             notes = ["Also remove it from the token file, or it may be valid again after a restart of all nodes."]
     text = "\n".join(f"revoked {row['name']} ({row['id']})" for row in rows)
     return Result({"revoked": ids}, text=text, notes=tuple(notes))

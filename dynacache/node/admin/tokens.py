@@ -49,4 +49,4 @@ class TokenAdmin:
 
     def report(self) -> dict[str, Any]:
         """Return the valid tokens, without their hashes."""
-        return {"tokens": self.tokens.listing()}
+        return {"tokens": self.tokens.listing(), "revoked": self.tokens.latest_revoked()}

@@ -90,11 +90,11 @@ class Relay:
 
 
 class Secured:
-    """Three nodes. Only the first serves HTTP."""
+    """Three nodes. Only the first serves HTTP and the Redis protocol."""
 
     def __init__(self, nodes):
         self.nodes, self.folder = nodes, Path(nodes.folder)
-        self.http_port, *self.ports = free_ports(4)
+        self.http_port, self.resp_port, *self.ports = free_ports(5)
         self.addresses = [f"{RELAY_HOST}:{port}" for port in self.ports]
         self.streams, self.datagrams, self.running = [], [], {}
         self.relays = [Relay(port, self.streams, self.datagrams) for port in (self.http_port, *self.ports)]
@@ -120,7 +120,7 @@ class Secured:
             files = {"--secret-file": "secret", "--tokens-file": "tokens.toml"}
             options = ["--founders", "3", "--seed", ",".join(self.addresses), "--advertise-host", RELAY_HOST]
             options += ["--name", f"member-{index}", "--set", "observability.key_events=true"]
-            options += [] if index else ["--http-port", str(self.http_port)]
+            options += [] if index else ["--http-port", str(self.http_port), "--resp-port", str(self.resp_port)]
             if modes[index]:
                 files |= {"--tls-cert": "node.pem", "--tls-key": "node-key.pem", "--tls-ca": "ca.pem"}
                 options += ["--tls-mode", modes[index]]

@@ -188,8 +188,8 @@ def test_the_token_commands(secured, capsys, monkeypatch):
         secured.reloading(lambda: run("revoke", "filed", *file))
         with pytest.raises(AuthenticationFailed):
             cache.get("a:1")
-    assert run("revoke", "stored") == {"revoked": [stored["id"]]}
-    run("revoke", "stored", code=3)
+    assert run("revoke", "stored") == run("revoke", "stored") == {"revoked": [stored["id"]]}
+    run("revoke", "unknown", code=3)
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Every message kind, report, command and route, with every kind of insufficient credential.
+"""Every message kind, report, command, route and Redis command, with every kind of insufficient credential.
 
 The operations come from the node's own tables, so a new one is tried without being listed here. It fails if it has no
 rule, or if a token for other keys may use it and it is not named in `KEYLESS`.
@@ -16,6 +16,8 @@ import pytest
 
 from dynacache.errors import AuthenticationFailed, PermissionDenied
 from dynacache.gateway.http.routes import ENDPOINTS
+from dynacache.gateway.resp import table as redis_table
+from dynacache.gateway.resp.service import RespService  # noqa: F401  # importing it fills the table
 from dynacache.security.rules import COMMANDS, KINDS, REPORTS
 from dynacache.wire import messages as m
 from dynacache.wire.codec import frame_of_messages
@@ -172,3 +174,39 @@ def test_every_route_needs_the_role_and_the_keys(secured, tokens):
             )
             for who in ("other prefix", "other namespace"):
                 assert (status(endpoint, tokens[who]) == 403) == (name not in KEYLESS), (name, who)
+
+
+def redis_words(command):
+    """Return a call with the fewest arguments: the key wherever one stands, and 1 elsewhere."""
+    words = [*command.name.split("|"), *["1"] * (abs(command.arity) - command.words)]
+    first, last, step = command.keys
+    for position in range(first, last % len(words) + 1, step) if first else ():
+        words[position] = KEY
+    return words
+
+
+def test_every_redis_command_on_keys_needs_the_role_and_the_keys(secured, tokens):
+    context = ssl.create_default_context(cafile=secured.ca)
+
+    def first_line(credential, words):
+        with socket.create_connection((HOST, secured.resp_port), 30) as raw:
+            with context.wrap_socket(raw, server_hostname=HOST) as opened, opened.makefile("rb") as replies:
+                login = f"AUTH {credential}\r\n" if credential else ""
+                opened.sendall(f"{login}{' '.join(words)}\r\n".encode())
+                return [replies.readline() for _ in range(1 + bool(login))][-1].decode()
+
+    denied = set()
+    for command in redis_table.COMMANDS.values():
+        words = redis_words(command)
+        if "no_auth" not in command.flags:
+            assert first_line(None, words).startswith("-NOAUTH"), words
+        if command.flags & {redis_table.READ, redis_table.WRITE}:
+            reply = first_line(tokens["other namespace"], words)
+            assert reply.startswith(("-NOPERM", "-ERR")), words  # ERR: these arguments are not valid
+            denied |= {command.name} if reply.startswith("-NOPERM") else set()
+    assert {"GET", "SET", "KEYS", "FLUSHALL", "SORT", "BLPOP"} <= denied
+    assert first_line(tokens["revoked"], ["GET", KEY]).startswith("-NOAUTH")
+    assert first_line(tokens["read"], ["SET", KEY, "1"]).startswith("-NOPERM")
+    assert first_line(tokens["other prefix"], ["SUBSCRIBE", KEY]).startswith("-NOPERM")
+    assert first_line(tokens["other prefix"], ["SET", "other:key", "1"]) == "+OK\r\n"
+    print(len(denied))
