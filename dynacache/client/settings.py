@@ -83,6 +83,8 @@ def _token(arguments: Mapping[str, Any]) -> str | None:
 
 def _tls(given: Mapping[str, Any]) -> Any:
     tls = given.get("tls", "tls_ca" in given)
+    if isinstance(tls, str) and tls.lower() in ("true", "false", "1", "0"):  # as from an environment variable
+        tls = parse_bool(tls, "tls", InvalidRequest)
     return given.get("tls_ca", True) if tls is True else None if tls is False else tls
 
 

@@ -133,8 +133,8 @@ def test_no_message_is_served_after_a_revocation(secured, tokens):
 
 def example(name, schema):
     kind = schema.get("type")
-    if name in ("key", "keys"):
-        return KEY if name == "key" else [KEY]
+    if name in ("key", "channel", "keys"):
+        return [KEY] if name == "keys" else KEY
     return [1] if kind == "array" else {"a": 1} if kind == "object" else 1
 
 
@@ -188,25 +188,22 @@ def redis_words(command):
 def test_every_redis_command_on_keys_needs_the_role_and_the_keys(secured, tokens):
     context = ssl.create_default_context(cafile=secured.ca)
 
-    def first_line(credential, words):
-        with socket.create_connection((HOST, secured.resp_port), 30) as raw:
-            with context.wrap_socket(raw, server_hostname=HOST) as opened, opened.makefile("rb") as replies:
-                login = f"AUTH {credential}\r\n" if credential else ""
-                opened.sendall(f"{login}{' '.join(words)}\r\n".encode())
-                return [replies.readline() for _ in range(1 + bool(login))][-1].decode()
+    def errors(credential, *calls):
+        """Return the first word of each reply."""
+        lines = [f"AUTH {credential}"] * bool(credential) + [" ".join(words) for words in calls]
+        raw = socket.create_connection((HOST, secured.resp_port), 30)
+        with context.wrap_socket(raw, server_hostname=HOST) as opened, opened.makefile("rb") as replies:
+            opened.sendall("".join(f"{line}\r\n" for line in lines).encode())
+            return [replies.readline().split()[0].decode() for _ in lines][bool(credential) :]
 
-    denied = set()
-    for command in redis_table.COMMANDS.values():
-        words = redis_words(command)
-        if "no_auth" not in command.flags:
-            assert first_line(None, words).startswith("-NOAUTH"), words
-        if command.flags & {redis_table.READ, redis_table.WRITE}:
-            reply = first_line(tokens["other namespace"], words)
-            assert reply.startswith(("-NOPERM", "-ERR")), words  # ERR: these arguments are not valid
-            denied |= {command.name} if reply.startswith("-NOPERM") else set()
+    commands = [each for each in redis_table.COMMANDS.values() if "no_auth" not in each.flags]
+    for start in range(0, len(commands), 40):
+        assert set(errors(None, *map(redis_words, commands[start : start + 40]))) <= {"-NOAUTH", "-EXECABORT"}
+    on_keys = [each for each in commands if each.flags & {redis_table.READ, redis_table.WRITE}]
+    replies = errors(tokens["other namespace"], *map(redis_words, on_keys))
+    denied = {command.name for command, reply in zip(on_keys, replies, strict=True) if reply == "-NOPERM"}
+    assert set(replies) == {"-NOPERM", "-ERR"}  # ERR: these arguments are not valid
     assert {"GET", "SET", "KEYS", "FLUSHALL", "SORT", "BLPOP"} <= denied
-    assert first_line(tokens["revoked"], ["GET", KEY]).startswith("-NOAUTH")
-    assert first_line(tokens["read"], ["SET", KEY, "1"]).startswith("-NOPERM")
-    assert first_line(tokens["other prefix"], ["SUBSCRIBE", KEY]).startswith("-NOPERM")
-    assert first_line(tokens["other prefix"], ["SET", "other:key", "1"]) == "+OK\r\n"
-    print(len(denied))
+    assert errors(tokens["revoked"], ["GET", KEY]) == ["-NOAUTH"]
+    assert errors(tokens["read"], ["SET", KEY, "1"]) == ["-NOPERM"]
+    assert errors(tokens["other prefix"], ["SET", "other:key", "1"], ["SUBSCRIBE", KEY]) == ["+OK", "-NOPERM"]
