@@ -42,10 +42,8 @@ __all__ = [
     "Sample",
 ]
 
-_EXACT_PER_TICK: Final = 500
-"""Up to this many messages between two ticks are all sampled."""
-SAMPLES_PER_TICK: Final = 100
-"""Of more, about this many are."""
+SAMPLES_PER_TICK: Final = 500
+"""Up to this many messages between two ticks are all sampled. Of more, about this many are."""
 FOLLOWED_LIMIT: Final = 1_024
 """Samples of one connection that wait for their reply. Further ones are skipped."""
 DEFAULT_LABEL: Final = "(default)"
@@ -176,8 +174,7 @@ class RequestMeter:
 
     def _draw_gap(self) -> None:
         self._seen += self._gap
-        load = max(self._seen, self._seen_before)
-        spread = 1 if load < _EXACT_PER_TICK else 2 * (load // SAMPLES_PER_TICK) + 1
+        spread = 2 * (max(self._seen, self._seen_before) // SAMPLES_PER_TICK) + 1
         self._weyl = self._weyl + _WEYL & 0xFFFFFFFF
         self._gap = 1 + (self._weyl * spread >> 32)
         self._countdown += self._gap
