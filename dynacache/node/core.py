@@ -233,7 +233,7 @@ class Node:
         self.lag = LagWatch(turn, cluster, exchange.is_repaired, sync)
         self.ring = RingChange(
             port, self.members, config.cluster, engine, lambda: exchange.departing, self.closing.leave,
-            self.strong.why_needed,
+            self.strong.why_needed, lambda: cluster.version > 1,
         )  # fmt: skip
         touches = TouchDigests(turn, cluster, engine)
         cores: dict[str, Core] = {"transfer": self.transfer, "exchange": exchange, "ring": self.ring, "touch": touches}

@@ -6,13 +6,16 @@ topology to clients.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from hashlib import blake2b
 
 import attrs
 import msgpack
 
 from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.outcome import PLACELESS
 from dynacache.cluster.metadata.namespaces import Namespaces
+from dynacache.cluster.placement.identity import has_machine
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import FACTORS_PARTITION_LIMIT, MemberEntry, MemberState, MemberTable
 from dynacache.cluster.swim import effects as swim_effects
@@ -215,6 +218,7 @@ class Members:
             self.owners_changed(placement, self.placement)
             self._warn_of_zones()
         self.topology_changed = True
+        self._seed_moved_members()
         self._follow_table()
         links = cluster.links.by_node.values()
         connections = tuple(link.connection for link in links if link.connection)
@@ -229,6 +233,14 @@ class Members:
 
     def _others(self) -> list[MemberEntry]:
         return [entry for entry in self.table.entries.values() if entry.node_id != self.cluster.node_id]
+
+    def _seed_moved_members(self) -> None:
+        """SWIM started with the remembered addresses, and finds nobody if all members restarted at new ones."""
+        for entry in self._others():
+            address = entry.host, entry.port
+            if self.peers.get(entry.node_id, address) != address and self.swim.member(entry.node_id) is None:
+                with suppress(ValueError):  # too many seeds
+                    self._perform(self.swim.join(self.turn.now_s, self.turn.wall_ms, [address]))
 
     def _follow_table(self) -> None:
         """Keep links to exactly the members of the table."""
@@ -294,6 +306,8 @@ def _placement_digest(table: MemberTable) -> int:
     ]
     if table.factors:
         inputs.append(table.factors)
+    if any(has_machine(entry.zone) for entry in table.entries.values() if entry.state not in PLACELESS):
+        inputs.append("machines")  # release 0.1.0 would compute other owners, so it must not pass the fence
     return int.from_bytes(blake2b(msgpack.packb(inputs), digest_size=8).digest(), "big")
 
 

@@ -26,6 +26,7 @@ from dynacache.cli.output import (
 )
 from dynacache.cli.progress import wait_for
 from dynacache.cluster.placement import plan as planner
+from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.plan import Change, ChangeKind, Plan
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import (
@@ -42,7 +43,7 @@ _STATUS_COLUMNS = (
     *("node", "address", "state", "place", "zone", "weight", "partitions", "warming", "stale", "linked", "hints"),
     "note",
 )
-_MEMBER_COLUMNS = ("node", "address", "place", "zone", "weight", "removal", "generation", "version")
+_MEMBER_COLUMNS = ("node", "address", "place", "zone", "machine", "weight", "removal", "generation", "version")
 _REMOVALS = ("no", "condemned", "removing", "removed")
 _REQUESTS = {"joining": "join requested", "leaving": "leave requested"}
 _SEE_STATUS = "see `dynacache cluster status`"
@@ -97,7 +98,7 @@ def members(context: Context) -> Result:
             "node": entry.node_id,
             "address": format_address(entry.host, entry.port),
             "place": entry.state.name.lower(),
-            "zone": entry.zone,
+            **dict(zip(("zone", "machine"), split_location(entry.zone), strict=True)),
             "weight": entry.weight,
             "removal": _REMOVALS[entry.removal],
             "generation": f"{entry.generation:x}",

@@ -3,7 +3,8 @@
 What: every holder has a distance to every partition, a hash of (node id, partition); the nearest holders own it. A
 holder of weight w draws w hashes and keeps the smallest, so its chance to be nearest is proportional to w. Owners are
 taken greedily in that order, at most ceil(copies / zones) from one zone; only if that cannot fill the copies are the
-next in order taken whatever their zone, and the partition counts as a zone violation.
+next in order taken whatever their zone, and the partition counts as a zone violation. Machines have a cap of the
+same form, which is given up only after that of the zones.
 
 Invariant: the order is a pure function of the holders (ids, zones, weights) and the partition. As the cap is a matroid,
 one holder that comes or goes changes at most one owner of a partition while the set of zones stays the same.
@@ -17,12 +18,14 @@ Why no ring of tokens: worse balance at equal size, and every node's neighbours 
 everybody does. Load caps were measured and left out: they move up to twice as much.
 """
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Hashable, Sequence
 from functools import lru_cache
 
 import attrs
 from mmh3 import mmh3_x64_128_utupledigest
 
+from dynacache.cluster.placement.identity import split_location
 from dynacache.types import NodeId
 
 __all__ = [
@@ -41,6 +44,7 @@ class Holder:
 
     node_id: NodeId
     zone: str
+    """With the machine, if the member names one: see ``identity``."""
     weight: int
 
 
@@ -58,36 +62,52 @@ def _order(holders: Sequence[Holder], partition: int) -> list[int]:
     return sorted(range(len(holders)), key=distances.__getitem__)
 
 
-def _owners(order: Sequence[int], zones: Sequence[str], copies: int, cap: int) -> list[int]:
-    """Return the first ``copies`` of ``order`` with at most ``cap`` of a zone, filled up regardless of zones."""
-    if cap >= copies:
+@attrs.frozen
+class _Domains:
+    """The failure domains of one kind: each holder's, and how many copies one of them should hold at most."""
+
+    of: Sequence[Hashable]
+    cap: int
+
+    @classmethod
+    def sharing(cls, copies: int, of: Sequence[Hashable]) -> "_Domains":
+        return cls(of, -(-copies // max(len(frozenset(of)), 1)))
+
+    def held(self, index: int, chosen: Sequence[int]) -> int:
+        """Return how many of ``chosen`` are in the domain of holder ``index``."""
+        return [self.of[other] for other in chosen].count(self.of[index])
+
+
+def _domains(holders: Sequence[Holder], copies: int) -> tuple[_Domains, _Domains]:
+    """Return the zones and the machines. A holder that names no machine has one to itself."""
+    places = [split_location(holder.zone) for holder in holders]
+    machines = [place if place[1] else index for index, place in enumerate(places)]
+    return _Domains.sharing(copies, [zone for zone, _ in places]), _Domains.sharing(copies, machines)
+
+
+def _owners(order: Sequence[int], copies: int, limits: Sequence[_Domains]) -> list[int]:
+    """Return the first ``copies`` of ``order`` within all limits. If they are too few, give up the first limit."""
+    if not limits:
         return list(order[:copies])
-    taken: dict[str, int] = {}
     owners: list[int] = []
-    passed_over: list[int] = []
-    for index in order:
-        zone = zones[index]
-        count = taken.get(zone, 0)
-        if count < cap:
-            taken[zone] = count + 1
-            owners.append(index)
-            if len(owners) == copies:
-                return owners
-        else:
-            passed_over.append(index)
-    return owners + passed_over[: copies - len(owners)]
+    for given_up in range(len(limits) + 1):
+        for index in order:
+            if index not in owners and all(each.held(index, owners) < each.cap for each in limits[given_up:]):
+                owners.append(index)
+                if len(owners) == copies:
+                    return owners
+    return owners
 
 
-def _fallbacks(order: Sequence[int], owners: Sequence[int], zones: Sequence[str]) -> list[int]:
-    """Return all but the owners, those first whose zone holds the fewest copies before them."""
-    held: dict[str, int] = {}
-    for index in owners:
-        held[zones[index]] = held.get(zones[index], 0) + 1
-    crowding: dict[int, int] = {}
+def _fallbacks(order: Sequence[int], owners: Sequence[int], domains: Sequence[_Domains]) -> list[int]:
+    """Return all but the owners, those first whose zone, and then machine, holds the fewest copies before them."""
+    held = Counter((kind, each.of[index]) for kind, each in enumerate(domains) for index in owners)
+    crowding: dict[int, list[int]] = {}
     for index in order:
         if index not in owners:
-            crowding[index] = held.get(zones[index], 0)
-            held[zones[index]] = crowding[index] + 1
+            own = [(kind, each.of[index]) for kind, each in enumerate(domains)]
+            crowding[index] = [held[domain] for domain in own]
+            held.update(own)
     return sorted(crowding, key=crowding.__getitem__)
 
 
@@ -105,10 +125,10 @@ class Assignment:
     def preference(self, partition: int) -> tuple[NodeId, ...]:
         """Return all holders: the partition's owners, then the others, zones with the fewest copies first."""
         ids = [holder.node_id for holder in self.holders]
-        zones = [holder.zone for holder in self.holders]
         order = _order(self.holders, partition)
         owners = [ids.index(node_id) for node_id in self.owners[partition]]
-        return self.owners[partition] + tuple(ids[index] for index in _fallbacks(order, owners, zones))
+        fallbacks = _fallbacks(order, owners, _domains(self.holders, self.copies))
+        return self.owners[partition] + tuple(ids[index] for index in fallbacks)
 
 
 @lru_cache(maxsize=_CACHED_ASSIGNMENTS)
@@ -118,19 +138,13 @@ def assign(holders: tuple[Holder, ...], partition_count: int, copies: int) -> As
     Each partition has min(copies, number of holders) owners. Cached, as most changes of a member table (an address, a
     version) do not touch it.
     """
-    zones = [holder.zone for holder in holders]
-    zone_count = len(frozenset(zones))
-    cap = -(-copies // zone_count) if zone_count else copies
+    zones, machines = _domains(holders, copies)
+    limits = [each for each in (zones, machines) if each.cap < min(copies, max(Counter(each.of).values(), default=0))]
     ids = [holder.node_id for holder in holders]
     owners = []
     violations = 0
     for partition in range(partition_count):
-        picked = _owners(_order(holders, partition), zones, copies, cap)
+        picked = _owners(_order(holders, partition), copies, limits)
         owners.append(tuple(ids[index] for index in picked))
-        violations += cap < copies and _most_in_a_zone(picked, zones) > cap
+        violations += zones in limits and any(zones.held(index, picked) > zones.cap for index in picked)
     return Assignment(holders, copies, tuple(owners), violations)
-
-
-def _most_in_a_zone(picked: Sequence[int], zones: Sequence[str]) -> int:
-    held = [zones[index] for index in picked]
-    return max((held.count(zone) for zone in held), default=0)

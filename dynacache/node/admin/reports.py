@@ -9,6 +9,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.partitions import factor_in, partition_of_key
 from dynacache.cluster.rebalance.change import RingChange
 from dynacache.cluster.swim.state import NodeState
@@ -111,13 +112,15 @@ class Reports:
         states = self.members.states()
         for entry in self.members.table.entries.values():
             link = self.cluster.links.by_node.get(entry.node_id)
+            zone, machine = split_location(entry.zone)
             members.append(
                 {
                     "node": entry.node_id,
                     "address": format_address(entry.host, entry.port),
                     "state": NodeState(states[entry.node_id]).name.lower(),
                     "place": entry.state.name.lower(),
-                    "zone": entry.zone,
+                    "zone": zone,
+                    "machine": machine,
                     "weight": entry.weight,
                     "partitions": len(self.members.placement.owned_by(entry.node_id)),
                     "linked": entry.node_id == self.cluster.node_id or (link is not None and link.usable()),
