@@ -41,8 +41,28 @@ class ClusterConfig:
 
     seeds: tuple[str, ...] = attrs.field(default=(), converter=_seeds)
     """Addresses (``host[:port]``) of other nodes. Any one is enough to join a cluster. A founder waits for all of them,
-    because one that does not respond may already belong to a cluster.
+    because one that does not respond may already belong to a cluster. A DNS name stands for all its addresses.
     """
+
+    workers: int | None = attrs.field(default=None)
+    """Run and supervise this many nodes on consecutive ports. They share ``memory.limit_bytes``, and ``founders`` then
+    counts machines.
+    """
+
+    @workers.validator
+    def _check_workers(self, _: Any, value: int | None) -> None:
+        if value is not None and not 1 <= value <= 256:
+            raise InvalidOption(f"cluster.workers: got {value}, expected a number between 1 and 256")
+
+    machine: str = attrs.field(default="")
+    """Name of the machine that this node shares with others. A key's replicas are placed on different machines where
+    possible. Workers default to ``network.name`` or their address. Fixed when the node joins the ring.
+    """
+
+    @machine.validator
+    def _check_machine(self, _: Any, value: str) -> None:
+        if not value.isprintable():
+            raise InvalidOption(f"cluster.machine: got {value!r:.80}, expected printable characters")
 
     partition_count: int = attrs.field(default=1024, validator=_power_of_two)
     """Number of partitions, a power of two. Fixed at bootstrap, and all founders must agree. 1,024 suits up to 20

@@ -29,7 +29,8 @@ class MemoryConfig:
 
     limit_bytes: int = 0
     """Limit on resident memory, including the interpreter, hints and buffers. The node evicts to stay within 5 % of it.
-    If 0, ``storage.limit_bytes`` applies instead.
+    A percentage is of the cgroup's limit or the machine's memory. If 0, ``storage.limit_bytes`` applies instead, unless
+    that could exceed the cgroup's limit.
     """
 
     hints_share: float = attrs.field(default=0.1, validator=_share)

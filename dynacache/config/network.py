@@ -38,7 +38,7 @@ class NetworkConfig:
 
     name: str = ""
     """Stable node name; ``host:port`` if empty. It determines data placement, so give a replacement machine the same
-    name.
+    name. A name longer than 64 bytes is shortened, and ends in a hash.
     """
 
     host: str = attrs.field(default="127.0.0.1", converter=_host)
@@ -109,8 +109,8 @@ class NetworkConfig:
         """Check ranges and the rule about secrets."""
         if not 0 <= self.port <= 65_535:
             raise InvalidOption(f"network.port: got {self.port}, expected a number between 0 and 65535")
-        if len(self.name) > 64 or not self.name.isprintable():
-            raise InvalidOption(f"network.name: got {self.name!r}, expected at most 64 printable characters")
+        if len(self.name) > 300 or not self.name.isprintable():
+            raise InvalidOption(f"network.name: got {self.name!r}, expected at most 300 printable characters")
         if not 1 <= self.weight <= 256:
             raise InvalidOption(f"network.weight: got {self.weight}, expected a number between 1 and 256")
         if not isinstance(self.secret, str | None):

@@ -36,7 +36,7 @@ from dynacache.events import (
     Received,
 )
 from dynacache.parsing import format_address
-from dynacache.server.exchange import ask
+from dynacache.server.discovery import ask_all
 from dynacache.types import Instant, Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, CLIENT_REQUESTS, ERROR
@@ -143,7 +143,7 @@ class BirthDriver:
         address = question.address
         try:
             with trio.fail_after(ASK_TIMEOUT_S * 0.9):
-                reply = await ask(address, self.initiator(), [BIRTH, question.message], BIRTH, self.tls())
+                replies = await ask_all(self.birth, question, self.initiator, self.tls())
         except trio.TooSlowError:
             self._unreachable(address, "did not respond in time")
         except DynacacheError as error:
@@ -152,7 +152,8 @@ class BirthDriver:
             self._unreachable(address, str(error))
         else:
             self._answered = True
-            self.birth.handle_reply(monotonic_now(), address, reply[1] if len(reply) > 1 else None)
+            for reply in replies:
+                self.birth.handle_reply(monotonic_now(), address, reply)
             self.changed()
 
     def _unreachable(self, address: Address, reason: str) -> None:

@@ -37,17 +37,23 @@ async def dial(address: Address) -> trio.SocketStream:
 
 
 async def ask(
-    address: Address, hello: Initiator, question: Message, answer_kind: int, tls: ssl.SSLContext | None = None
+    address: Address,
+    hello: Initiator,
+    question: Message,
+    answer_kind: int,
+    tls: ssl.SSLContext | None = None,
+    name: str = "",
 ) -> Message:
     """Return the first message of ``answer_kind`` that the node at ``address`` sends after ``question``.
 
-    Raises the error that the node answers, the error its hello fails with, or ConnectionLost.
+    Raises the error that the node answers, the error its hello fails with, or ConnectionLost. ``name`` is the DNS
+    name that led to the address, which the certificate must then be valid for.
     """
     async with await dial(address) as stream:
         try:
             if tls is None:
                 return await _converse(stream, hello, question, answer_kind)
-            secured = TlsStream(stream, TlsSession(tls, address[0]))
+            secured = TlsStream(stream, TlsSession(tls, name or address[0]))
             await secured.shake_hands()
             return await _converse(secured, hello, question, answer_kind)
         except trio.BrokenResourceError as error:

@@ -24,7 +24,7 @@ from dynacache.entropy import monotonic_now
 __all__ = ["LOOK_UP_TIMEOUT_S", "NAME_LIMIT", "REFRESH_INTERVAL_S", "Names"]
 
 NAME_LIMIT: Final = 4096
-REFRESH_INTERVAL_S: Final = 30.0
+REFRESH_INTERVAL_S: Final = 5.0
 LOOK_UP_TIMEOUT_S: Final = 5.0
 
 

@@ -27,6 +27,7 @@ import trio
 from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Birth, Born, Failed, Joined
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.checks import WireValueError
+from dynacache.cluster.placement.identity import location, shortened
 from dynacache.config import Config
 from dynacache.entropy import draw_incarnation, draw_nonce, draw_random, instant_now, monotonic_now
 from dynacache.errors import (
@@ -409,11 +410,11 @@ def _birth_of(config: Config, address: Address) -> Birth:
     network, cluster = config.network, config.cluster
     host, port = address
     return Birth(
-        node_id=network.name or f"{host}:{port}",
+        node_id=shortened(network.name or f"{host}:{port}"),
         incarnation=draw_incarnation(),
         host=host,
         port=port,
-        zone=network.zone,
+        zone=location(network.zone, cluster.machine),
         weight=network.weight,
         founders=cluster.founders,
         seeds=tuple(parse_address(seed, "cluster.seeds") for seed in cluster.seeds),

@@ -21,6 +21,7 @@ import attrs
 from dynacache.config import Config
 from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
+from dynacache.server.memory_limits import parse_memory
 from dynacache.server.text_files import read_text
 
 __all__ = ["ENVIRONMENT_PREFIX", "load_config"]
@@ -103,6 +104,8 @@ def _converted(name: str, wanted: Any, value: object) -> Any:
         return value
     if name.endswith("_level") and wanted is int and not str(value).strip().isdecimal():
         return int(parse_level(value, name))
+    if name == "memory.limit_bytes":
+        return parse_memory(value, name)
     for suffix, parse in _PARSERS.items():
         if name.endswith(suffix):
             return parse(value, name)

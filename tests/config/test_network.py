@@ -34,7 +34,7 @@ def test_the_secret_is_not_shown() -> None:
 
 
 @pytest.mark.parametrize(
-    "options", [{"port": -1}, {"port": 65_536}, {"name": "x" * 65}, {"name": "a\n"}, {"weight": 0}]
+    "options", [{"port": -1}, {"port": 65_536}, {"name": "x" * 301}, {"name": "a\n"}, {"weight": 0}]
 )
 def test_what_cannot_work_is_refused(options: dict[str, Any]) -> None:
     with pytest.raises(InvalidOption, match=next(iter(options))):

@@ -61,10 +61,10 @@ class Wish:
 
 
 @asynccontextmanager
-async def starting(wish: Wish) -> AsyncIterator[Starting]:
+async def starting(wish: Wish, address: Address = ("127.0.0.1", 0)) -> AsyncIterator[Starting]:
     """Listen and answer; the outcome is for the caller to await."""
     notes: list[Note] = []
-    listener, gossip = bind("127.0.0.1", 0)
+    listener, gossip = bind(*address)
     host, port = listener.address
     birth = Birth(
         node_id=wish.name,

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -11,8 +11,8 @@ from cyclopts import Parameter
 
 from dynacache.cli.options import Flag, Repeated
 from dynacache.errors import InvalidOption
-from dynacache.parsing import parse_size
 from dynacache.server.credential_files import read_secrets
+from dynacache.server.memory_limits import parse_memory, within_cgroup
 
 __all__ = ["ServeOptions", "serve"]
 
@@ -25,7 +25,9 @@ class ServeOptions:
     founders: int | None = None
     """Bootstrap a new cluster with this many nodes, including this one. Ignored if a seed is already in a cluster."""
     seed: Repeated = ()
-    """Seed nodes as `host[:port]`, separated by commas or spaces; repeatable."""
+    """Seed nodes as `host[:port]`, separated by commas or spaces; repeatable. A DNS name may have many addresses."""
+    workers: int | None = None
+    """Run this many nodes, one for each core, on consecutive ports. They share --memory; --founders counts machines."""
     host: str | None = None
     """Address to listen on. Any address but loopback requires a cluster secret. Default: 127.0.0.1."""
     port: int | None = None
@@ -42,10 +44,12 @@ class ServeOptions:
     """Stable node name, which determines data placement. Default: host:port."""
     zone: str | None = None
     """Failure domain. Replicas are spread across zones."""
+    machine: str | None = None
+    """Give nodes that share a machine the same value, to keep replicas apart. --workers does this by itself."""
     weight: int | None = None
     """Share of the data relative to other nodes. Default: 1."""
     memory: str | None = None
-    """Limit on the resident memory of the whole process, such as 512MiB."""
+    """Limit on the resident memory of the whole process, such as 512MiB, or 85% of the container or machine."""
     data_dir: str | None = None
     """Keep the data in this directory, so that it survives a restart. Default: memory only."""
     fsync: str | None = None
@@ -77,6 +81,8 @@ class ServeOptions:
         named = {
             "cluster.founders": self.founders,
             "cluster.seeds": self.seed or None,
+            "cluster.workers": self.workers,
+            "cluster.machine": self.machine,
             "cluster.join": self.join or None,
             "network.host": self.host,
             "network.port": self.port,
@@ -94,7 +100,7 @@ class ServeOptions:
             "tls.mode": self.tls_mode,
             "persistence.data_dir": self.data_dir,
             "persistence.fsync": self.fsync and self.fsync.lower(),
-            "memory.limit_bytes": None if self.memory is None else parse_size(self.memory, "--memory"),
+            "memory.limit_bytes": None if self.memory is None else parse_memory(self.memory, "--memory"),
         }
         overrides |= {name: value for name, value in named.items() if value is not None}
         return overrides | self._secret_overrides(overrides)
@@ -128,22 +134,20 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     Flags take precedence over environment variables (`DYNACACHE_SECTION_OPTION`), which take precedence over the
     configuration file.
     """
-    from dynacache.server.server import Server, Service, run
     from dynacache.server.settings import load_config
+    from dynacache.server.workers.division import check_directory
 
-    config = load_config(options.config, options.overrides())
+    config = within_cgroup(load_config(options.config, options.overrides()))
     if (options.fsync is not None or options.data_dir is not None) and not config.persistence.data_dir:
         raise InvalidOption("--data-dir: expected a directory; without one, nothing is stored on disk")
-    services: list[Callable[[Server], Service]] = []
-    if config.http.port is not None:
-        from dynacache.gateway.http.service import HttpService
+    check_directory(config)
+    if config.cluster.workers is not None:
+        from dynacache.server.workers.supervisor import supervise
 
-        services.append(HttpService)
-    if config.resp.port is not None:
-        from dynacache.gateway.resp.service import RespService
+        return supervise(config, "dynacache.cli.node")
+    from dynacache.cli.node import run_node
 
-        services.append(RespService)
-    return run(config, services=services)
+    return run_node(config)
 
 
 def _assignments(settings: Sequence[str]) -> list[tuple[str, str]]:

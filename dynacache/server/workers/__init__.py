@@ -1,0 +1,1 @@
+"""`serve --workers`: several nodes on one machine, each in its own process."""

@@ -1,0 +1,55 @@
+"""A worker's end of the pipe from its supervisor.
+
+The pipe brings the configuration, so no secret is on a command line. The worker stops gracefully when it closes, and
+so does not outlive a supervisor that was killed.
+"""
+
+import pickle
+import sys
+from collections.abc import Callable
+from typing import Final
+
+import attrs
+import trio
+
+from dynacache.cluster.placement.table import MemberState
+from dynacache.config import Config
+from dynacache.errors import DynacacheError
+from dynacache.server.server import Server, Service
+
+__all__ = ["EXIT_RESTART", "work"]
+
+EXIT_RESTART: Final = 1
+"""A worker that ends with this code or by a signal is restarted. 0 means that it left the cluster, and any other code
+that it could not start."""
+
+
+@attrs.frozen
+class _Lifeline:
+    server: Server
+
+    async def run(self) -> None:
+        await trio.lowlevel.wait_readable(sys.stdin)
+        self.server.stop()
+
+    async def drain(self) -> None:
+        """Nothing is in flight."""
+
+
+def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
+    """Be a worker, and return the exit code for the supervisor."""
+    config: Config = pickle.load(sys.stdin.buffer)
+    servers: list[Server] = []
+
+    def attach(server: Server) -> Service:
+        servers.append(server)
+        return _Lifeline(server)
+
+    try:
+        run_node(config, attach)
+    except DynacacheError as error:
+        sys.stderr.write(f"dynacache: {config.network.name}: {error}\n")
+        return EXIT_RESTART if servers and servers[0].node else error.exit_code
+    node = servers[0].node
+    has_left = node is not None and node.members.table.entries[node.cluster.node_id].state is MemberState.LEFT
+    return 0 if has_left else EXIT_RESTART

@@ -1,0 +1,114 @@
+"""Starts the workers, restarts those that end, and stops all of them on SIGTERM or SIGINT."""
+
+import os
+import pickle
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import closing, suppress
+from typing import Final
+
+import attrs
+import trio
+
+from dynacache.config import Config
+from dynacache.events import Note
+from dynacache.server.logs import LogWriter
+from dynacache.server.memory import ResidentMemory
+from dynacache.server.workers.division import divide
+from dynacache.server.workers.lifeline import EXIT_RESTART
+
+__all__ = ["supervise"]
+
+_FIRST_DELAY_S: Final = 0.5
+_LONGEST_DELAY_S: Final = 30.0
+"""The delay before a restart doubles up to this. A worker that ran for longer starts again at the first."""
+_KILL_GRACE_S: Final = 15.0
+"""Beyond ``network.stop_timeout_s``, for draining the listeners and the last sync."""
+
+
+def supervise(config: Config, module: str) -> int:
+    """Run ``module`` as the workers until they are stopped or have all left the cluster, and return the exit code."""
+    with closing(ResidentMemory()) as memory:
+        configs = divide(config, memory.bytes() or 0)
+    with closing(LogWriter(context={"logged_by": "supervisor"})) as log:
+        return trio.run(_Supervisor(configs, (sys.executable, "-P", "-m", module), log.write).run)
+
+
+@attrs.define(eq=False)
+class _Supervisor:
+    configs: list[Config]
+    command: tuple[str, ...]
+    note: Callable[[Note], None]
+    _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
+    _exit_code: int = attrs.field(default=0, init=False)
+
+    async def run(self) -> int:
+        async with trio.open_nursery() as outer:
+            await outer.start(self._watch_signals, outer.cancel_scope)
+            async with trio.open_nursery() as workers:
+                for config in self.configs:
+                    workers.start_soon(self._keep_running, config)
+            outer.cancel_scope.cancel()
+        return self._exit_code
+
+    async def _watch_signals(self, everything: trio.CancelScope, task_status: "trio.TaskStatus[None]") -> None:
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+            task_status.started()
+            async for number in signals:
+                if self._stop.is_set():
+                    everything.cancel()
+                self.note(Note("node.signal", {"signal": signal.Signals(number).name}))
+                self._stop.set()
+
+    async def _keep_running(self, config: Config) -> None:
+        delay_s, is_first = _FIRST_DELAY_S, True
+        while not self._stop.is_set():
+            began_s = trio.current_time()
+            code = await self._run_once(config)
+            if self._stop.is_set():
+                return
+            fields = {"node": config.network.name, "exit_code": code}
+            self.note(Note("worker.ended", fields, "warning" if code else "info"))
+            if code == 0:
+                return
+            if is_first and code > EXIT_RESTART:  # a mistake in the options, which waiting does not cure
+                self._exit_code = code
+                self._stop.set()
+            if trio.current_time() - began_s > _LONGEST_DELAY_S:
+                delay_s = _FIRST_DELAY_S
+            with trio.move_on_after(delay_s):
+                await self._stop.wait()
+            delay_s, is_first = min(2 * delay_s, _LONGEST_DELAY_S), False
+
+    async def _run_once(self, config: Config) -> int:
+        try:
+            # It imports the same code. It has its own session, so that Ctrl-C reaches only the supervisor.
+            environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+            process = await trio.lowlevel.open_process(
+                self.command, stdin=subprocess.PIPE, env=environment, start_new_session=True
+            )
+        except OSError as error:
+            sys.stderr.write(f"dynacache: cannot start {config.network.name}: {error}\n")
+            return EXIT_RESTART
+        assert process.stdin is not None
+        network = config.network
+        self.note(Note("worker.started", {"node": network.name, "pid": process.pid, "port": network.port}))
+        try:
+            async with process.stdin, trio.open_nursery() as nursery:
+                with suppress(trio.BrokenResourceError):
+                    await process.stdin.send_all(pickle.dumps(config))
+                nursery.start_soon(self._stop_when_asked, process, network.stop_timeout_s)
+                await process.wait()
+                nursery.cancel_scope.cancel()
+        finally:
+            process.kill()
+        return await process.wait()
+
+    async def _stop_when_asked(self, process: trio.Process, timeout_s: float) -> None:
+        assert process.stdin is not None
+        await self._stop.wait()
+        await process.stdin.aclose()
+        await trio.sleep(timeout_s + _KILL_GRACE_S)
+        process.kill()

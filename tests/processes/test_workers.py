@@ -1,0 +1,61 @@
+"""`serve --workers` with real processes."""
+
+import os
+import signal
+import socket
+
+import pytest
+
+from dynacache import Client
+from dynacache.errors import AddressInUse
+from tests.processes.nodes import HOST, Process, free_ports, until
+
+pytestmark = [pytest.mark.processes, pytest.mark.slow]
+
+
+def workers_of(supervisor, count):
+    started = until(
+        lambda: supervisor.log("worker.started")[count - 1 :] and supervisor.log("worker.started"), 60, "start"
+    )
+    return [Process(line["port"], supervisor.popen, supervisor.log_path) for line in started]
+
+
+def pids(supervisor, name):
+    return [line["pid"] for line in supervisor.log("worker.started") if line["node"] == name]
+
+
+def test_workers_are_restarted_and_do_not_outlive_their_supervisor(nodes, tmp_path):
+    options = ("--workers", "2", "--founders", "1", "--name", "a", "--data-dir", str(tmp_path / "data"))
+    supervisor = nodes.start(0, *options)
+    workers = workers_of(supervisor, 2)
+    nodes.agree(workers)
+    assert {(each["node"], each["machine"]) for each in workers[0].report()["members"]} == {
+        ("a-w0", "a"),
+        ("a-w1", "a"),
+    }
+    with Client(f"{HOST}:{workers[0].port}") as cache:
+        cache.set("kept", 1, level="all")
+
+    os.kill(pids(supervisor, "a-w1")[0], signal.SIGKILL)
+    until(lambda: len(supervisor.log("node.serving")) == 3, 60, "the restart")
+    assert [(line["node"], line["exit_code"]) for line in supervisor.log("worker.ended")] == [("a-w1", -9)]
+    nodes.agree(workers)
+    supervisor.terminate()
+    assert supervisor.exit_code(60) == 0
+    assert len(supervisor.log("node.ended")) == 2
+
+    supervisor = nodes.start(0, *options)
+    workers = workers_of(supervisor, 2)
+    nodes.agree(workers)
+    with Client(f"{HOST}:{workers[0].port}", timeout=30) as cache:
+        assert cache.get("kept") == 1
+    supervisor.kill()
+    until(lambda: len(supervisor.log("node.ended")) == 2, 60, "the orphans stop")
+
+
+def test_a_worker_that_cannot_start_stops_all(nodes):
+    (port,) = free_ports(1)
+    with socket.create_server((HOST, port)):
+        supervisor = nodes.start(port, "--workers", "1", "--founders", "1")
+        assert supervisor.exit_code(60) == AddressInUse.exit_code
+    assert str(port) in supervisor.said()
