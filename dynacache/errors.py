@@ -347,7 +347,7 @@ class NoSeedNorFounders(StartupError):
 
 
 class DataDirectoryRefused(StartupError):
-    """The data directory is locked, belongs to another node, has a newer format or cannot be read."""
+    """The data directory is locked, belongs to another node, has a newer format, or cannot be read or written."""
 
     code = 89
     exit_code = 16

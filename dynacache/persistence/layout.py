@@ -37,7 +37,8 @@ _FIELDS = struct.Struct(">4sBIII")
 _POSITION = struct.Struct(">QQ")
 HEADER_BYTES: Final = _FIELDS.size + 4
 
-_SEGMENT = re.compile(r"([0-9]{10})\.log")
+_SEGMENT = re.compile(r"dynacache-([0-9]{10})\.log")
+"""Files with such names get deleted and renamed, so no other program may be likely to choose one."""
 
 
 class Kind(enum.IntEnum):
@@ -90,7 +91,7 @@ def _header_checksum(fields: bytes, segment: int, offset: int) -> bytes:
 
 def segment_name(number: int) -> str:
     """Return the file name of a segment."""
-    return f"{number:010}.log"
+    return f"dynacache-{number:010}.log"
 
 
 def segment_number(name: str) -> int | None:

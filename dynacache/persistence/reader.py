@@ -7,7 +7,7 @@ Unreadable bytes are a *torn tail* unless the manifest or a later ``SYNCED`` fra
 are *damage* then. A damaged frame may have deleted or replaced any key, so the records before it are not loaded.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from zlib import crc32
 
 import attrs
@@ -15,6 +15,7 @@ import attrs
 from dynacache.errors import DataDirectoryRefused
 from dynacache.persistence.directory import Directory
 from dynacache.persistence.layout import (
+    DAMAGED_SUFFIX,
     HEADER_BYTES,
     MAGIC,
     MANIFEST,
@@ -156,6 +157,7 @@ def scan(directory: Directory, node: str) -> Stored:
     found = {number: size for name, size in sizes.items() if (number := segment_number(name)) is not None}
     manifest = Manifest.decode(directory.read(MANIFEST, 0, _MANIFEST_LIMIT_BYTES)) if MANIFEST in sizes else None
     if manifest is None:
+        _check_not_foreign(sizes)
         if found or MANIFEST in sizes:
             stored.damaged[MANIFEST] = "unreadable" if MANIFEST in sizes else "missing"
         manifest = Manifest(node, _newest_log(found))
@@ -176,6 +178,15 @@ def check_owner(owner: object, node: str) -> None:
         raise DataDirectoryRefused(
             f"belongs to the node {owner!r:.300}, but this node is {node!r};"
             " pass that name as --name, or use another directory"
+        )
+
+
+def _check_not_foreign(names: Collection[str]) -> None:
+    """Without a valid manifest, only a segment shows that a directory with visible files is a data directory."""
+    visible = sorted(name for name in names if not name.startswith("."))
+    if visible and all(segment_number(name.removesuffix(DAMAGED_SUFFIX)) is None for name in visible):
+        raise DataDirectoryRefused(
+            f"holds no dynacache data but other files, such as {visible[0]!r}; use an empty directory"
         )
 
 

@@ -11,7 +11,7 @@ from dynacache.errors import DataDirectoryRefused
 
 __all__ = ["DataDirectory"]
 
-_TEMPORARY = "writing.tmp"
+_TEMPORARY = ".dynacache.tmp"
 
 
 class DataDirectory:

@@ -9,6 +9,7 @@ from typing import Final
 import trio
 
 from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.outcome import Failed
 from dynacache.config import Config
 from dynacache.entropy import monotonic_now
 from dynacache.errors import ClusterMismatch, DataDirectoryRefused
@@ -52,6 +53,12 @@ class Disk:
                 self._stored = scan(self._directory, birth.node_id)
                 known = known_cluster(self._stored, birth.node_id)
                 self._tables = durable_tables(self._stored)
+                if known is None and self._stored.damaged and isinstance(birth.outcome, Failed):
+                    damage = ", ".join(f"{name}: {why}" for name, why in self._stored.damaged.items())
+                    raise DataDirectoryRefused(
+                        f"is damaged ({damage}) and no longer names its cluster;"
+                        " pass --seed to refill this node from the others, or --founders to start a new cluster"
+                    )
             if known is not None and birth.expected_cluster_id not in (None, known.record.cluster_id):
                 raise ClusterMismatch(
                     f"the data directory {self._path} belongs to cluster {known.record.cluster_id.hex()},"
@@ -88,12 +95,13 @@ class Disk:
         nursery.start_soon(self._keep_writing, self._writing)
 
     async def close(self) -> None:
-        """Sync what is left and release the directory, after the node's last turn."""
-        batch = self._core.last_batch() if self._is_serving else None
-        error = None if batch is None else await self._perform(batch)
-        if error is not None:
-            self._note(Note("disk.failed", {"reason": error.strerror or str(error)}, "error"))
+        """Store what is left and release the directory, after the last turn. Raises ``DataDirectoryRefused``."""
+        error = await self._write_rest() if self._is_serving else None
         self._directory.close()
+        if error is not None:
+            reason = f"{error.strerror or error}; the node stopped without storing its latest writes and deletes"
+            self._note(Note("disk.failed", {"reason": reason}, "error"))
+            raise DataDirectoryRefused(f"cannot write to the data directory {self._path}: {reason}")
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
         """Run a turn, and wake the writer if it has work earlier than it planned."""
@@ -151,6 +159,15 @@ class Disk:
             self._follow_pause()
             if core.has_news or loop.admission.flows or loop.dialects is not None:
                 loop.wake()
+
+    async def _write_rest(self) -> OSError | None:
+        """A disk that has failed gets one more attempt at a new log, because memory is about to be lost."""
+        core = self._core
+        while (last := core.last_batch()) is None:
+            if (error := await self._perform(core.take_batch(monotonic_now()))) is not None:
+                return error
+            core.finished(monotonic_now(), None, self._writer.size_bytes)
+        return await self._perform(last)
 
     async def _perform(self, batch: Batch) -> OSError | None:
         """A batch that was taken is always written, even if the task is cancelled meanwhile."""

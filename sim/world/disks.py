@@ -112,9 +112,9 @@ class Disk:
             file.synced_bytes, file.dropped = len(content), []
 
     def damage(self) -> None:
-        """Change one byte of some file, or lose the file."""
+        """Change one byte of some file, or lose the file. A damaged manifest alone would be refused as foreign."""
         names = [name for name, size in self.sizes().items() if size]
-        if names:
+        if names and len(self.sizes()) > 1:
             name = self.draws.choice(names)
             content = self._files[name].content
             content[self.draws.integer(0, len(content) - 1)] ^= self.draws.integer(1, 255)

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from dynacache.errors import DataDirectoryRefused
 from dynacache.persistence.layout import MANIFEST, Frame, Kind
 from sim.world.disks import PowerCut
 from tests.persistence.lone import Lone, disk_of, files_of
@@ -94,6 +95,25 @@ def test_without_its_manifest_the_log_is_read_and_the_loss_reported():
     files, name, states = history(True)
     lone = Lone(disk_of({name: files[name]}), now_s=LATER_S)
     assert (lone.records(), lone.stored.damaged) == (states[-1], {MANIFEST: "missing"})
+
+
+@pytest.mark.parametrize("name", ["2026122501.log", "0000000001.log", "app.log", "writing.tmp", MANIFEST])
+def test_a_directory_of_other_files_is_refused_unchanged(name):
+    disk = disk_of({name: b"{}"})
+    with pytest.raises(DataDirectoryRefused, match=f"other files, such as '{name}'"):
+        Lone(disk)
+    assert files_of(disk) == {name: b"{}"}
+
+
+@pytest.mark.parametrize("has_manifest", [True, False])
+def test_other_files_beside_a_log_are_left_alone(has_manifest):
+    files, name, states = history(True)
+    others = dict.fromkeys(["2026122501.log", "0000000001.log", "0000000001.log.damaged", ".keep"], b"mine")
+    lone = Lone(disk_of((files if has_manifest else {name: files[name]}) | others), now_s=LATER_S)
+    lone.core._wants_snapshot = True
+    lone.stop()
+    assert lone.records() == states[-1]
+    assert others.items() <= files_of(lone.disk).items()
 
 
 def test_a_torn_value_that_contains_frames_is_not_read_as_frames():

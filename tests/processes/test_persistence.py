@@ -145,3 +145,35 @@ def test_a_full_disk_raises_an_alert_acknowledges_nothing_and_recovers(nodes):
         assert process.exit_code() == 0
         filled(start(nodes, port))
         assert [cache.get(key) for key in ("last", "deleted", "after")] == [1, None, 1]
+
+
+@pytest.mark.skipif(not hasattr(resource, "prlimit"), reason="needs prlimit")
+@pytest.mark.parametrize("is_freed", [False, True])
+def test_a_stop_after_a_disk_failure_stores_everything_or_fails(nodes, is_freed):
+    (port,) = free_ports(1)
+    process = start(nodes, port, "--founders", "1")
+    filled(process)
+    with Client([f"{HOST}:{port}"], timeout=30) as cache:
+        before = resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE)
+        resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, (100_000, before[1]))
+        cache.set("last", bytes(200_000))
+        until(lambda: process.log("disk.failed"), 30, "the failure is logged")
+        if is_freed:
+            resource.prlimit(process.popen.pid, resource.RLIMIT_FSIZE, before)
+        process.terminate()
+        assert process.exit_code() == (0 if is_freed else 16)
+        if is_freed:
+            filled(start(nodes, port))
+            assert cache.get("last") == bytes(200_000)
+        else:
+            assert "without storing" in process.log("disk.failed")[-1]["reason"]
+            assert "without storing" in process.said()
+
+
+def test_a_node_that_cannot_start_because_its_log_is_missing_says_so(nodes):
+    (port,) = free_ports(1)
+    (nodes.folder / str(port)).mkdir()
+    shutil.copy(ROOT / "tests" / "persistence" / "samples" / "format-1" / "manifest.json", nodes.folder / str(port))
+    process = start(nodes, port, "--name", "sample")
+    assert process.exit_code() == 16
+    assert "is damaged (dynacache-0000000002.log: missing)" in process.said()
