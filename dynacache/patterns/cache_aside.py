@@ -2,19 +2,21 @@
 
 import inspect
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Protocol, TypeVar, Unpack
+from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.decorator import CachedDecorator, Wrapping
+from dynacache.patterns.decorator import CachedDecorator, CachedFunction, Wrapping
+from dynacache.patterns.invocations import Invocation
 from dynacache.patterns.keys import KeySpec, TagsSpec
 from dynacache.patterns.loading import MISSING, checked_load, peek
 from dynacache.patterns.policy import LoadOptions, Policy
 
 __all__ = ["cached", "get_or_load"]
 
+P = ParamSpec("P")
 T = TypeVar("T")
 
 
@@ -40,14 +42,34 @@ def get_or_load(
     return self.carry_load(key, loader, policy, checked_tags) if value is MISSING else value
 
 
+@overload
+def cached(self: _Cache, function: Callable[P, T], /) -> CachedFunction[P, T, None]:
+    """Without parentheses."""
+
+
+@overload
 def cached(
     self: _Cache,
+    /,
     *,
     key: KeySpec = None,
     tags: TagsSpec = (),
     ignore: Iterable[str] = (),
     **options: Unpack[LoadOptions],
 ) -> CachedDecorator:
+    """With options."""
+
+
+def cached(
+    self: _Cache,
+    function: Any = None,
+    /,
+    *,
+    key: KeySpec = None,
+    tags: TagsSpec = (),
+    ignore: Iterable[str] = (),
+    **options: Unpack[LoadOptions],
+) -> Any:
     """Return a decorator that caches the results of a function or method, as `get_or_load` does.
 
     The key is made from the function's name and its arguments, except those named in ``ignore``. ``key`` and ``tags``
@@ -67,9 +89,11 @@ def cached(
             name = keys.key(args, kwargs)
             value = peek(requests, name, policy)
             if value is MISSING:
-                return self.carry_load(name, lambda: function(*args, **kwargs), policy, keys.tags(args, kwargs))
+                return self.carry_load(
+                    name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs)
+                )
             return value
 
         return wrapping.finish(function, wrapper, keys, remove)
 
-    return decorate
+    return decorate if function is None else decorate(function)

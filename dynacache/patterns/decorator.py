@@ -99,14 +99,16 @@ class Wrapping:
             return remove(requests.invalidate_pattern(re.sub(r"([*?\[\\])", r"\\\1", keys.prefix) + "*"))
 
         functools.update_wrapper(wrapper, function)
-        wrapper.key = lambda *args, **kwargs: keys.key(args, kwargs)
-        wrapper.invalidate = lambda *args, **kwargs: remove(requests.delete(keys.key(args, kwargs)))
+        wrapper.key = lambda *args, **kwargs: keys.key_of_some(*args, **kwargs)
+        wrapper.invalidate = lambda *args, **kwargs: remove(requests.delete(keys.key_of_some(*args, **kwargs)))
         wrapper.invalidate_all = invalidate_all
         return functools.update_wrapper(_Method(wrapper), wrapper) if keys.is_method else wrapper
 
 
 class _Method(functools.partial[Any]):
     """A cached method. Binding it binds ``invalidate`` and ``key`` too, which a plain function would not do."""
+
+    __module__ = "functools"  # Pydantic takes any other descriptor in a model for a field without a type
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
         if instance is None:

@@ -1,10 +1,10 @@
 """Encodes a loader's result so that a hit returns the same types as the miss did.
 
 A plain ``set`` stores a tuple as a list, which would change what a cached function returns. Here tuples stay tuples.
-Named tuples and enum members would lose their attributes, so they are refused like other classes.
+Whatever the serializer, the encoded result is decoded again, and refused if any part comes back as another type.
 """
 
-import enum
+from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
@@ -14,37 +14,70 @@ from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.results import Written
 from dynacache.client.serializers import BUILT_IN, Codec
-from dynacache.client.values import TUPLE, Key, encode_value, pack_checked
-from dynacache.errors import InvalidRequest
+from dynacache.client.values import TUPLE, Key, decode_value, encode_value, pack_checked
+from dynacache.errors import InvalidRequest, ProtocolError
 
-__all__ = ["encode_exact", "set_exactly"]
+__all__ = ["encode_exact", "is_too_large", "set_exactly"]
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
+_PAYLOAD: Final = slice(3, 5)
+"""The payload flags and the payload in the message of a ``set``."""
 
 
 def encode_exact(value: object) -> tuple[int, bytes]:
     """Return (payload flags, payload). Raises InvalidRequest."""
-    encoded = encode_value(value)
-    if type(value) in _SCALARS or (marked := _marked(value)) is value:
-        return encoded
-    return encoded[0], pack_checked(marked)
+    flags, payload = encode_value(value)
+    if type(value) not in _SCALARS:
+        if (marked := _marked(value)) is not value:
+            payload = pack_checked(marked)
+        _check_types(value, decode_value, flags, payload)
+    return flags, payload
 
 
 _EXACT: Final = Codec(encode_exact)
 
 
 def set_exactly(requests: Requests, key: Key, value: Any, **options: Any) -> Call[Written]:
-    """Return the ``set`` of a loaded value. A client's own serializer decides the types for itself."""
+    """Return the ``set`` of a loaded value. Raises InvalidRequest."""
+    if requests.codec is BUILT_IN:
+        return (requests if type(value) in _SCALARS else attrs.evolve(requests, codec=_EXACT)).set(
+            key, value, **options
+        )
     call = requests.set(key, value, **options)
-    if requests.codec is BUILT_IN and _marked(value) is not value:
-        return attrs.evolve(requests, codec=_EXACT).set(key, value, **options)
+    _check_types(value, requests.codec.decode, *call.message[_PAYLOAD])
     return call
+
+
+def is_too_large(error: InvalidRequest) -> bool:
+    """Return whether a value was refused only for its size."""
+    return str(error).startswith("a value can be at most ")
+
+
+def _check_types(value: Any, decode: Callable[[int, bytes], Any], flags: int, payload: bytes) -> None:
+    """Raise InvalidRequest unless every part of a value has the same type after decoding."""
+    try:
+        pairs, seen = [(value, decode(flags, payload))], set()
+    except ProtocolError as error:
+        raise InvalidRequest(f"a {type(value).__name__} could not be read back from the cache: {error}") from error
+    while pairs:
+        old, new = pairs.pop()
+        is_container = isinstance(old, dict | list | tuple | set | frozenset)
+        if type(old) is not type(new) or (is_container and len(old) != len(new)):
+            raise InvalidRequest(f'a {type(old).__name__} would lose its type in the cache; use serializer="pickle"')
+        if not is_container or id(old) in seen:
+            continue
+        seen.add(id(old))
+        inside = list(zip(old, new, strict=True))
+        if not isinstance(old, list | tuple):  # the order may have changed
+            equal = {each: each for each in new}
+            inside = [(one, equal.get(one, other)) for one, other in inside]
+        if isinstance(old, dict):
+            pairs += [(old[one], new[other]) for one, other in inside]
+        pairs += [pair for pair in inside if type(pair[0]) is not type(pair[1]) or type(pair[0]) not in _SCALARS]
 
 
 def _marked(value: Any) -> Any:
     """Return a checked value with its tuples replaced by extension values; the same object if it has none."""
-    if isinstance(value, enum.Enum) or (isinstance(value, tuple) and type(value) is not tuple):
-        raise InvalidRequest(f'a {type(value).__name__} would lose its type in the cache; use serializer="pickle"')
     if not isinstance(value, dict | list | tuple):
         return value
     inside = list(value.values()) if isinstance(value, dict) else value

@@ -4,6 +4,7 @@ Keys are the same in every process, and different arguments never share one. An 
 is refused: its ``repr`` may hold an address, or leave out what tells two objects apart.
 """
 
+import copy
 import dataclasses
 import enum
 import hashlib
@@ -11,11 +12,13 @@ import inspect
 import re
 import string
 import sys
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import date, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from fractions import Fraction
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, get_origin
 from uuid import UUID
 
 import attrs
@@ -32,44 +35,70 @@ TagsSpec = Iterable[str] | Callable[..., Iterable[Key]]
 """Templates, or a function of the same arguments that returns the tags."""
 
 _PLAIN: Final = frozenset({int, str, bytes, float, bool, type(None)})
-_PRINTABLE: Final = (str, int, float, date, time, timedelta, Decimal, Fraction, UUID)
+_PRINTABLE: Final = (str, int, float, datetime, date, time, timedelta, Decimal, Fraction, UUID)
 _READABLE_LIMIT: Final = 200
 """Longer arguments are replaced by their digest."""
 _ADVICE: Final = "give the decorator a key= template or ignore=, or give the class a __cache_key__ method"
 
 
-def describe(value: Any, depth: int = 0) -> str:
-    """Return ASCII text that identifies a value in any process. Raises InvalidRequest."""
+def describe(value: Any, depth: int = 0, *, whole: bool = False, is_self: bool = False) -> str:
+    """Return ASCII text that identifies a value in any process. Raises InvalidRequest.
+
+    An object is described by its class, its contents and all its attributes. Of ordinary classes, only the ``self`` of
+    a method is accepted. ``whole`` disregards ``__cache_key__``, so that only plain data passes.
+    """
     kind = type(value)
     if kind in _PLAIN:
         return ascii(value)
     if depth > DEPTH_LIMIT:
         raise InvalidRequest(f"cannot make a key from a value that is nested more than {DEPTH_LIMIT} deep")
-    depth += 1
+    inner = partial(describe, depth=depth + 1, whole=whole)
+    if kind in (tuple, list, dict, set):
+        return _contents(value, inner)
     if isinstance(value, type):
         return _name_of(value)
-    if hasattr(kind, "__cache_key__"):
-        return f"{_name_of(kind)}({describe(value.__cache_key__(), depth)})"
+    if get_origin(value) is not None:  # an instance of Box[int] has that as an attribute
+        return ascii(value)
+    if hasattr(kind, "__cache_key__") and not whole:
+        return f"{_name_of(kind)}({inner(value.__cache_key__())})"
     if isinstance(value, enum.Enum):
-        return f"{_name_of(kind)}({describe(value.name or value.value, depth)})"
-    if dataclasses.is_dataclass(value) or attrs.has(kind):
-        fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else attrs.fields(kind)
-        return _name_of(kind) + describe({field.name: getattr(value, field.name) for field in fields}, depth)
-    if hasattr(kind, "model_fields") and hasattr(kind, "model_dump"):  # Pydantic
-        return _name_of(kind) + describe(dict(value), depth)
-    name = "" if kind in (tuple, list, dict, set) else _name_of(kind)
+        return f"{_name_of(kind)}({inner(value.name or value.value)})"
+    if kind in _PRINTABLE or kind.__module__.partition(".")[0] in ("pathlib", "ipaddress"):
+        return _name_of(kind) + _contents(value, inner)
+    has_contents = isinstance(value, (*_PRINTABLE, tuple, list, dict, set, frozenset))
+    is_model = hasattr(kind, "model_fields") and hasattr(kind, "model_dump")  # Pydantic
+    is_record = is_self or is_model or dataclasses.is_dataclass(value) or attrs.has(kind)
+    is_opaque = any(inspect.isbuiltin(vars(base).get("__new__")) for base in kind.__mro__[:-1])  # state kept in C
+    if not has_contents and (is_opaque or not is_record):
+        raise InvalidRequest(f"cannot make a key from the type {kind.__qualname__}; {_ADVICE}")
+    return _name_of(kind) + (_contents(value, inner) if has_contents else "") + inner(_attributes(value))
+
+
+def _contents(value: Any, inner: Callable[[Any], str]) -> str:
+    """Describe the items of a container, or a single value. A function can depend on the order of a dict."""
     if isinstance(value, tuple | list):
-        inside = ",".join([describe(each, depth) for each in value])
-        return f"{name}({inside})" if isinstance(value, tuple) else f"{name}[{inside}]"
+        inside = ",".join(map(inner, value))
+        return f"({inside})" if isinstance(value, tuple) else f"[{inside}]"
     if isinstance(value, dict):
-        items = [f"{describe(key, depth)}:{describe(each, depth)}" for key, each in value.items()]
-        return name + "{" + ",".join(sorted(items) if kind is dict else items) + "}"
+        return "{" + ",".join([f"{inner(key)}:{inner(each)}" for key, each in value.items()]) + "}"
     if isinstance(value, set | frozenset):
-        return name + "<" + ",".join(sorted(describe(each, depth) for each in value)) + ">"
-    if isinstance(value, _PRINTABLE) or kind.__module__.partition(".")[0] in ("pathlib", "ipaddress"):
-        zone = getattr(getattr(value, "tzinfo", None), "key", None)
-        return f"{name}({str(value)!a}{f',{zone}' if zone else ''})"
-    raise InvalidRequest(f"cannot make a key from the type {kind.__qualname__}; {_ADVICE}")
+        return "<" + ",".join(sorted(map(inner, value))) + ">"
+    base: Any = next((each for each in _PRINTABLE if isinstance(value, each)), type(value))
+    text = base.__repr__(value) if base in _PLAIN else base.__str__(value)  # a subclass may print less
+    zone = getattr(getattr(value, "tzinfo", None), "key", None)
+    return f"({text!a}{f',{zone}' if zone else ''})"
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    """Return everything that is stored on an object, whether or not its class declares it."""
+    state: Any = object.__getstate__(value)
+    found = {**(state[0] or {}), **state[1]} if isinstance(state, tuple) else dict(state or {})
+    found.pop("_attrs_cached_hash", None)  # differs between processes
+    if dataclasses.is_dataclass(value):  # a descriptor may keep a field elsewhere
+        found |= {each.name: getattr(value, each.name) for each in dataclasses.fields(value) if each.init}
+    if isinstance(value, defaultdict):
+        found["default_factory"] = value.default_factory
+    return found
 
 
 def _name_of(named: Any) -> str:
@@ -82,19 +111,11 @@ def _name_of(named: Any) -> str:
     return f"{module}.{named.__qualname__}"
 
 
-def _describe_instance(instance: Any) -> str:
-    """Describe the ``self`` of a method. An instance of an ordinary class is identified by its attributes."""
-    kind = type(instance)
+def _describe_argument(name: str, value: Any, *, whole: bool = False) -> str:
     try:
-        return describe(instance)
-    except InvalidRequest:
-        if hasattr(kind, "__cache_key__"):
-            raise
-    state = object.__getstate__(instance)
-    try:
-        return _name_of(kind) + describe(state or {})
+        return describe(value, whole=whole, is_self=name == "self")
     except InvalidRequest as error:
-        raise InvalidRequest(f"self: {error}") from None
+        raise InvalidRequest(f"{name}: {error}") from None
 
 
 class _Template(string.Formatter):
@@ -108,8 +129,10 @@ class _Template(string.Formatter):
         except ValueError as error:
             raise InvalidRequest(f"{name}: got {text!r:.80}, expected a template like 'user:{{id}}'") from error
         fields = [(index, field) for index, (_, field, _, _) in enumerate(self.parts) if field is not None]
-        for _, field in fields:
-            if re.split(r"[.\[]", field)[0] not in parameters:
+        self.names = [re.split(r"[.\[]", field)[0] for _, field in fields]
+        """The parameter of each field."""
+        for (_, field), parameter in zip(fields, self.names, strict=True):
+            if parameter not in parameters:
                 known = ", ".join(parameters) or "none"
                 raise InvalidRequest(f"{name}: {{{field}}} is not one of the function's parameters ({known})")
         self.separators = {index: self.parts[index + 1][0][:1] for index, _ in fields[:-1] if name == "key"}
@@ -145,7 +168,7 @@ class KeyMaker:
         parameters = self._signature.parameters
         self._names = names = list(parameters)
         self.is_method = names[:1] in (["self"], ["cls"])
-        self._ignored = listed("ignore", ignore)
+        self._ignored = [ignore] if isinstance(ignore, str) else listed("ignore", ignore)
         if unknown := [name for name in self._ignored if name not in parameters]:
             raise InvalidRequest(f"ignore: {unknown[0]!r:.80} is not one of the function's parameters")
         is_positional = all(each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters.values())
@@ -153,6 +176,9 @@ class KeyMaker:
         """A call with this many positional arguments needs no binding."""
         self._key = key if key is None or callable(key) else _Template(key, names, "key")
         self._tags = tags if callable(tags) else [_Template(tag, names, "tags") for tag in listed("tags", tags)]
+        kept = [name for name in names if name not in self._ignored]
+        self._keyed = self._key.names if isinstance(self._key, _Template) else kept
+        """The parameters that the key depends on."""
         self.prefix = ""
         """How every key begins, unless the application chooses the keys."""
         if key is None:
@@ -171,10 +197,28 @@ class KeyMaker:
             return self._key.render(self._bind(args, kwargs))
         else:
             named = [(name, value) for name, value in self._bind(args, kwargs).items() if name not in self._ignored]
-            text = ",".join([_describe_instance(value) if name == "self" else describe(value) for name, value in named])
+            text = ",".join([_describe_argument(name, value) for name, value in named])
         if len(text) > _READABLE_LIMIT:
             text = "#" + hashlib.sha256(text.encode()).hexdigest()
         return f"{self.prefix}{text})"
+
+    def key_of_some(self, /, *args: Any, **kwargs: Any) -> Key:
+        """Return the key of a call, given at least the arguments that it depends on."""
+        bound = self._signature.bind_partial(*args, **kwargs)
+        bound.apply_defaults()
+        for name in self._names:
+            if name not in self._keyed:
+                bound.arguments.setdefault(name, None)
+        return self.key(bound.args, bound.kwargs)
+
+    def copied(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """Return a call's arguments, with copies of those in the key. Raises InvalidRequest unless they are data."""
+        bound = self._signature.bind(*args, **kwargs)
+        keyed = {name: value for name, value in bound.arguments.items() if name in self._keyed}
+        for name, value in keyed.items():
+            _describe_argument(name, value, whole=True)
+        bound.arguments.update(copy.deepcopy(keyed))
+        return bound.args, bound.kwargs
 
     def tags(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Sequence[Key]:
         """Return the checked tags of a call."""

@@ -26,7 +26,8 @@ from dynacache.errors import (
     UncertainError,
     WrongType,
 )
-from dynacache.patterns.exact import set_exactly
+from dynacache.patterns.exact import is_too_large, set_exactly
+from dynacache.patterns.invocations import detached, fits_its_key
 from dynacache.patterns.leases import Lease, keep_renewed
 from dynacache.patterns.policy import TIMEOUT_S, Policy
 from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
@@ -110,6 +111,9 @@ class Load:
         if found.value is MISSING:
             return (yield from self._load(found))
         if found.is_holder:
+            if (function := detached(self.loader.function)) is None:
+                return (yield from self._reload(found))
+            self.loader.function = function
             with runtime.lock:
                 has_room = runtime.refreshes < REFRESHES_LIMIT
                 runtime.refreshes += has_room
@@ -153,7 +157,12 @@ class Load:
         call.hurried = True
         if self._share is not None:
             self.lease.attach(call, self._share)
-        yield (call,)
+        try:
+            yield (call,)
+        except BaseException as error:  # the node may have granted the lease
+            if not isinstance(error, Exception | GeneratorExit):
+                self.runtime.start(_send(self.lease.release()))
+            raise
         if isinstance(call.error, InvalidRequest) and self._share is not None:
             self._share = None
             return (yield from self._read())
@@ -206,11 +215,17 @@ class Load:
             yield [lease.share()]
         return value
 
+    def _reload(self, found: _Found) -> Steps[Any]:
+        """Return a new value, or the old one if the loader fails."""
+        try:
+            return (yield from self._load(found))
+        except Exception as error:
+            self.runtime.warn("a refresh failed, so the old value stays", error)
+            return found.value
+
     def _refresh(self, found: _Found) -> Steps[None]:
         try:
-            yield from self._load(found)
-        except Exception as error:
-            self.runtime.warn("a background refresh failed, so the old value stays", error)
+            yield from self._reload(found)
         finally:
             with self.runtime.lock:
                 self.runtime.refreshes -= 1
@@ -218,15 +233,25 @@ class Load:
     def _fill(self, value: Any, found: _Found) -> Call[Any] | None:
         """Return the write for a loader's result. Raises InvalidRequest for a value that cannot be encoded."""
         ttl_s, timeout_s = self.policy.ttl_of(value, self.runtime.random), self.lease.timeout_s
+        removal = None if found.value is MISSING else self.requests.delete(self.key, timeout=timeout_s)
         if ttl_s == 0:
-            return None if found.value is MISSING else self.requests.delete(self.key, timeout=timeout_s)
+            return removal
         if found.token is None:
+            return None
+        if not fits_its_key(self.loader.function):
+            changed = InvalidRequest(f"the arguments of {self.key!r:.200} changed during the call")
+            self.runtime.warn("a loaded value was not stored", changed)
             return None
         # A fill hides no other write and can be loaded again, so by default it need not wait for a quorum.
         level = self.policy.level or Level(min(self.requests.options.write_level or Level.ONE, Level.ALL))
-        call = set_exactly(
-            self.requests, self.key, value, ttl=ttl_s, tags=self.tags, fill=found.token, level=level, timeout=timeout_s
-        )
+        options = {"ttl": ttl_s, "tags": self.tags, "fill": found.token, "level": level, "timeout": timeout_s}
+        try:
+            call = set_exactly(self.requests, self.key, value, **options)
+        except InvalidRequest as error:
+            if not is_too_large(error):
+                raise
+            self.runtime.warn("a loaded value was not stored", error)
+            return removal
         call.hurried = True
         if found.is_holder:
             self.lease.attach(call)

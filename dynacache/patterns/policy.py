@@ -75,7 +75,11 @@ class Policy:
         max_wait: Duration = 60,
         level: LevelName | None = None,
         timeout: Duration | None = None,
+        **unknown: object,
     ) -> None:
+        if unknown:
+            known = ", ".join(LoadOptions.__annotations__)
+            raise InvalidRequest(f"unknown option {next(iter(unknown))!r:.80}; the options of a load are {known}")
         ttl_ms_of(ttl)
         ttl_s = seconds_of(ttl)
         stale_s = checked_seconds("stale_while_revalidate", stale_while_revalidate)

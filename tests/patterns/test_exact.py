@@ -24,7 +24,19 @@ def test_round_trip(value):
     assert decode_value(*encode_exact(value)) == value
 
 
-@pytest.mark.parametrize("value", [collections.namedtuple("Row", "id")(1), http.HTTPStatus.OK])
+@pytest.mark.parametrize(
+    "value",
+    [
+        collections.namedtuple("Row", "id")(1),
+        http.HTTPStatus.OK,
+        collections.Counter("aab"),
+        collections.OrderedDict(),
+        collections.defaultdict(list),
+        bytearray(1),
+        {http.HTTPStatus.OK: 1},
+        {http.HTTPMethod.GET},
+    ],
+)
 def test_a_class_that_would_lose_its_attributes_is_refused(value):
     for holder in (value, {"rows": [value]}):
         with pytest.raises(InvalidRequest, match="serializer"):

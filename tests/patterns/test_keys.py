@@ -9,6 +9,7 @@ from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import PurePosixPath
 
+import attrs
 import pydantic
 import pytest
 from hypothesis import given
@@ -22,6 +23,10 @@ def pair(a, b=None):
     pass
 
 
+def named(**options):
+    pass
+
+
 @dataclasses.dataclass
 class Query:
     text: str
@@ -30,6 +35,7 @@ class Query:
 
 class Model(pydantic.BaseModel):
     text: str
+    _tenant: str = ""
 
 
 class Colour(enum.StrEnum):
@@ -50,7 +56,7 @@ def key_of(*args, key=None, ignore=(), function=pair, **kwargs):
 
 def test_the_format_is_fixed():
     assert key_of(7, "é") == key_of(b="é", a=7) == f"{__name__}.pair(7,'\\xe9')"
-    assert key_of({"y": {2, 1}, "x": [(1.5,)]}) == f"{__name__}.pair({{'x':[(1.5)],'y':<1,2>}},None)"
+    assert key_of({"y": {2, 1}, "x": [(1.5,)]}) == f"{__name__}.pair({{'y':<1,2>,'x':[(1.5)]}},None)"
     assert key_of("x" * 5000).endswith(f"(#{hashlib.sha256(b'%r,None' % ('x' * 5000)).hexdigest()})")
 
 
@@ -61,8 +67,9 @@ def test_lookalikes_differ():
     assert len({describe(value) for value in values}) == len(values)
 
 
-def test_order_counts_where_it_counts_for_equality():
-    assert describe({"a": 1, "b": 2}) == describe({"b": 2, "a": 1})
+def test_the_order_of_a_dict_counts():
+    assert describe({"a": 1, "b": 2}) != describe({"b": 2, "a": 1})
+    assert key_of(function=named, a=1, b=2) != key_of(function=named, b=2, a=1)
     ordered = collections.OrderedDict(a=1, b=2)
     moved = ordered.copy()
     moved.move_to_end("a")
@@ -122,3 +129,30 @@ def test_a_value_that_contains_itself():
     endless.append(endless)
     with pytest.raises(InvalidRequest, match="nested"):
         describe(endless)
+
+
+@attrs.define
+class Slotted:
+    text: str
+
+
+@pytest.mark.parametrize("body", [{}, {"__slots__": ("_tenant",)}], ids=["dict", "slots"])
+@pytest.mark.parametrize("base", [Query, Slotted, list, set, str])
+def test_undeclared_attributes_count(base, body):
+    kind = type("Scoped", (base,), body)
+    values = [kind("t") for _ in range(3)]
+    for value, tenant in zip(values, "aab", strict=True):
+        value._tenant = tenant
+    assert describe(values[0]) == describe(values[1]) != describe(values[2])
+
+
+def test_hidden_state_counts_or_is_refused():
+    first, second = Model(text="t"), Model(text="t")
+    second._tenant = "b"
+    assert describe(Model(text="t")) == describe(first) != describe(second)
+    assert describe(collections.defaultdict(int)) != describe(collections.defaultdict(list))
+    masked = type("Masked", (str,), {"__str__": lambda _: "***"})
+    assert describe(masked("a")) != describe(masked("b"))
+    for instance in (type("Jobs", (collections.deque,), {})([1]), type("Rows", (list,), {})([object()])):
+        with pytest.raises(InvalidRequest, match="cannot make a key"):
+            describe(instance, is_self=True)

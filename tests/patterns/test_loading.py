@@ -3,6 +3,7 @@
 import itertools
 from datetime import timedelta
 
+import pydantic
 import pytest
 
 from dynacache import InvalidRequest, LevelNotAvailable, WrongType
@@ -222,6 +223,7 @@ def test_decorated_methods(cache, count):
         {"max_wait": float("nan")},
         {"tags": "one"},
         {"level": "most"},
+        {"tll": 3},
     ],
     ids=str,
 )
@@ -244,3 +246,78 @@ def test_misuse(cache):
     strong.configure({"mode": "strong"}, level="all")
     with pytest.raises(LevelNotAvailable):
         strong.get_or_load("k", pytest.fail)
+
+
+def test_a_refresh_has_its_own_arguments(cluster, cache, count):
+    @cache.cached(ttl=1, stale_while_revalidate=60, ignore="log")
+    def page(query, log):
+        log.append(query["page"])
+        return query["page"]
+
+    query, log = {}, []
+    for _ in range(3):
+        for query["page"] in (1, 2):
+            assert page(query, log) == query["page"]
+        query["page"] = "changed"
+        cluster.advance(1.1)
+    assert log == [1, 2] * 3
+
+
+def test_a_refresh_has_its_own_loop_variable(cluster, cache):
+    loads = 0
+
+    def load():
+        nonlocal loads
+        loads += 1
+        return name
+
+    for _ in range(3):
+        for name in "ab":
+            assert cache.get_or_load(name, load, ttl=1, stale_while_revalidate=60) == name
+        name = "changed"
+        cluster.advance(1.1)
+    assert loads == 6
+
+
+def test_arguments_that_cannot_be_copied_are_refreshed_in_the_call(cluster, cache, count):
+    class Shop:
+        def __init__(self):
+            self.name, self.connection = "a", object()
+
+        @cache.cached(key="{self.name}", ttl=1, stale_while_revalidate=60)
+        def stock(self):
+            return count()
+
+    assert Shop().stock() == 1
+    cluster.advance(1.1)
+    assert [Shop().stock(), Shop().stock()] == [2, 2]
+
+
+def test_a_result_is_not_stored_if_the_arguments_changed(cache):
+    @cache.cached
+    def page(query):
+        query["page"] += 1
+        return query["page"]
+
+    assert page({"page": 1}) == 2
+    assert not cache.exists(page.key({"page": 1}))
+
+
+def test_a_method_of_a_pydantic_model(cache, count):
+    class User(pydantic.BaseModel):
+        id: int
+
+        @cache.cached(ignore="db")
+        def orders(self, db, year):
+            return count()
+
+    assert [User(id=number).orders(object(), 2020) for number in (1, 2, 1)] == [1, 2, 1]
+    User(id=1).orders.invalidate(year=2020)
+    assert User(id=1).orders(object(), 2020) == 3
+    with pytest.raises(TypeError, match="year"):
+        User(id=1).orders.invalidate()
+
+
+def test_a_result_that_is_too_large_is_returned(cache):
+    assert len(cache.get_or_load("k", lambda: [bytes(17 << 20)])[0]) == 17 << 20
+    assert cache.get_or_load("k", lambda: "small") == "small"

@@ -1,5 +1,6 @@
 """`get_or_load` and `cached` on real nodes, in threads, asyncio and Trio."""
 
+import collections
 import inspect
 import itertools
 import os
@@ -204,3 +205,28 @@ def test_loads_skip_a_frozen_node_until_it_answers(nodes):
         assert cache.get_or_load("k", lambda: "second", timeout=3600) == "second"
         node.popen.send_signal(signal.SIGCONT)
         until(lambda: cache.get_or_load("k", lambda: "third", **PATIENT) == "cached", 60, "the cache is used again")
+
+
+def test_a_serializer_must_keep_the_types(servers):
+    with dynacache.Client(servers, namespace=uuid.uuid4().hex, serializer="json") as cache:
+        for value in ((1, 2), {1: "a"}, {"a": [(1,)]}, collections.Counter("a")):
+            with pytest.raises(dynacache.InvalidRequest, match="would lose its type"):
+                cache.get_or_load("k", lambda value=value: value, **PATIENT)
+        assert cache.get_or_load("k", lambda: {"a": [1.0, None]}, **PATIENT) == cache.get("k")
+    with dynacache.Client(servers, namespace=uuid.uuid4().hex, serializer="pickle") as cache:
+        cache.get_or_load("k", lambda: collections.Counter("aab"), **PATIENT)
+        assert cache.get_or_load("k", pytest.fail, **PATIENT).most_common(1) == [("a", 2)]
+
+
+@each_loop
+def test_a_call_that_is_cancelled_before_its_loader_frees_the_lease(backend, servers):
+    async def test(cache):
+        options = PATIENT | {"lease": 600, "max_wait": 600}
+        await cache.get_or_load("connected", list, **options)
+        with anyio.CancelScope() as scope:
+            scope.cancel()
+            await cache.get_or_load("k", pytest.fail, **options)
+        with anyio.fail_after(60):
+            assert await cache.get_or_load("k", lambda: 1, **options) == 1
+
+    run(backend, servers, test)

@@ -1,10 +1,10 @@
 """The caching patterns of the asynchronous client. Background work runs in the client's tasks, and ends with them."""
 
 import inspect
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
+from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, overload
 
 import anyio
 import anyio.to_thread
@@ -17,7 +17,8 @@ from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, UncertainError
 from dynacache.patterns.backing import Backing
-from dynacache.patterns.decorator import AsyncCachedDecorator, Wrapping
+from dynacache.patterns.decorator import AsyncCachedDecorator, CachedFunction, Wrapping
+from dynacache.patterns.invocations import Invocation
 from dynacache.patterns.keys import KeySpec, TagsSpec
 from dynacache.patterns.loading import MISSING, Load, checked_load, peek
 from dynacache.patterns.policy import LoadOptions, Policy
@@ -29,6 +30,7 @@ __all__ = ["AsyncBackedCache", "AsyncRuntime", "backed_by", "cached", "get_or_lo
 
 K = TypeVar("K")
 V = TypeVar("V")
+P = ParamSpec("P")
 T = TypeVar("T")
 
 _Run = Callable[[Sequence[Call[Any]]], Awaitable[None]]
@@ -174,14 +176,36 @@ async def get_or_load(
     return await _load(self, key, loader, policy, checked_tags) if value is MISSING else value
 
 
+@overload
+def cached(
+    self: _Cache, function: Callable[P, Awaitable[T]], /
+) -> CachedFunction[P, Coroutine[Any, Any, T], Coroutine[Any, Any, None]]:
+    """Without parentheses."""
+
+
+@overload
 def cached(
     self: _Cache,
+    /,
     *,
     key: KeySpec = None,
     tags: TagsSpec = (),
     ignore: Iterable[str] = (),
     **options: Unpack[LoadOptions],
 ) -> AsyncCachedDecorator:
+    """With options."""
+
+
+def cached(
+    self: _Cache,
+    function: Any = None,
+    /,
+    *,
+    key: KeySpec = None,
+    tags: TagsSpec = (),
+    ignore: Iterable[str] = (),
+    **options: Unpack[LoadOptions],
+) -> Any:
     """Return a decorator that caches the results of an async function or method, as `get_or_load` does.
 
     The key is made from the function's name and its arguments, except those named in ``ignore``. ``key`` and ``tags``
@@ -201,12 +225,14 @@ def cached(
             name = keys.key(args, kwargs)
             value = peek(requests, name, policy)
             if value is MISSING:
-                return await _load(self, name, lambda: function(*args, **kwargs), policy, keys.tags(args, kwargs))
+                return await _load(
+                    self, name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs)
+                )
             return value
 
         return wrapping.finish(function, wrapper, keys, remove)
 
-    return decorate
+    return decorate if function is None else decorate(function)
 
 
 def backed_by(
