@@ -4,7 +4,7 @@ A `Call` is one mutable object for the operation's whole life, which costs a thi
 and result objects. Single operations, pipelines and bulk operations are all lists of calls.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 import attrs
@@ -85,6 +85,17 @@ class Call(Generic[ResultT]):
         return [
             Call([kind, 0, key, *fields], position, key, decode, True, False, timeout_s, staleness_s, default)
             for key in keys
+        ]
+
+    def for_values(
+        self, keys: list[bytes], payloads: Iterable[tuple[int, bytes]], next_id: Callable[[], bytes]
+    ) -> "list[Call[ResultT]]":
+        """Return a copy of this new, repeatable set for each key, with its (payload flags, payload) and its own id."""
+        at, position, decode, timeout_s = OPERATION_ID_AT[SET], self.timeout_position, self.decode, self.timeout_s
+        before, after = self.message[5:at], self.message[at + 1 :]
+        return [
+            Call([SET, 0, key, *payload, *before, next_id(), *after], position, key, decode, True, True, timeout_s)
+            for key, payload in zip(keys, payloads, strict=True)
         ]
 
     def result(self, wall_ms: int) -> ResultT:

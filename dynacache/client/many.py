@@ -4,6 +4,8 @@ They are not transactions. To see the outcome for each key, use a pipeline.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import starmap
 from typing import Any, Final, TypeVar
 
 from dynacache.client.calls import Call
@@ -97,7 +99,15 @@ def set_calls(
     if not hasattr(values, "items"):
         raise InvalidRequest(f"values: got {type(values).__name__}, expected a mapping of keys to values")
     tags = listed("tags", tags) or ()
-    return [requests.set(key, value, ttl=ttl, tags=tags, level=level, timeout=timeout) for key, value in values.items()]
+    build = partial(requests.set, ttl=ttl, tags=tags, level=level, timeout=timeout)
+    items = list(values.items())
+    if len(items) < 2 or requests.namespace in requests.compressions or requests.namespace in requests.strong:
+        return list(starmap(build, items))
+    first, (keys, others) = build(*items[0]), zip(*items[1:], strict=True)
+    if not first.repeatable:
+        return [first, *map(build, keys, others)]
+    payloads = map(requests.codec.encode, others)
+    return [first, *first.for_values(encode_keys(keys, requests.head), payloads, requests.next_id)]
 
 
 def delete_calls(

@@ -6,16 +6,24 @@ from random import Random
 import attrs
 import pytest
 
+from dynacache import Client
 from dynacache.client import many
+from dynacache.client.calls import chunks
+from dynacache.client.io.blocking.session import BlockingSession
+from dynacache.client.retries import RetryPolicy
+from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
+from tests.general_path import general_path
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import codec_of
 from dynacache.client.values import encode_key, encode_keys
-from dynacache.errors import InvalidRequest, Overloaded
+from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.client.fake_peer import FakePeer
 from tests.client.test_routing import KEYS, router_of
+
+PATIENT = RetryPolicy(attempt_timeout_s=30)
 
 
 @pytest.mark.parametrize("namespace", ["", "web"])
@@ -26,6 +34,46 @@ def test_copied_reads_equal_built_ones(namespace, options) -> None:
     copied = many.get_calls(requests, keys, *options)
     built = [requests.get(key, copied[0].default, **named) for key in keys]
     assert [attrs.asdict(call) for call in copied] == [attrs.asdict(call) for call in built]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_copied_writes_equal_built_ones(seed) -> None:
+    choose = Random(seed).choice
+    values = {key: choose([b"raw", "text" * 500, None, [1], 7]) for key in ["a", choose([b"b", "{t}b", "\0b"]), "é"]}
+    named = {"ttl": choose([None, 5]), "level": choose([None, "all", "strong"]), "timeout": choose([None, 0.5])}
+    named["tags"] = choose([(), ["t"]])
+    fields = choose(["", "web", "web", "zip"]), {"zip": "zstandard"}, codec_of(choose([None, "json", "pickle"]))
+    strong = choose([(), (), ("web",)])
+    one, other = (Requests(Options(), b"c" * 8, *fields, strong) for _ in range(2))
+    copied = many.set_calls(one, values, **named)
+    built = [other.set(key, value, **named) for key, value in values.items()]
+    for call in copied + built:
+        call.decode = getattr(call.decode, "func", call.decode), getattr(call.decode, "keywords", None)
+    assert [attrs.asdict(call) for call in copied] == [attrs.asdict(call) for call in built]
+
+
+def history_of_calls(seed):
+    random, faults, seen = Random(seed), Random(seed), []
+    with FakeCluster(1) as cluster, Client(cluster.addresses, timeout=60, retries=PATIENT) as client:
+        for _ in range(40):
+            key, is_first = random.choice("abc"), iter([True])
+            fault = faults.choice([ANSWER] * 6 + [HANG_UP, SERVE_AND_HANG_UP, [Overloaded.code, "busy"]])
+            cluster.behaviour = lambda *_, fault=fault, is_first=is_first: fault if next(is_first, False) else ANSWER
+            value = bytes(random.choice([1, 1, 1, 900_000]))
+            name, *arguments = random.choice([("get", key), ("set", key, value), ("increment", "n"), ("delete", key)])
+            try:
+                seen.append(getattr(client, name)(*arguments))
+            except DynacacheError as error:
+                seen.append(type(error))
+        client.set_many({"x": 1, "y": 2})
+        return seen, client.get_many(list("abcxy")), [request[:3:2] for request in cluster.requests]
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_a_call_alone_ends_as_one_in_a_batch(seed) -> None:
+    short = history_of_calls(seed)
+    with general_path([(BlockingSession._run, "len(calls) != 1", True), (chunks, "0 < len(calls)", False)]):
+        assert history_of_calls(seed) == short
 
 
 @pytest.mark.parametrize("prefix", [b"", b"\0\3web"])

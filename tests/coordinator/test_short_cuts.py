@@ -1,4 +1,4 @@
-"""A cluster answers and stores the same with and without the short cuts for the next write of a key."""
+"""A cluster answers and stores the same with and without its short cuts."""
 
 from contextlib import ExitStack
 from random import Random
@@ -8,15 +8,49 @@ import pytest
 
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.datatypes import counter, reading
+from dynacache.coordinator.dispatch.gate import Gate
+from dynacache.coordinator.quorum.tally import Tally
+from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.write.group import WriteGroup
+from dynacache.datatypes import collections, counter, hashes, reading
+from dynacache.namespaces.names import qualify
+from dynacache.node import Node
+from dynacache.storage.merkle.index import MerkleIndex
+from dynacache.versioning import cells, collected, collecting, collection_writes, layout
+from dynacache.versioning.pages import Pages
+from tests.general_path import general_path
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.storage import engine
 from dynacache.versioning import packed
-from dynacache.wire.messages import CALL
+from dynacache.wire.messages import CALL, COMMAND, GET, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import FakeCluster
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
+INLINE = [
+    (Node._end_turn, "turn.sliding", True),
+    (Node._end_turn, "self.local.long_clocks", True),
+    (Node._end_turn, "self.writer.groups", True),
+    (Node._end_turn, "self.asker.batches", True),
+    (Node._end_turn, "forwarder.batches", True),
+    (Node._end_turn, "turn.misses.fresh", True),
+    (Node._end_turn, "self.key_order.lanes", True),
+    (Node._act_on_time, "now_s >= in_flight.attention.first_s", True),
+    (Tally.won, "len(self.required) == 1", False),
+    (WriteGroup.replied, "not self.answered or", True),
+    (ReadOperation._join, "self.merged is record", False),
+    (ReadOperation._evaluate, "not older and", False),
+    (MerkleIndex.replace, "old[1] == MANY", False),
+    (Pages.grouped, "len(starts) == 1", False),
+    (Pages._with, "len(fresh) == 1", False),
+    (cells.continued_cell, "len(origins) == 1", False),
+    (collected.sealed, "len(state.dots) == 1", False),
+    (collecting._join, "first is None and", False),
+    (collection_writes._still_hiding, "len(state.dots) == 1", False),
+    (collections._shape, "len(versions) == 1", False),
+    (hashes._entries, "type(cells) is bytes", False),
+    (layout.fitted, "FLOOR not in", False),
+]
 
 
 def draw(random, requests):
@@ -28,6 +62,7 @@ def draw(random, requests):
         7: [CALL, 0, b"fields", NUMBERS[f"hash.{name}"], arguments, 0, 0, 50 if ttl else 0, [b"t"] if tags else []],
         2: requests.set(random.choice(["value", "value", "count"]), 3, ttl=ttl, tags=tags).message,
         1.5: requests.fetch(random.choice(KEYS), level="all").message,
+        1: [CALL, 0, b"fields", NUMBERS["hash.get_all"], [], random.choice([1, 2])],
         0.5: requests.delete(random.choice(KEYS)).message,
         0.4: requests.invalidate_tag("t").message,
     }
@@ -47,6 +82,9 @@ def history(seed):
         for node in cluster.nodes.values():
             records = [node.engine.peek(partition, key) for key, partition in partitions.items()]
             seen.append([record and packed.flat(record) for record in records])
+    for node in cluster.nodes.values():
+        node.engine.store.index.settle()
+        seen.append(list(node.engine.store.index.trees.roots))
     return seen
 
 
@@ -60,3 +98,50 @@ def test_short_cuts_change_no_reply_and_no_record(seed) -> None:
         stack.enter_context(patch.object(counter, "_count_on", return_value=None))
         stack.enter_context(patch.object(reading, "plain_counter", return_value=None))
         assert history(seed) == short
+
+
+def test_short_cuts_inside_functions_change_no_reply_and_no_record() -> None:
+    short = [history(seed) for seed in range(3, 6)]
+    with general_path(INLINE), patch.object(WriteGroup, "start", _without_kept_tallies(WriteGroup.start)):
+        assert [history(seed) for seed in range(3, 6)] == short
+
+
+def _without_kept_tallies(start):
+    return lambda group: (group.route.tallies.clear(), start(group))
+
+
+def draw_batch(random):
+    """Mostly alike gets or sets. Any field of a few is odd."""
+    level, ttl_ms = random.choice([0, 0, 1, 2, 3]), random.choice([0, 0, 30, -1])
+    get = [GET, b"", level, 0, 0][: random.choice([2, 5])]
+    set_ = [SET, b"", 1, b"", level, 0, ttl_ms, 0, 0, None, None][: random.choice([4, 5, 11, 11])]
+    keys = [b"k%d" % number for number in range(12)] + [qualify("web", b"k"), qualify("", b"{tag}k")]
+    odd = [0, 1, 2, 4, 64, None, "text", b"", b"x" * 40, b"x" * (USER_KEY_LIMIT_BYTES + 1), bytes(140_000), [b"t"]]
+    usual, other = random.sample([get, set_], 2)
+    for _ in range(random.randint(2, 12)):
+        message = list(usual if random.random() < 0.9 else other)
+        message[1] = random.choice(keys)
+        if message[0] == SET:
+            message[3] = random.randbytes(2)
+            message[10:] = [random.randbytes(1)] * len(message[10:])
+        if random.random() < 0.2:
+            at = random.randint(1, len(message))
+            message[at : at + 1] = [random.choice(odd)]
+        yield message
+        if random.random() < 0.01:
+            options = random.choice([{"default_ttl_ms": 40}, {"read_level": "quorum"}, {"write_level": "one"}])
+            yield [COMMAND, "namespace_set", {"name": "", "options": options}]
+
+
+def history_of_batches(seed):
+    cluster, random, seen = FakeCluster(3 + seed % 2), Random(seed), []
+    for _ in range(80):
+        messages = list(draw_batch(random))
+        seen.append(cluster.ask_many("n1", messages, 0.02))
+    return seen, cluster.seen
+
+
+def test_requests_with_the_options_of_the_previous_one_are_served_as_any_other() -> None:
+    short = [history_of_batches(seed) for seed in range(4)]
+    with general_path([(Gate._get_again, "kind != GET", True), (Gate._set_again, "kind != SET", True)]):
+        assert [history_of_batches(seed) for seed in range(4)] == short

@@ -89,6 +89,10 @@ _PLAIN_FLAGS = frozenset(
     raw | packed | slides for raw in (0, RAW) for packed in (0, COMPRESSED) for slides in (0, SLIDING)
 )
 """The payload flags of a plain set."""
+_LASTING_FLAGS = frozenset(flags for flags in _PLAIN_FLAGS if not flags & SLIDING)
+_Terms = tuple[int, Message, int, int, int]
+"""Of a plain get or set in the default namespace: its kind, its options as sent, and the level, timeout and TTL that
+they came to. The next request of a batch usually has the same, and is not checked for them again."""
 _GET_TAIL, _SET_TAIL = (0, 0, 0), (0, 0, 0, 0, 0, None, None)
 """What stands for the fields that a plain get or set leaves out."""
 _LARGE_BYTES = BULK_BYTES // 2
@@ -132,6 +136,7 @@ class Gate:
         order = self.key_order
         lanes = order.lanes
         left = iter(messages)
+        terms: _Terms | None = None
         for message in left:
             try:
                 kind = message[0]
@@ -144,15 +149,18 @@ class Gate:
                     writes += kind == SET
                 elif kind == GET:
                     reads += 1
-                    self._get(connection, message, hops)
+                    if terms is None or not self._get_again(connection, message, terms):
+                        terms = self._get(connection, message, hops)
                 elif kind == SET:
                     writes += 1
-                    self._set(connection, message, hops)
+                    if terms is None or not self._set_again(connection, message, terms):
+                        terms = self._set(connection, message, hops)
                 elif kind == STAMP:
                     age_ms = self._age_ms(connection, message)
                     if age_ms > _AGE_SLACK_MS:
                         self.serve(connection, self._in_time(connection, age_ms, left), hops)
                 else:
+                    terms = None  # a command may change what they depend on
                     self._other(connection, message, hops)
             except DynacacheError as error:
                 self.turn.fail(connection, message[1], error)
@@ -192,7 +200,7 @@ class Gate:
         except (IndexError, TypeError, ValueError):
             self._malformed(connection, message)
 
-    def _get(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def _get(self, connection: ConnectionId, message: Message, hops: int) -> _Terms | None:
         cluster = self.cluster
         count = len(message)
         _, rid, key, level, timeout_ms, flags = message if count == 6 else (*message, *_GET_TAIL[count - 3 :])[:6]
@@ -211,13 +219,13 @@ class Gate:
             or not self.turn.clock_safe
         ):
             self._other(connection, message, hops)
-            return
+            return None
         partition = key_hash(key) >> cluster.partition_shift
         if not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
             if namespace.is_strong:
                 self.strong(connection, message, hops, False, namespace, None)
-                return
+                return None
             if namespace.read_level and not (count > 3 and message[3]):
                 level = namespace.read_level
             if not key[0]:
@@ -231,8 +239,23 @@ class Gate:
             self._forward(connection, message, key, timeout_ms, hops)
         elif self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
             self.key_order.begin(connection, rid, (message[2],), READING)
+        return (GET, message[3:], level, timeout_ms, 0) if key[0] else None
 
-    def _set(self, connection: ConnectionId, message: Message, hops: int) -> None:
+    def _get_again(self, connection: ConnectionId, message: Message, terms: _Terms) -> bool:
+        """Serve a get that differs from the previous request only in its key. Return False for any other."""
+        kind, options, level, timeout_ms, _ = terms
+        rid, key, cluster = message[1], message[2], self.cluster
+        if kind != GET or message[3:] != options or type(rid) is not int or type(key) is not bytes:
+            return False
+        partition = key_hash(key) >> cluster.partition_shift
+        route = cluster.routes.table[partition]
+        if not (0 < len(key) <= USER_KEY_LIMIT_BYTES and key[0] and route is not None and route.coordinates):
+            return False
+        if self.reader.get(connection, rid, key, partition, route, level, timeout_ms):
+            self.key_order.begin(connection, rid, (key,), READING)
+        return True
+
+    def _set(self, connection: ConnectionId, message: Message, hops: int) -> _Terms | None:
         cluster = self.cluster
         count = len(message)
         fields = message if count == 12 else (*message, *_SET_TAIL[count - 5 :])[:12]
@@ -263,7 +286,7 @@ class Gate:
             or not self.turn.clock_safe
         ):
             self._other(connection, message, hops)
-            return
+            return None
         partition = key_hash(key) >> cluster.partition_shift
         if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
             namespace = self.namespaces.of(key)
@@ -271,7 +294,7 @@ class Gate:
                 checked = Request(SET, rid, key, level, timeout_ms, flags or 0, payload_flags, payload, ttl_ms)
                 checked.operation_id = operation_id
                 self.strong(connection, message, hops, False, namespace, checked if count < 13 else None)
-                return
+                return None
             ttl_ms = namespace.lifetime_ms(ttl_ms)
             if namespace.sliding:
                 payload_flags |= SLIDING
@@ -296,8 +319,31 @@ class Gate:
             )
             if len(key) + len(payload) > _LARGE_BYTES:  # later requests could overtake it on the other connection
                 self.key_order.begin(connection, rid, (message[2],), WRITING)
+            if key[0] and count <= 12 and not payload_flags & SLIDING:
+                return SET, message[5:11], level, timeout_ms, ttl_ms
         else:
             self._forward(connection, message, key, timeout_ms, hops)
+        return None
+
+    def _set_again(self, connection: ConnectionId, message: Message, terms: _Terms) -> bool:
+        """Serve a set that differs from the previous request only in key, value and id. Return False for any other."""
+        kind, options, level, timeout_ms, ttl_ms = terms
+        if kind != SET or len(message) > 12 or message[5:11] != options:
+            return False
+        rid, key, flags, payload = message[1:5]
+        op_id = message[11] if len(message) == 12 else None
+        if not (type(key) is type(payload) is bytes and type(rid) is type(flags) is int and flags in _LASTING_FLAGS):
+            return False
+        if op_id is not None and (type(op_id) is not bytes or len(op_id) > OPERATION_ID_LIMIT_BYTES):
+            return False
+        partition = key_hash(key) >> self.cluster.partition_shift
+        route = self.cluster.routes.table[partition]
+        if not (0 < len(key) <= USER_KEY_LIMIT_BYTES and key[0] and route is not None and route.coordinates):
+            return False
+        if len(payload) > self.turn.value_limit_bytes or len(key) + len(payload) > _LARGE_BYTES:
+            return False
+        self.writer.set(connection, rid, key, partition, route, flags, payload, level, timeout_ms, ttl_ms, op_id)
+        return True
 
     def _forward(self, connection: ConnectionId, message: Message, key: bytes, timeout_ms: int, hops: int) -> None:
         """Forward a request under the key that nodes use."""

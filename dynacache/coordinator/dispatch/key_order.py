@@ -158,7 +158,7 @@ class KeyOrder:
                 if reply[1] in running:
                     self.finish(connection, reply[1])
             if not self.lanes[connection]:
-                self.disconnected(connection)
+                del self._running[connection], self.lanes[connection]
         started = False
         while self._ready:
             connection, key = self._ready.popleft()

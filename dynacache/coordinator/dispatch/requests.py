@@ -148,9 +148,11 @@ def parse(
     limit = KEY_LIMIT_BYTES if type(key) is bytes and key[:1] == b"\x00" else USER_KEY_LIMIT_BYTES
     if type(key) is not bytes or not 1 <= len(key) <= limit:
         raise InvalidRequest(f"key: got {_shown(key)}, expected 1 to {USER_KEY_LIMIT_BYTES} bytes")
-    fields = {name: value for name, value in zip(names, message[3:], strict=False) if value is not None}
-    for name, value in fields.items():
-        _CHECKS[name](name, value)
+    fields = {}
+    for name, value in zip(names, message[3:]):  # noqa: B905 - hot path
+        if value is not None:
+            _CHECKS[name](name, value)
+            fields[name] = value
     if operation == SET and "payload" not in fields:
         raise InvalidRequest("payload: got nothing, expected bytes")
     if operation == LEASE and "lease" not in fields:

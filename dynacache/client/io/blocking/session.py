@@ -142,6 +142,7 @@ def _attempt(pool: BlockingPool, lease: Lease, todo: Sequence[Call[Any]]) -> Non
     now_s = time.monotonic()
     for link, calls in leased.items():
         link.submit(calls, now_s)
+        link.send()  # this node works while the next one's calls are encoded
     exchange(list(leased))
 
 
