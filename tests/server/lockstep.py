@@ -5,6 +5,7 @@ The nodes take their turns whenever the client waits, so every run executes the 
 
 import io
 import select
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -62,6 +63,14 @@ class _Poller:
                 break
             self.cluster.pump()
         return self.real.poll(0)
+
+
+def prepare(cluster: Lockstep) -> None:
+    """Compute every route, and stop the sampling of requests: it is limited per second, so it is no cost per call."""
+    for server in cluster.servers:
+        server.loop.meter._countdown = sys.maxsize
+        for partition in range(server.node.members.table.partition_count):
+            server.node.cluster.routes.route(partition)
 
 
 def _is_settled(server: Server) -> bool:

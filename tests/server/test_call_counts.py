@@ -8,27 +8,25 @@ import sys
 import pytest
 
 from dynacache.bench.application import our_calls
-from tests.server.lockstep import lockstep
+from tests.server.lockstep import lockstep, prepare
 
 LIMITS = {  # in the client, and in all three nodes together
-    "get": (37, 40),
-    "get, miss": (37, 135),
-    "set": (41, 200),
-    "get_many of 100": (500, 720),
-    "set_many of 100": (1280, 2000),
-    "increment": (42, 295),
-    "hash set": (54, 540),
-    "hash get_all": (90, 115),
-    "sorted set increment": (47, 570),
+    "get": (34, 33),
+    "get, miss": (33, 128),
+    "set": (37, 180),
+    "get_many of 100": (350, 620),
+    "set_many of 100": (660, 1760),
+    "increment": (42, 242),
+    "hash set": (52, 465),
+    "hash get_all": (86, 96),
+    "sorted set increment": (46, 485),
 }
 
 
 @pytest.fixture(scope="module")
 def running():
     with lockstep() as (cluster, client):
-        for server in cluster.servers:
-            for partition in range(server.node.members.table.partition_count):
-                server.node.cluster.routes.route(partition)
+        prepare(cluster)
         yield cluster, our_calls(client, b"v" * 512)
 
 
