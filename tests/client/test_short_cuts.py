@@ -10,18 +10,18 @@ from dynacache import Client
 from dynacache.client import many
 from dynacache.client.calls import chunks
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.retries import RetryPolicy
-from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
-from tests.general_path import general_path
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.client.retries import RetryPolicy
 from dynacache.client.serializers import codec_of
 from dynacache.client.values import encode_key, encode_keys
 from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.client.fake_peer import FakePeer
+from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
 from tests.client.test_routing import KEYS, router_of
+from tests.general_path import general_path
 
 PATIENT = RetryPolicy(attempt_timeout_s=30)
 

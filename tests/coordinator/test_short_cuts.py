@@ -13,17 +13,16 @@ from dynacache.coordinator.quorum.tally import Tally
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.write.group import WriteGroup
 from dynacache.datatypes import collections, counter, hashes, reading
+from dynacache.datatypes.operations import OPERATIONS
 from dynacache.namespaces.names import qualify
 from dynacache.node import Node
-from dynacache.storage.merkle.index import MerkleIndex
-from dynacache.versioning import cells, collected, collecting, collection_writes, layout
-from dynacache.versioning.pages import Pages
-from tests.general_path import general_path
-from dynacache.datatypes.operations import OPERATIONS
 from dynacache.storage import engine
-from dynacache.versioning import packed
+from dynacache.storage.merkle.index import MerkleIndex
+from dynacache.versioning import cells, collected, collecting, collection_writes, layout, packed
+from dynacache.versioning.pages import Pages
 from dynacache.wire.messages import CALL, COMMAND, GET, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import FakeCluster
+from tests.general_path import general_path
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
