@@ -72,7 +72,9 @@ SCHEDULERS = {"anyio", "asyncio", "trio"}
 USES_ASYNCIO = {
     "dynacache.client.io.asynchronous.background",  # anyio cannot start a task that outlives its starter
     "dynacache.client.io.asynchronous.waiting",  # a future costs a third as much as anyio's event
-    "dynacache.bench.application",  # redis-py runs on asyncio only
+    "dynacache.bench.application",  # these three measure the client on asyncio
+    "dynacache.bench.near_cache",
+    "dynacache.bench.replay",
 }
 WORLDLY_IMPORTS = {
     *("concurrent", "fcntl", "glob", "io", "logging", "mmap", "multiprocessing", "os", "pathlib", "platform"),

@@ -14,7 +14,7 @@ from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
 from dynacache.wire import messages
-from sim.faults.schedule import FAULT_KINDS
+from sim.faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = [ROOT / "README.md", ROOT / "CHANGELOG.md", *sorted((ROOT / "docs").rglob("*.md"))]
@@ -106,7 +106,7 @@ def test_errors_are_listed_under_their_base_class() -> None:
         ("guides/inspecting.md", "Miss reasons", [reason.name.lower() for reason in MissReason]),
         ("guides/namespaces.md", "Settings", NAMESPACE_SETTINGS),
         ("operations/memory.md", "Eviction policies", EVICTION_POLICIES),
-        ("internals/simulator.md", "Faults", FAULT_KINDS),
+        ("internals/simulator.md", "Faults", FAULT_KINDS | DISK_FAULT_KINDS),
     ],
     ids=["levels", "miss reasons", "namespace settings", "eviction policies", "faults"],
 )

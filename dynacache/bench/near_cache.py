@@ -1,5 +1,6 @@
 """`dynacache bench --near-cache`: a near-cache hit beside a redis-py ``get``, and the spread of a hot key's reads."""
 
+import asyncio
 import contextlib
 import importlib
 import importlib.util
@@ -7,9 +8,6 @@ import statistics
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final
-
-import anyio
-import anyio.lowlevel
 
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import start_redis
@@ -45,7 +43,7 @@ def measure_near_cache(options: BenchOptions, log: Callable[[str], None]) -> Res
         cache = stack.enter_context(Client(addresses, near_cache=NearCache()))
         runs: dict[str, tuple[object, Callable[[], float]]] = {
             f"get, {len(data)} bytes": (data, lambda: _time_us(cache.get, seconds)),
-            f"asyncio get, {len(data)} bytes": (data, lambda: anyio.run(_time_async_us, addresses, seconds)),
+            f"asyncio get, {len(data)} bytes": (data, lambda: asyncio.run(_time_async_us(addresses, seconds))),
             "get, a dict of 4 fields": (_RECORD, lambda: _time_us(cache.get, seconds)),
         }
         for name, (value, run) in runs.items():
@@ -104,7 +102,7 @@ async def _time_async_us(addresses: Sequence[str], seconds: float) -> float:
         while not passes or time.perf_counter() - began_s < seconds:
             for key in _KEYS:
                 await cache.get(key)
-            await anyio.lowlevel.checkpoint()
+            await asyncio.sleep(0)
             passes += 1
         return (time.perf_counter() - began_s) * 1e6 / (passes * len(_KEYS))
 

@@ -162,6 +162,7 @@ def report_restored(former: Observer, observer: Observer) -> None:
         ("", key): record for numbers in node.engine.partitions for p in numbers for key, record in node.engine.items(p)
     }
     held |= {(HINT + target, key): hint.record for target, key, hint in node.hints.items()}
+    has_evicted = node.engine.evicted + node.engine.absence.tombstones_evicted > 0
     for (place, key), before in list(former.held.items()):
         after = held.get((place, key))
         if after is not None and packed.same(before, after):
@@ -170,7 +171,7 @@ def report_restored(former: Observer, observer: Observer) -> None:
             observer.held[place, key] = before
             observer.changed(place, key, None, StoreCause.EXPIRE)
         else:
-            is_evicted = after is None and not place and node.engine.evicted > 0
+            is_evicted = after is None and not place and has_evicted
             former.changed(place, key, None, StoreCause.EVICT if is_evicted else StoreCause.LOST)
     for (place, key), record in held.items():
         observer.changed(place, key, record, StoreCause.MERGE)

@@ -40,7 +40,7 @@ def test_read_modify_writes_are_refused_and_change_nothing(cache):
         lambda: cache.delete("k", version=version, level="strong"),
         lambda: cache.invalidate_version("k", version, level="strong"),
     ):
-        with pytest.raises(LevelNotAvailable, match="use strict_quorum"):
+        with pytest.raises(LevelNotAvailable, match="level strong supports only"):
             call()
     assert cache.get_many(["k", "new"], level="all") == {"k": "v"}
 

@@ -29,7 +29,7 @@ def test_a_quorum_is_one_in_every_partition(count: int) -> None:
                 assert (levels.lacking(level, set(holders)) is None) == everywhere
             lacking = levels.lacking(Level.ALL, set(holders))
             assert (lacking or []) == [name for name in names if name not in holders]
-            assert levels.lacking(Level.ONE, set(holders)) is None
+            assert levels.lacking(Level.ONE, set(holders)) == (None if holders else names)
 
 
 def test_a_member_that_is_gone_is_not_waited_for() -> None:

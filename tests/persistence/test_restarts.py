@@ -36,6 +36,28 @@ def test_a_crashed_node_fetches_only_what_it_missed():
     assert node(cluster, "n3").engine.roots == node(cluster, "n1").engine.roots
 
 
+def test_a_loaded_watermark_guards_against_the_first_source_of_a_transfer():
+    cluster = start("everysec")
+    cache = cluster.client()
+    keys = [f"k{number}" for number in range(40)]
+    cache.set_many(dict.fromkeys(keys, "old"), level="all")
+    cluster.advance(2)
+    cluster.fault("crash", node="n3")
+    cache.delete_many(keys)
+    cluster.advance(8)
+    for each in (node(cluster, "n1"), node(cluster, "n2")):
+        for target, key, _ in list(each.hints.items()):
+            each.hints.remove(target, key)
+        for partition in range(16):
+            for key, _ in each.engine.items(partition):
+                each.engine.absence.evict_tombstone(partition, key)
+    cache.set("later", 1)
+    cluster.advance(3)
+    cluster.fault("power", down_s=1.0)
+    cluster.settle()
+    assert cache.get_many(keys, level="all") == {}
+
+
 @pytest.mark.parametrize("fsync", ["always", "everysec"])
 @pytest.mark.parametrize("others_crash", [False, True])
 def test_a_node_that_was_down_beyond_the_grace_period_brings_nothing_back(fsync, others_crash):

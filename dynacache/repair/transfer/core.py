@@ -366,8 +366,8 @@ class Transfer:
         if partition in page.stale and partition in self.plan.recent and partition not in self.store.stale:
             part = attrs.evolve(part, records=_since(part.records, self.port.now_ms - self.stale_after_ms << 16))
         refused = self.merger.refused
-        is_first = not any(partition in each.complete for each in self.sources.values())
-        merged = self.merger.merge(part, begun, is_first=is_first)
+        earlier = (self.plan.loaded, *(each.complete for each in self.sources.values()))
+        merged = self.merger.merge(part, begun, is_first=not any(partition in each for each in earlier))
         if self.merger.refused > refused and partition in page.stale:
             begun = attrs.evolve(begun, lacking=True)
         if not merged:

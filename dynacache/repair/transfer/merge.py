@@ -2,7 +2,7 @@
 
 The sources vote as replicas do in a read: an entry stays only if no source may have forgotten a newer one. Everything
 is taken from the first source, and then its watermark, which guards against the later sources. Each complete source
-in turn evicts the entries below its own watermark that it did not send.
+in turn evicts the entries below its own watermark that it did not send. A node's data directory is its first source.
 
 A record that a write could not store either (too large, or its clock is full) is skipped, counted and logged.
 """

@@ -69,6 +69,9 @@ def test_a_virtual_second_of_five_nodes_takes_few_calls() -> None:
         "duration_s": 20.0,
         "pipelines_per_s": 0.0,
         "counter_ttls_per_s": 0.0,
+        "consensus_per_s": 0.0,
+        "loads_per_s": 0.0,
+        "near_staleness_s": 0.0,
         **FAIR,
     }
     run(1, **{**options, "duration_s": 1.0})  # imports and caches

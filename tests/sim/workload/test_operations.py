@@ -43,6 +43,8 @@ def test_every_kind_occurs_with_the_arguments_it_needs() -> None:
     assert {each.kind for each in operations} == set(OperationKind) - {
         OperationKind.BATCH,
         OperationKind.CALL,
+        OperationKind.CONSENSUS,
+        OperationKind.LOAD,
         OperationKind.PIPELINE,
     }  # drawn apart
     keys, tags = set(keys_of(OPTIONS)), set(tags_of(OPTIONS))
