@@ -78,11 +78,19 @@ class Cluster:
 
     def namespaces(self) -> dict[str, dict[str, Any]]:
         """Return the settings of each namespace that has any, in the newest version that a member knows."""
-        calls = [self.client.requests.report("namespaces", address=str(each)) for each in self.client.pool.nodes()]
-        for call in calls:
-            call.once = True
-        self.client.run(calls)
-        reports = [call.result(0) for call in calls if call.error is None] or [self.client.report("namespaces")]
+        reports = list(self._reports("namespaces").values()) or [self.client.report("namespaces")]
         rows = sorted((row for report in reports for row in report["namespaces"]), key=lambda row: row["version"])
         newest = {row["name"]: row for row in rows}
         return {name: row["settings"] for name, row in sorted(newest.items()) if row["is_set"]}
+
+    def failed_disks(self) -> list[str]:
+        """Return the addresses of the nodes that cannot write their logs."""
+        return [address for address, report in self._reports("statistics").items() if report.get("disk_failed")]
+
+    def _reports(self, topic: str) -> dict[str, Any]:
+        """Return a report of each node that answers, by address."""
+        calls = {each: self.client.requests.report(topic, address=each) for each in map(str, self.client.pool.nodes())}
+        for call in calls.values():
+            call.once = True
+        self.client.run(list(calls.values()))
+        return {address: call.result(0) for address, call in calls.items() if call.error is None}

@@ -5,7 +5,7 @@ pages, which costs the nodes little and does not count as a use for eviction. An
 knows about tombstones, evictions and watermarks.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -18,7 +18,14 @@ from dynacache.backup.core.records import entry_of
 from dynacache.backup.format import Chunk, Item, Manifest
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
-from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, ProtocolError
+from dynacache.errors import (
+    DynacacheError,
+    InvalidRequest,
+    NotEnoughReplicas,
+    ProtocolError,
+    UnavailableError,
+    UncertainError,
+)
 from dynacache.namespaces.names import qualify, split, without_factor
 from dynacache.types import Level
 from dynacache.versioning import packed
@@ -37,12 +44,21 @@ _Page = tuple[bytes, dict[bytes, bytes | None]]
 
 
 def create(
-    cluster: Cluster, archive: Archive, level: Level, progress: Callable[[int, int], None]
+    cluster: Cluster,
+    archive: Archive,
+    level: Level,
+    progress: Callable[[int, int], None],
+    exclude: Collection[str] = (),
 ) -> tuple[str, Manifest]:
-    """Write a backup and return its id and manifest. ``progress`` is called with the partitions done and in all."""
-    facts, namespaces = cluster.facts(), cluster.namespaces()
+    """Write a backup of all namespaces but ``exclude``, and return its id and manifest.
+
+    ``progress`` is called with the partitions done and in all.
+    """
+    facts = cluster.facts()
+    namespaces = {name: each for name, each in cluster.namespaces().items() if name not in exclude}
     clock, started_ms = facts["clock"], facts["clock"] >> 16
-    exporter = Exporter(cluster, level, clock, [name for name, each in namespaces.items() if each["mode"] == STRONG])
+    strong = [name for name, each in namespaces.items() if each["mode"] == STRONG]
+    exporter = Exporter(cluster, level, clock, strong, exclude)
     partitions = [number for start, stop in facts["partitions"] for number in range(start, stop)]
 
     def describe(chunks: tuple[Chunk, ...]) -> Manifest:
@@ -50,7 +66,7 @@ def create(
         if after["cluster"] != facts["cluster"]:
             raise NotEnoughReplicas("the cluster was restarted without its data during the backup")
         since = clock - (facts["skew_ms"] << 16)
-        return Manifest(facts["cluster"], started_ms, after["clock"] >> 16, since, namespaces, chunks)
+        return Manifest(facts["cluster"], started_ms, after["clock"] >> 16, since, namespaces, chunks, sorted(exclude))
 
     backup_id = new_id(started_ms)
     return backup_id, archive.write(backup_id, exporter.items(partitions, progress), describe)
@@ -64,6 +80,7 @@ class Exporter:
     level: Level
     clock: int
     strong: Sequence[str]
+    exclude: Collection[str] = ()
 
     def items(self, partitions: Sequence[int], progress: Callable[[int, int], None]) -> Iterator[Item]:
         """Yield every key of the partitions and of the strong namespaces."""
@@ -83,7 +100,13 @@ class Exporter:
                     del cursors[partition]
                     done += 1
         for name in self.strong:
-            yield from self._strong(name)
+            try:
+                yield from self._strong(name)
+            except (UnavailableError, UncertainError) as error:
+                causes = "".join(f"{node} cannot write to its disk; " for node in self.cluster.failed_disks())
+                raise type(error)(
+                    f"cannot read the strong namespace {name}: {causes}{error}; use --exclude {name} to save the rest"
+                ) from error
 
     def _pages(self, cursors: dict[int, bytes]) -> dict[int, list[_Page]]:
         """Return the next page of each owner that answers, for the partitions of which enough owners do."""
@@ -145,7 +168,8 @@ class Exporter:
             namespace, name = split(without_factor(key))
         except InvalidRequest:  # written by a client that does not escape keys; no other client can name it
             return
-        entry = None if namespace in self.strong else entry_of(record, self.clock >> 16)
+        is_skipped = namespace in self.strong or namespace in self.exclude
+        entry = None if is_skipped else entry_of(record, self.clock >> 16)
         if entry is not None:
             content = entry.packed()
             if len(content) > ENTRY_LIMIT_BYTES:

@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import attrs
 import msgpack
-from attrs.validators import and_, deep_mapping, ge, instance_of, lt, matches_re
+from attrs.validators import and_, deep_iterable, deep_mapping, ge, instance_of, lt, matches_re
 
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES
 from dynacache.errors import InvalidRequest
@@ -86,6 +86,10 @@ class Manifest:
     )
     """The settings of each namespace that has any."""
     chunks: tuple[Chunk, ...]
+    excluded: list[str] = attrs.field(
+        factory=list, validator=deep_iterable(lambda _, __, name: check_name(name), instance_of(list))
+    )
+    """Namespaces that were left out."""
 
     @property
     def keys(self) -> int:
@@ -161,7 +165,7 @@ def unpack_manifest(content: bytes) -> Manifest:
 
 
 def _known(kind: type, fields: dict[str, Any]) -> dict[str, Any]:
-    return {name: fields[name] for name in attrs.fields_dict(kind)}
+    return {name: fields[name] for name in attrs.fields_dict(kind) if name in fields}
 
 
 def _checksum(body: object) -> str:

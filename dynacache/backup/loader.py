@@ -13,7 +13,7 @@ from dynacache.backup.format import Item
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
 from dynacache.entropy import wall_ms_now
-from dynacache.errors import DynacacheError, RequestError
+from dynacache.errors import DynacacheError, PermissionDenied, RequestError
 from dynacache.namespaces.names import qualify
 from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, WriteCondition
@@ -58,11 +58,11 @@ class Loader:
         return wall_ms_now() + self._offset_ms
 
     def load(self, items: Iterable[Item], advance: Callable[[int], None]) -> None:
-        """Write items, calling ``advance`` with the size of each batch. Raises if the cluster is full or down."""
+        """Write items, calling ``advance`` with the size of each batch. Raises if denied, full or down."""
         for batch in _batches(items):
             sent = [item for item in batch if item.namespace not in self._strong or self._fits_strong(item)]
             for item, reply in zip(sent, self.cluster.run(sent, self._call), strict=True):
-                if isinstance(reply, RequestError):
+                if isinstance(reply, RequestError) and not isinstance(reply, PermissionDenied):
                     self._refuse(item, str(reply))
                 elif isinstance(reply, DynacacheError):
                     raise reply

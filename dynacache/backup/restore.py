@@ -45,6 +45,14 @@ class Restore:
                 " use --undelete to restore all missing keys anyway, or --overwrite"
             )
 
+    def missing(self) -> set[str]:
+        """Return the namespaces of ``only`` for which the backup has neither settings nor keys."""
+        missing = set(self.only) - self.manifest.namespaces.keys()
+        for index, chunk in enumerate(self.manifest.chunks):
+            if missing:
+                missing -= {item.namespace for item in self.archive.read(self.backup_id, index, chunk)}
+        return missing
+
     def prepare(self) -> Loader:
         """Restore the settings, and return the loader for the keys."""
         created = [
@@ -88,6 +96,6 @@ class Restore:
         try:
             namespace.configure(wanted, version=current["version"])
         except RequestError as error:
-            raise InvalidRequest(f"{shown}: cannot restore its settings, so no key was restored: {error}") from error
+            raise type(error)(f"{shown}: cannot restore its settings, so no key was restored: {error}") from error
         self.configured.append(name)
         return not current["is_set"]

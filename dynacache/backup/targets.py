@@ -163,6 +163,8 @@ def open_target(text: str, endpoint: str | None = None) -> Target:
         return _open_bucket(text, endpoint)
     if scheme not in ("", "file") or not text.strip():
         raise InvalidOption(f"target: got {(scheme + '://') if scheme else text!r}, expected a folder or an s3:// URL")
+    if not scheme and re.match(r"s3(:|//)|[a-z][a-z0-9+]+:[/\\]", text.strip(), re.IGNORECASE):
+        raise InvalidOption("target: got a malformed URL, expected s3://BUCKET/PREFIX; begin such a folder with ./")
     if endpoint:
         raise InvalidOption(f"--endpoint applies only to an s3:// URL, but the target is the folder {text!r}")
     path = Path(unquote(urlsplit(text).path) if scheme else text).expanduser()

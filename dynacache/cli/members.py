@@ -1,7 +1,8 @@
 """List the members of a cluster and send a request to all of them.
 
 Each node reports only on itself, so the command line does the fan-out. A node that does not respond stays in the result
-with its error. Nodes that are known to be down are not contacted.
+with its error. Nodes that are known to be down are not contacted. A denial concerns the caller, not one node, so it
+ends the command.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -11,7 +12,7 @@ from typing import Any
 import attrs
 
 from dynacache.cli.command import Context
-from dynacache.errors import DynacacheError, InvalidRequest
+from dynacache.errors import DynacacheError, InvalidRequest, PermissionDenied
 from dynacache.parsing import bracket_ipv6
 
 __all__ = ["ClusterView", "Member", "Replies", "Report", "cluster_view", "command_to_all", "report_from_all"]
@@ -119,6 +120,8 @@ def _fan_out(members: Sequence[Member], request: Callable[[str], Report]) -> Rep
             continue
         try:
             replies.reports[member.node] = future.result()
+        except PermissionDenied:
+            raise
         except (DynacacheError, OSError) as error:
             # The error is shown after the node's name, which by default is the address that it begins with.
             text = " ".join(str(error).split()).removeprefix(f"{member.node}: ")

@@ -37,6 +37,7 @@ __all__ = [
     "FAREWELL_S",
     "LOOK_S",
     "POLL_WAIT_S",
+    "REFUSED_LONGEST_S",
     "RETRY_FIRST_S",
     "RETRY_LONGEST_S",
     "Conversation",
@@ -46,6 +47,7 @@ __all__ = [
     "KeyEvent",
     "Watch",
     "rediscovery",
+    "resubscribe_pause_s",
     "watch",
 ]
 
@@ -57,6 +59,9 @@ RETRY_FIRST_S: Final = 0.2
 
 RETRY_LONGEST_S: Final = 1.0
 """What is published at a restarted node before the next attempt is lost."""
+
+REFUSED_LONGEST_S: Final = 60.0
+"""The longest pause before a refused subscription is tried again."""
 
 LOOK_S: Final = 0.5
 """How often a subscription checks who the members are."""
@@ -307,6 +312,11 @@ class Conversations(Generic[ItemT]):
                 raise failure
         if not is_begun:
             raise UnavailableError("; ".join(["no node can be reached for the subscription", *map(str, failures)]))
+
+
+def resubscribe_pause_s(last_s: float, failure: DynacacheError) -> float:
+    """Return the pause after a subscription has failed. It doubles for as long as the cluster answers with refusals."""
+    return RETRY_LONGEST_S if _is_silence(failure) else min(max(2 * last_s, RETRY_LONGEST_S), REFUSED_LONGEST_S)
 
 
 def _is_silence(failure: DynacacheError | None) -> bool:

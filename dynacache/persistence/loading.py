@@ -19,6 +19,9 @@ _MALFORMED = (
     *(struct.error, msgpack.UnpackException, DynacacheError),
 )
 
+_FRAME_COPIES = 4
+"""A frame is in memory as read, as decoded and as copied for the store, and the one before it may still be held."""
+
 
 @contextmanager
 def refusing_malformed() -> Iterator[None]:
@@ -37,7 +40,11 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     Raises ``DataDirectoryRefused`` or ``OSError``.
     """
     engine, state, read_bytes = node.engine, StateLoader(node, stored), 0
-    most_bytes = max(engine.limit_bytes, node.config.memory.limit_bytes)
+    limit_bytes, memory = engine.limit_bytes, node.config.memory
+    most_bytes = max(limit_bytes, memory.limit_bytes)
+    if memory.limit_bytes:  # from the start, because evicting does not shrink the heap
+        floor_bytes = int(limit_bytes * memory.floor_share)
+        engine.set_limit(max(limit_bytes - _FRAME_COPIES * stored.largest_bytes, floor_bytes))
     with refusing_malformed():
         state.before_records()
         records = RecordLoader(engine, node.cluster.partition_shift, node.turn.now_ms, state.unsaved, most_bytes)
@@ -49,6 +56,7 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
                 raise DataDirectoryRefused(text) from error
             read_bytes += len(frame.records)
             yield read_bytes
+        engine.set_limit(limit_bytes if engine.used_bytes <= limit_bytes else most_bytes)
         state.after_records()
     kept, cleared = node.exchange.ground.owned | node.exchange.departing, 0
     for partition in [partition for numbers in engine.partitions for partition in numbers if partition not in kept]:

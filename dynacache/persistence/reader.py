@@ -104,6 +104,8 @@ class Stored:
     segments: dict[int, int] = attrs.field(factory=dict)
     """The size of each segment of the log, without a torn tail."""
     torn_bytes: int = 0
+    largest_bytes: int = 0
+    """The size of the largest frame."""
     damaged: dict[str, str] = attrs.field(factory=dict)
     """What is wrong, by file name."""
     _trusted_from: tuple[int, int] = (0, 0)
@@ -122,6 +124,7 @@ class Stored:
         self.segments[number] = size
         for piece in _Segment(self.directory, number, size).pieces():
             if self._take(piece):
+                self.largest_bytes = max(self.largest_bytes, piece.end - piece.start)
                 continue
             if piece.start >= synced:
                 later = _Segment(self.directory, number, size).pieces(piece.end)

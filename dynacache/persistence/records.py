@@ -145,7 +145,7 @@ class RecordLoader:
                 remove(partition, key)
                 continue
             # The earlier process's actors must not be resumed: it may have issued dots that the log lacks.
-            cleared = b"\0" + record[1:] if record[0] else record
+            cleared = record.replace(record[:1], b"\0", 1) if record[0] else record
             try:
                 put(partition, key, cleared if record[1] == VALUE else held(cleared))
             except (OutOfMemory, InvalidRequest):
@@ -156,8 +156,10 @@ class RecordLoader:
             self._evict(key, record)
             self.left_out += 1
         else:
+            limit_bytes = self.engine.limit_bytes
             self.engine.set_limit(self.most_bytes)
             self.engine.put(partition, key, record)
+            self.engine.set_limit(limit_bytes)
 
     def _evict(self, key: bytes, record: bytes) -> None:
         """Keep a ghost in place of a record, so that no older version of its key is accepted."""

@@ -87,9 +87,9 @@ class VirtualClient(Client):
         self.run([call])
         return call.reply[4]["e"]
 
-    def back_up(self, level=Level.STRICT_QUORUM):
+    def back_up(self, level=Level.STRICT_QUORUM, exclude=()):
         archive = Archive(Memory())
-        return archive, *export.create(Cluster(self, patience_s=0), archive, level, lambda *_: None)
+        return archive, *export.create(Cluster(self, patience_s=0), archive, level, lambda *_: None, exclude)
 
     def restore(self, backup, **options):
         self.job = job = Restore(Cluster(self, patience_s=0), *backup, **options)

@@ -169,3 +169,10 @@ def test_a_bad_target_is_refused_before_any_request(monkeypatch, text, endpoint,
     monkeypatch.setattr("os.environ", {})
     with pytest.raises(InvalidOption, match=expected):
         open_target(text, endpoint)
+
+
+@pytest.mark.parametrize("text", ["s3:/b/c", "S3:b/c", "s3//b/c", "gs:/b", "file:/b"])
+def test_a_mistyped_url_is_not_taken_for_a_folder(text):
+    with pytest.raises(InvalidOption, match="malformed URL"):
+        open_target(text)
+    assert open_target(f"./{text}").directories() == []

@@ -5,10 +5,20 @@ import random
 import attrs
 import pytest
 
+from dynacache.backup.cluster import Cluster
 from dynacache.backup.core.entries import PLAIN, Entry, Value, unpack_entry
 from dynacache.backup.core.records import entry_of, record_of
+from dynacache.backup.loader import Loader
+from dynacache.backup.restore import Restore
 from dynacache.config import Config
-from dynacache.errors import InvalidRequest, NotEnoughReplicas, NotReady
+from dynacache.errors import (
+    InvalidRequest,
+    NotEnoughReplicas,
+    NotReady,
+    PermissionDenied,
+    UnavailableError,
+    UncertainError,
+)
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.types import Level
 from dynacache.versioning import packed
@@ -370,3 +380,37 @@ def test_strong_namespaces_are_included_and_a_deleted_key_stays_deleted(monkeypa
     assert cache.restore(backup, undelete=True) == {"kept": 3, "restored": 1, "expired": 1}
     assert cache.restore(backup, overwrite=True) == {"restored": 4, "expired": 1}
     assert restored.get("counter") == 5
+
+
+def test_an_unreadable_strong_namespace_is_named_with_its_cause_and_can_be_excluded():
+    cache = VirtualClient()
+    cache.namespace("pay").configure({"mode": "strong"})
+    for name in ("", "pay", "other"):
+        cache.namespace(name).set("key", 1)
+    for name in ("n2", "n3"):
+        del cache.fake.nodes[name]
+    cache.node.reports.disk_figures = lambda: {"disk_failed": 1}
+    expected = "strong namespace pay: n1:1 cannot write to its disk; .*--exclude pay"
+    with pytest.raises((UnavailableError, UncertainError), match=expected):
+        cache.back_up(Level.ONE)
+    archive, backup_id, _ = backup = cache.back_up(Level.ONE, exclude={"pay", "other"})
+    assert [item.namespace for item in items(backup)] == [""]
+    assert archive.look(backup_id).manifest.excluded == ["other", "pay"]
+
+
+def test_namespaces_that_a_backup_lacks_are_found(source, backup):
+    assert Restore(Cluster(source), *backup, only={"", "plain", "sessions", "typo"}).missing() == {"typo"}
+
+
+def test_a_denial_stops_a_restore(backup):
+    cache = later(1)
+    loader = Loader(Cluster(cache), overwrite=False)
+
+    def deny(calls):
+        for call in calls:
+            call.error = PermissionDenied("restore: not allowed")
+
+    cache.run = deny
+    with pytest.raises(PermissionDenied):
+        loader.load(items(backup), lambda _: None)
+    assert not loader.outcomes

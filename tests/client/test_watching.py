@@ -13,9 +13,18 @@ from dynacache.client.watching import (
     Conversations,
     EventsLost,
     KeyEvent,
+    resubscribe_pause_s,
     watch,
 )
-from dynacache.errors import ConnectionLost, InvalidRequest, NotReady, Overloaded, UnavailableError
+from dynacache.errors import (
+    AuthenticationFailed,
+    ConnectionLost,
+    InvalidRequest,
+    NotReady,
+    Overloaded,
+    PermissionDenied,
+    UnavailableError,
+)
 from dynacache.types import KeyChange
 from dynacache.wire.messages import DONE, ERROR, EVENTS, HAPPENED, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 
@@ -193,3 +202,12 @@ def test_what_a_caller_may_want() -> None:
 def test_what_nobody_can_want_is_refused(prefix: Any, changes: Any, text: str) -> None:
     with pytest.raises(InvalidRequest, match=text):
         watch(b"", prefix, changes)
+
+
+@pytest.mark.parametrize("refusal", [AuthenticationFailed("revoked"), PermissionDenied("not allowed")])
+def test_refused_subscriptions_back_off_and_unanswered_ones_do_not(refusal):
+    pauses = [0.0]
+    for _ in range(8):
+        pauses.append(resubscribe_pause_s(pauses[-1], refusal))
+    assert pauses[1:] == [1, 2, 4, 8, 16, 32, 60, 60]
+    assert resubscribe_pause_s(60, UnavailableError("down")) == 1

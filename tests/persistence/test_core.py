@@ -1,8 +1,10 @@
 """When replies leave, what a failure does, and how large the log gets."""
 
+import attrs
 import pytest
 
 from dynacache.config import Config, StorageSettings
+from dynacache.config.memory import MemoryConfig
 from dynacache.errors import DataDirectoryRefused, Unconfirmed
 from dynacache.events import Close
 from dynacache.persistence.core import HELD_LIMIT, STALL_S, WINDOW_S
@@ -151,6 +153,23 @@ def test_loading_respects_a_smaller_limit(eviction):
         small.flush()
         assert 200_000 < small.node.engine.used_bytes <= 400_000
         assert Lone(lone.disk, now_s=2_000).records() == small.records()
+
+
+@pytest.mark.parametrize("eviction", ["lru", "noeviction"])
+def test_loading_leaves_room_for_the_copies_of_a_large_value(eviction):
+    lone = Lone(disk_of({}))
+    for number in range(170):
+        lone.set(b"k%d" % number, bytes(10_000))
+        lone.flush()
+    lone.set(b"large", bytes(200_000))
+    lone.stop()
+    config = attrs.evolve(limited(2_400_000, eviction), memory=MemoryConfig(limit_bytes=100_000_000))
+    again = Lone(lone.disk, now_s=1_000, config=config)
+    assert again.node.engine.limit_bytes == 2_400_000
+    if eviction == "lru":
+        assert 1_200_000 < again.node.engine.used_bytes <= 2_400_000 - 4 * 200_000
+    else:
+        assert again.records() == lone.records()
 
 
 def test_a_loaded_record_does_not_continue_its_actor():

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, NotEnoughReplicas
 from sim.cluster import SimulatedCluster
 from sim.world.disks import Disk
 
@@ -173,3 +173,20 @@ def test_a_write_to_a_large_collection_logs_only_its_page():
     cluster.fault("power", down_s=1.0)
     cluster.settle()
     assert (scores.range(0, -1), queue.range(0, -1)) == expected
+
+
+def test_after_a_crash_of_all_nodes_only_strict_reads_wait_for_every_owner():
+    cluster = start("everysec")
+    cache = cluster.client()
+    cache.set("kept", 1, level="all")
+    cluster.advance(3)
+    cluster.fault("crash", node="n3")
+    for name in ("n1", "n2"):
+        cluster.fault("crash", node=name, down_s=1.0)
+    cluster.advance(10)
+    for level in ("one", "quorum"):
+        assert cache.get_many(["kept", "absent"], level=level) == {"kept": 1}
+    with pytest.raises(NotEnoughReplicas):
+        cache.get("kept", level="strict_quorum")
+    cluster.settle()
+    assert cache.get("kept", level="strict_quorum") == 1

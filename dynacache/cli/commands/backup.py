@@ -2,7 +2,7 @@
 
 import contextlib
 import signal
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Annotated, Any, Literal
 
 from cyclopts import App, Parameter
@@ -54,6 +54,7 @@ def create(
     *,
     keep: int | None = None,
     level: Annotated[Literal["one", "quorum", "all"], LEVEL] = "quorum",
+    exclude: Annotated[tuple[str, ...], Parameter(negative=(), show_default=False)] = (),
     endpoint: _Endpoint = None,
 ) -> Result:
     """Back up all keys and namespace settings while the cluster serves requests.
@@ -64,14 +65,17 @@ def create(
         Afterwards, delete all but this many of the newest backups in the target.
     level
         How many replicas of each key must answer. Use one to save what is left of a damaged cluster.
+    exclude
+        Leave out this namespace, . for the default one; repeatable.
     """
+    excluded = frozenset(map(_namespace, exclude))
     if keep is not None:
         check_minimum("--keep", keep, 1)
     archive = Archive(open_target(target, endpoint))
     archive.ids()  # an unreachable target fails before the cluster is read
     cluster = Cluster(context.client)
     with _interrupted_by_sigterm(), progress_bar("Backing up", "partitions") as bar:
-        backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set)
+        backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set, excluded)
     notes, deleted = [], []
     try:
         cluster.client.command("backup_done", {"keys": manifest.keys, "size_bytes": manifest.size_bytes})
@@ -156,14 +160,17 @@ def restore(
     job.check()
     if problems := _problems(archive, chosen):
         raise _damaged(chosen, problems)
+    if missing := job.missing():
+        error = f"backup {chosen.id} has no namespace {_names(missing)}; nothing was restored"
+        return Result({"id": chosen.id, "restored": 0}, error=error, exit_code=EXIT_NOT_FOUND)
     loader = job.prepare()
     with _counted_on_failure(loader), progress_bar("Restoring", "keys", chosen.manifest.keys) as bar:
         job.load(loader, bar.advance)
     outcomes, notes = loader.outcomes, [*_skip_notes(loader.outcomes), *job.notes]
     if outcomes[DELETED] or outcomes[INVALIDATED] or outcomes[UNSURE]:
         notes.append("use --undelete to restore deleted and invalidated keys too")
-    if only and not outcomes:
-        notes.append(f"the backup has no keys in {', '.join(namespace)}")
+    if chosen.manifest.excluded and not only:
+        notes.append(f"this backup was made without {_names(chosen.manifest.excluded)}")
     skipped = {reason: outcomes[reason] for reason in _SKIPPED}
     settings = f" and the settings of {plural(len(job.configured), 'namespace')}" if job.configured else ""
     return Result(
@@ -262,7 +269,7 @@ def _damaged(chosen: Listed, problems: list[str]) -> DamagedBackup:
 
 def _describe(listed: Listed) -> dict[str, Any]:
     record: dict[str, Any] = {"id": listed.id, "state": listed.state}
-    for name in ("cluster", "started_ms", "finished_ms", "keys", "size_bytes"):
+    for name in ("cluster", "started_ms", "finished_ms", "keys", "size_bytes", "excluded"):
         record[name] = getattr(listed.manifest, name, None)
     return record
 
@@ -276,7 +283,12 @@ def _row(listed: Listed) -> tuple[object, ...]:
 
 
 def _size(manifest: Manifest) -> str:
-    return f"{plural(manifest.keys, 'key')}, {format_bytes(manifest.size_bytes)}"
+    without = f", without {_names(manifest.excluded)}" if manifest.excluded else ""
+    return f"{plural(manifest.keys, 'key')}, {format_bytes(manifest.size_bytes)}{without}"
+
+
+def _names(namespaces: Iterable[str]) -> str:
+    return ", ".join(name or "." for name in sorted(namespaces))
 
 
 def _skip_notes(outcomes: Mapping[str, int]) -> list[str]:

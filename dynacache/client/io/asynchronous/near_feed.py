@@ -1,8 +1,5 @@
 """The task that keeps an asynchronous client's near cache current. It has connections of its own."""
 
-import contextlib
-from typing import Final
-
 import anyio
 import anyio.abc
 import attrs
@@ -12,11 +9,10 @@ from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.settings import Settings
+from dynacache.client.watching import RETRY_LONGEST_S, resubscribe_pause_s
 from dynacache.errors import DynacacheError
 
 __all__ = ["AsyncNearFeed"]
-
-_RETRY_S: Final = 1.0
 
 
 @attrs.define(eq=False)
@@ -50,17 +46,19 @@ class AsyncNearFeed:
 
     async def _follow(self, _: anyio.abc.TaskGroup) -> None:
         store, settled, timeout_s = self.store, self._settled, self.settings.options.timeout_s
-        tracking = Tracking(store.settings.max_staleness)
+        tracking, pause_s = Tracking(store.settings.max_staleness), 0.0
         async with AsyncSession(attrs.evolve(self.settings, lazy=True, near_cache=None)) as session:
             while True:
                 try:
-                    with contextlib.suppress(DynacacheError):
-                        async with AsyncSubscription(session, tracking, timeout_s, session.run) as feed:
-                            async for item in feed:
-                                store.take(item)
-                                if not settled.is_set() and store.heard_s.keys() >= set(feed.nodes):
-                                    settled.set()
+                    async with AsyncSubscription(session, tracking, timeout_s, session.run) as feed:
+                        async for item in feed:
+                            store.take(item)
+                            pause_s = 0.0
+                            if not settled.is_set() and store.heard_s.keys() >= set(feed.nodes):
+                                settled.set()
+                except DynacacheError as error:
+                    pause_s = resubscribe_pause_s(pause_s, error)
                 finally:
                     store.reset()
                     settled.set()
-                await anyio.sleep(_RETRY_S)
+                await anyio.sleep(pause_s or RETRY_LONGEST_S)

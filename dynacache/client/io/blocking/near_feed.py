@@ -1,6 +1,5 @@
 """The thread that keeps a synchronous client's near cache current. It has connections of its own."""
 
-import contextlib
 import os
 import threading
 from typing import Final
@@ -13,11 +12,12 @@ from dynacache.client.io.shortcuts import after_fork
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
+from dynacache.client.watching import resubscribe_pause_s
 from dynacache.errors import DynacacheError
 
 __all__ = ["NearFeed"]
 
-_RETRY_S: Final = 1.0
+_JOIN_S: Final = 1.0
 _STOP_CHECK_S: Final = 0.1
 
 
@@ -67,21 +67,25 @@ class NearFeed:
         if run := self._runs.get(os.getpid()):
             run.stopping.set()
             if wait and run.thread is not None:
-                run.thread.join(_RETRY_S)
+                run.thread.join(_JOIN_S)
         if wait:
             self.store.reset()
 
     def _follow(self, run: _Run) -> None:
         store, timeout_s = self.store, self.settings.options.timeout_s
-        tracking = Tracking(store.settings.max_staleness)
+        tracking, pause_s = Tracking(store.settings.max_staleness), 0.0
         with BlockingSession(attrs.evolve(self.settings, lazy=True, near_cache=None)) as session:
             while not run.stopping.is_set():
-                with contextlib.suppress(DynacacheError), Subscription(session, tracking, timeout_s) as feed:
-                    while not run.stopping.is_set():
-                        if item := feed.get(_STOP_CHECK_S):
-                            store.take(item)
-                        if not run.settled.is_set() and store.heard_s.keys() >= set(feed.nodes):
-                            run.settled.set()
+                try:
+                    with Subscription(session, tracking, timeout_s) as feed:
+                        while not run.stopping.is_set():
+                            if item := feed.get(_STOP_CHECK_S):
+                                store.take(item)
+                                pause_s = 0.0
+                            if not run.settled.is_set() and store.heard_s.keys() >= set(feed.nodes):
+                                run.settled.set()
+                except DynacacheError as error:
+                    pause_s = resubscribe_pause_s(pause_s, error)
                 store.reset()
                 run.settled.set()
-                run.stopping.wait(_RETRY_S)
+                run.stopping.wait(pause_s)
