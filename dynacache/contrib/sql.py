@@ -40,7 +40,8 @@ class SqlStore:
         self._key = key
         rows, key_column = self._quoted(table, "."), self._quoted(key or "key")
         names, mark = [self._quoted(name) for name in self._columns or ["value"]], self._MARK
-        self._select = f"SELECT {', '.join(names)} FROM {rows} WHERE {key_column} = {mark}"
+        self._select = f"SELECT {', '.join(names)}, {key_column} FROM {rows} WHERE {key_column} = {mark}"
+        self._select_keys = f"SELECT {key_column} FROM {rows} WHERE {key_column} IN "
         self._delete = f"DELETE FROM {rows} WHERE {key_column} = {mark}"
         self._upsert = (
             f"INSERT INTO {rows} ({key_column}, {', '.join(names)}) VALUES ({', '.join([mark] * (len(names) + 1))})"
@@ -66,7 +67,8 @@ class SqlStore:
         if not rows:
             return None
         if self._columns:
-            return dict(zip(self._columns, rows[0], strict=True))
+            _check_spelling([rows[0][-1]], [key])
+            return dict(zip(self._columns, rows[0][:-1], strict=True))
         return decode_value(rows[0][0][0], rows[0][0][1:])
 
     def write(self, changes: Sequence[Change[Any, Any]], /) -> None:
@@ -145,9 +147,17 @@ class SqlStore:
             times = self._record_times(cursor, changes)
             changes = [each for each in changes if not each.deferred or times[str(each.key)] == each.time_ns]
         if deleted := [[self._key_of(each.key)] for each in changes if each.value is None]:
+            self._check_keys(cursor, [key for (key,) in deleted])
             cursor.executemany(self._delete, deleted)
         if written := [self._fields(each) for each in changes if each.value is not None]:
             cursor.executemany(self._upsert, written)
+            self._check_keys(cursor, [fields[0] for fields in written])
+
+    def _check_keys(self, cursor: Any, keys: Sequence[Any]) -> None:
+        for start in range(0, len(keys) if self._columns else 0, _KEYS_PER_QUERY):
+            some = keys[start : start + _KEYS_PER_QUERY]
+            cursor.execute(f"{self._select_keys}({','.join([self._MARK] * len(some))})", some)
+            _check_spelling([key for (key,) in cursor.fetchall()], some)
 
     def _record_times(self, cursor: Any, changes: Sequence[Change[Any, Any]]) -> dict[str, int]:
         """Return the time of each deferred key's latest write. A direct write is the latest whatever its clock says."""
@@ -198,3 +208,9 @@ class SqlStore:
                 else:
                     self._idle.append(connection)
                     return result
+
+
+def _check_spelling(stored: Sequence[Any], given: Sequence[Any]) -> None:
+    """Refuse a key that finds a row with another key, as "07" finds 7. The cache would hold that row twice."""
+    if others := set(map(str, stored)).difference(map(str, given)):
+        raise InvalidRequest(f"the database spells this row's key {min(others)!r:.80}; use exactly that key")

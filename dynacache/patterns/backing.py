@@ -5,7 +5,8 @@ two in agreement: after every database write, the key's cache entry is removed, 
 removal makes the fill of any earlier load fail.
 
 Write-behind also puts the new value in the cache at once, tagged with its queue. After its database write, a queue
-leaves an entry with another queue's tag alone, because that queue has still to write and remove it.
+leaves an entry with another queue's tag alone, because that queue has still to write and remove it. Whenever the
+cache does not show a queued change, the queue writes it at once, so that the database can answer instead.
 """
 
 import copy
@@ -17,24 +18,22 @@ from uuid import UUID
 
 import attrs
 
+from dynacache.client.calls import Call
 from dynacache.client.many import raise_failed
 from dynacache.client.options import Duration
-from dynacache.client.requests import Requests
+from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
 from dynacache.patterns.exact import set_exactly
-from dynacache.patterns.loading import MISSING, Load, peek
+from dynacache.patterns.loading import MISSING, PENDING, Load, peek
 from dynacache.patterns.policy import TIMEOUT_S, Policy, checked_seconds
 from dynacache.patterns.steps import Invoke, Runtime, Steps
 from dynacache.patterns.stores import Change
-from dynacache.patterns.write_behind import Queue, WriteBehind
+from dynacache.patterns.write_behind import PENDING_TTL_S, Queue, WriteBehind
 from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
 
 __all__ = ["Backing"]
 
-_PENDING: Final = b"write-behind:"
-_PENDING_TTL_S: Final = 60.0
-"""How long the cache can show a value that was lost with its queue."""
 _FLAGS_AT: Final = 5
 
 
@@ -77,6 +76,11 @@ class Backing:
         """Return a row's value from the queue, the cache or the store."""
         name = self.cache_key(key)
         queue: Queue | None = runtime.queues.get(self)
+        if queue is not None and str(key) in queue.rows and not runtime.is_down:
+            read = self._read_tags(name, self.policy.level)
+            yield [read]
+            if read.error is None and queue.tag not in _tags_in(read.reply):  # evicted, or replaced by a later write
+                yield from queue.hasten(key, self._timeout_s)
         row = queue.rows.get(str(key)) if queue is not None else None
         if row is not None and not row.refusals:
             value = copy.deepcopy(row.change.value)
@@ -98,7 +102,9 @@ class Backing:
             yield self._write([Change(key, value, runtime.wall_ns())])
         except BaseException as error:  # the database may have committed it
             if not isinstance(error, GeneratorExit):
-                yield [self.requests.delete(name, timeout=self._timeout_s)]
+                yield [removal := self.requests.delete(name, timeout=self._timeout_s)]
+                if removal.error is not None:
+                    runtime.warn("after a failed write, the cache may differ from the database", removal.error)
             raise
         removal = self.requests.delete(name)
         yield [removal]
@@ -140,12 +146,11 @@ class Backing:
     def _enqueue(self, runtime: Runtime, options: WriteBehind, key: Any, value: Any) -> Steps[None]:
         queue: Queue | None = runtime.queues.get(self)
         if queue is None:
-            tag = _PENDING + self.requests.next_id().hex().encode()
-            queue = runtime.add_queue(self, Queue(runtime, options, tag, self._write, self._settle))
+            tag = PENDING + self.requests.next_id().hex().encode()
+            queue = runtime.add_queue(self, Queue(runtime, options, tag, self._write, self._settle, self._renew))
         value = copy.deepcopy(value)
-        ttl_s = min(self.policy.lifetime_s or math.inf, _PENDING_TTL_S)
         call = set_exactly(
-            self.requests, self.cache_key(key), value, ttl=ttl_s, tags=[queue.tag], timeout=self._timeout_s
+            self.requests, self.cache_key(key), value, ttl=PENDING_TTL_S, tags=[queue.tag], timeout=self._timeout_s
         )
         call.hurried = True
         yield from queue.reserve(key)
@@ -155,21 +160,31 @@ class Backing:
         finally:
             queue.put(key, value)  # after the cache write, so that the removal cannot come before it
         if call.error is not None:
-            runtime.warn("a queued row is not in the cache, so other processes see it later", call.error)
+            runtime.warn("a queued row is not in the cache, so it is written without delay", call.error)
+            if call.reply is not None:  # refused, so the old value is still there
+                yield [self.requests.delete(self.cache_key(key), timeout=self._timeout_s)]
+            yield from queue.hasten(key, self._timeout_s)
+
+    def _renew(self, keys: Sequence[Any]) -> Steps[None]:
+        if keys:
+            yield [self.requests.touch(self.cache_key(key), PENDING_TTL_S) for key in keys]
+
+    def _read_tags(self, name: Key, level: LevelName | None) -> Call[Any]:
+        read = self.requests.fetch(name, level=level, timeout=self._timeout_s, max_staleness=0)
+        read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
+        return read
 
     def _settle(self, tag: bytes, keys: Sequence[Any]) -> Steps[None]:
         """Remove the cache entries of rows that a queue has written, except those that another queue has put there."""
         if not keys:
             return
         names = [self.cache_key(key) for key in keys]
-        reads = [self.requests.fetch(name, level="quorum", timeout=self._timeout_s, max_staleness=0) for name in names]
-        for read in reads:
-            read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
+        reads = [self._read_tags(name, "quorum") for name in names]
         yield reads
         removals = [
             self.requests.delete(name, timeout=self._timeout_s)
             for name, read in zip(names, reads, strict=True)
-            if not any(each.startswith(_PENDING) and each != tag for each in _tags_in(read.reply))
+            if not any(each.startswith(PENDING) and each != tag for each in _tags_in(read.reply))
         ]
         if removals:
             yield removals

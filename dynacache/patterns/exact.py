@@ -56,24 +56,26 @@ def is_too_large(error: InvalidRequest) -> bool:
 def _check_types(value: Any, decode: Callable[[int, bytes], Any], flags: int, payload: bytes) -> None:
     """Raise InvalidRequest unless every part of a value has the same type after decoding."""
     try:
-        pairs, seen = [(value, decode(flags, payload))], set()
+        pairs: list[tuple[Any, Any, tuple[Any, ...]]] = [(value, decode(flags, payload), ())]
     except ProtocolError as error:
         raise InvalidRequest(f"a {type(value).__name__} could not be read back from the cache: {error}") from error
     while pairs:
-        old, new = pairs.pop()
+        old, new, outer = pairs.pop()
         is_container = isinstance(old, dict | list | tuple | set | frozenset)
         if type(old) is not type(new) or (is_container and len(old) != len(new)):
             raise InvalidRequest(f'a {type(old).__name__} would lose its type in the cache; use serializer="pickle"')
-        if not is_container or id(old) in seen:
+        if not is_container:
             continue
-        seen.add(id(old))
+        if any(new is each for each in outer):
+            return  # a serializer that restores cycles, as pickle does, also restores types
         inside = list(zip(old, new, strict=True))
         if not isinstance(old, list | tuple):  # the order may have changed
             equal = {each: each for each in new}
             inside = [(one, equal.get(one, other)) for one, other in inside]
         if isinstance(old, dict):
-            pairs += [(old[one], new[other]) for one, other in inside]
-        pairs += [pair for pair in inside if type(pair[0]) is not type(pair[1]) or type(pair[0]) not in _SCALARS]
+            inside += [(old[one], new[other]) for one, other in inside]
+        outer = (*outer, new)
+        pairs += [(a, b, outer) for a, b in inside if type(a) is not type(b) or type(a) not in _SCALARS]
 
 
 def _marked(value: Any) -> Any:

@@ -34,9 +34,11 @@ from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, MISS, VALUE
 
-__all__ = ["MISSING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
+__all__ = ["MISSING", "PENDING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
 
 MISSING: Final[Any] = object()
+PENDING: Final = b"write-behind:"
+"""How the tag of a value from a write-behind queue begins. It is newer than the database's, so it is not refreshed."""
 REFRESHES_LIMIT: Final = 32
 """Loaders that one client runs in the background at a time."""
 
@@ -78,6 +80,7 @@ class _Found:
     is_holder: bool = False
     is_taken: bool = False
     """Another caller holds the lease."""
+    is_pending: bool = False
 
 
 @attrs.define(eq=False)
@@ -110,7 +113,9 @@ class Load:
         found = _Found() if runtime.is_loading(self.lease.key) else (yield from self._look_up())
         if found.value is MISSING:
             return (yield from self._load(found))
-        if found.is_holder:
+        if found.is_holder and found.is_pending:
+            yield [self.lease.release()]
+        elif found.is_holder:
             if (function := detached(self.loader.function)) is None:
                 return (yield from self._reload(found))
             self.loader.function = function
@@ -176,6 +181,7 @@ class Load:
         grant = None if self._share is None else metadata.get("l", False)
         found = _Found(MISSING, metadata.get("f"), grant is True, grant is False)
         if call.reply[0] == VALUE:
+            found.is_pending = found.is_holder and any(tag.startswith(PENDING) for tag in metadata.get("g", ()))
             try:
                 found.value = self.requests.codec.decode(call.reply[2], call.reply[3])
             except ProtocolError as error:

@@ -105,6 +105,10 @@ class Runtime:
         """Run steps in the background."""
         raise NotImplementedError
 
+    def start_writing(self, steps: Steps[None]) -> None:
+        """Run steps in the background that must go on while the client shuts down."""
+        self.start(steps)
+
     def is_loading(self, key: bytes) -> bool:
         """Return whether the caller is inside a loader of this key."""
         raise NotImplementedError

@@ -20,8 +20,10 @@ from dynacache.patterns.policy import checked_seconds
 from dynacache.patterns.steps import Invoke, Runtime, Sleep, Steps
 from dynacache.patterns.stores import Change, RowRefused
 
-__all__ = ["Queue", "WriteBehind"]
+__all__ = ["PENDING_TTL_S", "Queue", "WriteBehind"]
 
+PENDING_TTL_S: Final = 60.0
+"""How long the cache can show a value that was lost with its queue. A living queue renews its entries."""
 _POLL_S: Final = 0.01
 _BACKOFF_FIRST_S, _BACKOFF_LONGEST_S = 0.05, 2.0
 
@@ -88,6 +90,8 @@ class Queue:
     write: Callable[[Sequence[Change[Any, Any]]], Invoke]
     settle: Callable[[bytes, Sequence[Any]], Steps[None]]
     """Brings the cache entries of keys in line with the database. Raises if it cannot."""
+    renew: Callable[[Sequence[Any]], Steps[None]]
+    """Keeps the cache entries of keys from expiring."""
     rows: dict[str, _Row] = attrs.field(factory=dict)
     """By the text of their key, as in the cache."""
     _reserved: int = 0
@@ -99,6 +103,8 @@ class Queue:
     _unreported: int = 0
     """Rows given up since the last flush, with no ``on_failure`` to hear of them."""
     _error: Exception | None = None
+    _is_stalled: bool = False
+    """The last round met an outage of the database or of the cache."""
 
     def reserve(self, key: Any) -> Steps[None]:
         """Wait for room for a key, which `put` must then use. Raises Overloaded."""
@@ -124,7 +130,7 @@ class Queue:
             self.rows[str(key)] = _Row(Change(key, value, self._time_ns, True), old.number if old else self._count)
             was_draining, self._is_draining = self._is_draining, True
         if not was_draining:
-            self.runtime.start(self._drain())
+            self.runtime.start_writing(self._drain())
         elif len(self.rows) >= self.options.batch_size:
             self._hurry()
 
@@ -139,14 +145,24 @@ class Queue:
                 break
             if runtime.now_s() >= until_s:
                 unsent = sum(not row.is_sent for row in left)
-                raise TimedOut(
+                text = (
                     f"{unsent} rows are not in the database yet, and {len(left) - unsent} may be outdated in the cache"
-                ) from self._error
+                )
+                raise TimedOut(f"{text}; the last error was {self._error!r}" if self._error else text) from self._error
             self._hurry()
             yield Sleep(_POLL_S)
         if count := self._unreported:
             self._unreported = 0
             raise RowRefused(f"the database refused {count} rows, which are lost; the log has their keys")
+
+    def hasten(self, key: Any, timeout_s: float) -> Steps[None]:
+        """Write a key's change without delay. Wait for that, but not during an outage."""
+        until_s, last = self.runtime.now_s() + timeout_s, self._count
+        while (row := self.rows.get(str(key))) and row.number <= last and not row.refusals:
+            if self._is_stalled or self.runtime.now_s() >= until_s:
+                return
+            self._hurry()
+            yield Sleep(_POLL_S)
 
     def abandon(self, error: Exception) -> Steps[None]:
         """Empty the queue, and report each row that was not written."""
@@ -166,7 +182,8 @@ class Queue:
             event.set()
 
     def _drain(self) -> Steps[None]:
-        backoff_s = 0.0
+        backoff_s, ended = 0.0, self.runtime.new_event()
+        self.runtime.start(self._keep_renewed(ended))
         try:
             while True:
                 if backoff_s:
@@ -177,26 +194,38 @@ class Queue:
                 has_progressed = yield from self._round()
                 with self.runtime.lock:
                     if not self.rows:
-                        self._is_draining = False
+                        self._is_draining, self._error = False, None
                         return
                 backoff_s = 0.0 if has_progressed else min(max(2 * backoff_s, _BACKOFF_FIRST_S), _BACKOFF_LONGEST_S)
         except BaseException as error:
             for row in self._oldest(len(self.rows), is_sent=False):
                 self.runtime.warn("write-behind was stopped before it had written a row", error, row.change.key)
             raise
+        finally:
+            ended.set()
+
+    def _keep_renewed(self, ended: Any) -> Steps[None]:
+        """Renew the cache entries. This runs beside the writer, which the database can block for any time."""
+        while True:
+            yield Sleep(PENDING_TTL_S / 3, ended)
+            if ended.is_set() or self.runtime.closed:
+                return
+            yield from self.renew([row.change.key for row in self._oldest(len(self.rows), is_sent=False)])
 
     def _round(self) -> Steps[bool]:
         """Write one batch and settle one. Return whether any row has advanced."""
         last = self._count
         batch = self._oldest(self.options.batch_size, is_sent=False)
-        yield from self._write(batch)
+        is_up = yield from self._write(batch)
         with self.runtime.lock:
             for row in batch:  # to the back, so that a failing row holds up no other
                 if (current := self.rows.pop(str(row.change.key), None)) is not None:
                     self.rows[str(row.change.key)] = current
                     if current is not row and row.is_sent:
                         current.number = last + 1
-        has_settled = yield from self._settle(self._oldest(self.options.batch_size, is_sent=True))
+        sent = self._oldest(self.options.batch_size, is_sent=True)
+        has_settled = yield from self._settle(sent)
+        self._is_stalled = not is_up or (bool(sent) and not has_settled)
         return has_settled or any(row.is_sent for row in batch)
 
     def _oldest(self, count: int, *, is_sent: bool) -> list[_Row]:

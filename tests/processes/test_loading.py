@@ -216,6 +216,9 @@ def test_a_serializer_must_keep_the_types(servers):
     with dynacache.Client(servers, namespace=uuid.uuid4().hex, serializer="pickle") as cache:
         cache.get_or_load("k", lambda: collections.Counter("aab"), **PATIENT)
         assert cache.get_or_load("k", pytest.fail, **PATIENT).most_common(1) == [("a", 2)]
+        endless = []
+        endless.append(endless)
+        assert cache.get_or_load("cycle", lambda: endless, **PATIENT) is endless
 
 
 @each_loop
@@ -230,3 +233,11 @@ def test_a_call_that_is_cancelled_before_its_loader_frees_the_lease(backend, ser
             assert await cache.get_or_load("k", lambda: 1, **options) == 1
 
     run(backend, servers, test)
+
+
+def test_subscriptions_leave_the_connections_to_calls(servers):
+    client = dynacache.Client(servers, namespace=uuid.uuid4().hex, timeout=60, connections_per_node=1)
+    with client as cache, cache.listen("a"), cache.listen("b") as messages:
+        assert cache.get_or_load("k", lambda: 1, **PATIENT) == cache.get("k") == 1
+        cache.publish("b", 2)
+        assert messages.get(60).data == 2

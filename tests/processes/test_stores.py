@@ -7,6 +7,7 @@ import sqlite3
 import subprocess
 import sys
 import threading
+import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,6 +19,7 @@ import dynacache
 from dynacache import Change, RowRefused, WriteBehind
 from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
+from dynacache.patterns import backing, write_behind
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres
 
@@ -145,7 +147,7 @@ def test_a_full_queue_refuses_and_an_outage_loses_nothing(cache):
         rows.set(number, "queued")
     with pytest.raises(dynacache.Overloaded):
         rows.set(4, "refused")
-    with pytest.raises(dynacache.TimedOut, match="4 rows are not in the database"):
+    with pytest.raises(dynacache.TimedOut, match=r"4 rows are not in the database.*ConnectionError"):
         rows.flush()
     table.is_down = False
     rows.flush(120)
@@ -297,3 +299,91 @@ def test_200_callers_in_8_processes_make_one_query_and_one_more_after_a_kill(url
         gate.execute("SELECT pg_advisory_unlock(1)")
         assert [worker.stdout.read() for worker in workers.values()] == ["25\n"] * (8 - kills)
     assert postgres.execute("SELECT count(*) FROM queries") == [(1 + kills,)]
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.parametrize("closes", [True, False])
+def test_a_cancelled_write_is_finished_before_the_client_ends(backend, closes, url, cache):
+    writing = threading.Event()
+
+    class Slow(Table):
+        def write(self, changes):
+            writing.set()
+            time.sleep(0.2)
+            super().write(changes)
+
+    table = Slow()
+    table.rows[1] = "old"
+
+    async def main():
+        client = dynacache.connect(url, lazy=True)
+        rows = client.backed_by(table, **PATIENT)
+        assert await rows.get(1) == "old"
+        async with anyio.create_task_group() as tasks:
+            tasks.start_soon(rows.set, 1, "new")
+            await anyio.to_thread.run_sync(writing.wait)
+            tasks.cancel_scope.cancel()
+        if closes:
+            await client.aclose()
+            assert table.batches == [1]
+
+    anyio.run(main, backend=backend)
+    assert (table.batches, cache.backed_by(table, level="all", **PATIENT).get(1)) == ([1], "new")
+
+
+@pytest.mark.parametrize("backend", ["asyncio", "trio"])
+@pytest.mark.parametrize("is_down", [False, True])
+def test_the_queue_is_finished_when_the_event_loop_ends(backend, is_down, url, cache):
+    table, failed = Table(), []
+    table.is_down = is_down
+    behind = WriteBehind(delay=600, timeout=0.1 if is_down else 120, on_failure=lambda row, _: failed.append(row.key))
+    rows = dynacache.connect(url, lazy=True).backed_by(table, write_behind=behind, **PATIENT)
+    anyio.run(rows.set, 1, "kept", backend=backend)
+    assert (table.rows, failed) == (({}, [1]) if is_down else ({1: "kept"}, []))
+    assert cache.get("row:1", level="all") is None
+
+
+def test_a_queued_row_is_renewed_and_not_refreshed(cache, monkeypatch):
+    monkeypatch.setattr(write_behind, "PENDING_TTL_S", 0.3)  # only shortens the pause between renewals
+    table = Table()
+    options = PATIENT | {"ttl": 0.001, "stale_while_revalidate": 600}
+    with cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **options) as rows:
+        rows.set(1, "new")
+        monkeypatch.setattr(backing, "PENDING_TTL_S", 600)
+        for _ in range(3):
+            time.sleep(0.01)
+            assert cache.backed_by(table, **options).get(1) == "new"
+        until(lambda: cache.ttl("row:1") > 60, 30, "the entry is renewed")
+        assert (rows.get(1), rows.pending, table.loads) == ("new", 1, 0)
+
+
+def test_a_queue_does_not_hide_a_later_write(cache, database):
+    store = database[0]()
+    with cache.backed_by(store, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT) as rows:
+        rows.set(1, "earlier")
+        cache.backed_by(store, **PATIENT).set(1, "later")
+        assert rows.get(1) == "later"
+
+
+def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
+    cache.configure({"eviction": "noeviction", "memory_share": 0.0001}, level="all")
+    table, large = Table(), "x" * 2_000_000
+    table.rows[1] = "old"
+    other = cache.backed_by(table, **PATIENT)
+    assert other.get(1) == "old"
+    with cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT) as rows:
+        rows.set(1, large)
+        assert (rows.pending, other.get(1) == large) == (0, True)
+
+
+def test_a_row_has_only_one_key(cache, database):
+    store, execute = database
+    execute("CREATE TABLE users (id INTEGER PRIMARY KEY, role TEXT)")
+    rows = cache.backed_by(store("users", key="id", columns=["role"]), **PATIENT)
+    rows.set("7", {"role": "admin"})
+    with pytest.raises(dynacache.InvalidRequest, match="key '7'"):
+        rows.get("07")
+    for key, value in (("07", None), ("07", {"role": "guest"}), ("08", {"role": "guest"})):
+        with pytest.raises(RowRefused, match="spells"):
+            rows.set(key, value)
+    assert execute("SELECT * FROM users") == [(7, "admin")]

@@ -19,6 +19,7 @@ from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.blocking.pool import BlockingPool, Lease
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.link import Link
+from dynacache.client.io.patterns.blocking import BlockingRuntime
 from dynacache.client.io.pool import CLOSED
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import error_of
@@ -63,7 +64,7 @@ class Subscription(Generic[ItemT]):
 
     An `EventsLost` item stands for those that were missed.
 
-    Use it from one thread at a time. Until it is closed, it holds one pooled connection to each node.
+    Use it from one thread at a time. Until it is closed, it has a connection of its own to each node.
     """
 
     _session: BlockingSession
@@ -75,11 +76,13 @@ class Subscription(Generic[ItemT]):
     _looked_s: float = attrs.field(init=False, default=-LOOK_S)
     _closed: bool = attrs.field(init=False, default=False)
     _pool: BlockingPool = attrs.field(init=False)
+    _links: BlockingPool = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Wait until every reachable node has accepted the subscription."""
         self._conversations = Conversations(self._interest, draw_random())
         self._pool = self._session.pool
+        self._links = BlockingRuntime.of(self._session).subscription_pool
         until_s = time.monotonic() + self._timeout_s
         if self._pool.router.table is None:
             self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
@@ -184,7 +187,7 @@ class Subscription(Generic[ItemT]):
         try:
             if line.link is None:
                 until_s = time.monotonic() + self._pool.settings.policy.attempt_timeout_s
-                line.link = self._pool.acquire(line.lease, line.conversation.endpoint, until_s)
+                line.link = self._links.acquire(line.lease, line.conversation.endpoint, until_s)
         except DynacacheError as error:
             call.error = error
         else:
@@ -218,7 +221,7 @@ class Subscription(Generic[ItemT]):
 
     def _drop(self, line: _Line, *, discard: bool) -> None:
         line.link = line.call = None
-        self._pool.release(line.lease, discard=discard)
+        self._links.release(line.lease, discard=discard)
 
 
 def _wait(lines: list[_Line], until_s: float) -> None:

@@ -1,4 +1,7 @@
-"""The caching patterns of the asynchronous client. Background work runs in the client's tasks, and ends with them."""
+"""The caching patterns of the asynchronous client. Background work runs in the client's tasks, and ends with them.
+
+Writes are the exception: see `dynacache.client.io.patterns.lasting`.
+"""
 
 import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
@@ -11,6 +14,7 @@ import anyio.to_thread
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.session import AsyncSession
+from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
 from dynacache.client.options import Duration
 from dynacache.client.requests import Requests
@@ -34,6 +38,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _Run = Callable[[Sequence[Call[Any]]], Awaitable[None]]
+_POLL_S = 0.01
 
 
 class _Cache(Protocol):
@@ -53,6 +58,11 @@ class AsyncRuntime(RealRuntime):
     def __init__(self, session: AsyncSession) -> None:
         super().__init__(session.pool)
         self._session, self._spawn = session, session.pool.spawn
+        self._lasting = partial(Lasting, session.pool)
+        self._is_guarded = False
+        self._drains: set[Lasting] = set()
+        self._writes: dict[anyio.Event, bool] = {}
+        """The end of each unfinished write, and whether its task has started."""
 
     @classmethod
     def of(cls, cache: _Cache) -> "AsyncRuntime":
@@ -72,29 +82,81 @@ class AsyncRuntime(RealRuntime):
         if not self.closed:
             self._spawn(partial(self._perform_alone, steps))
 
-    async def complete(self, run: _Run, steps: Steps[None]) -> None:
-        """Run steps to their end, even if the caller is cancelled."""
-        done = anyio.Event()
-        errors: list[Exception] = [UncertainError("the client was closed during the write")]
+    def start_writing(self, steps: Steps[None]) -> None:
+        """Run steps in a new task, which is cancelled only after the queues have been finished."""
+        lasting = self._lasting(partial(_take, self._session.run))
 
         async def work() -> None:
             try:
-                await _perform(run, steps)
+                with lasting.scope:
+                    await _drive(lasting.take, steps)
+            except Exception:
+                LOG.exception("a background task failed")
+            finally:
+                self._drains.discard(lasting)
+
+        self._drains.add(lasting)
+        self._spawn(work)
+
+    async def complete(self, run: _Run, steps: Steps[None]) -> None:
+        """Run steps to their end, even if the caller is cancelled. An error that it cannot get is then logged."""
+        done, lasting, is_awaited = anyio.Event(), self._lasting(partial(_take, run)), True
+        errors: list[Exception] = [UncertainError("the write was interrupted")]
+
+        async def work() -> None:
+            self._writes[done] = True
+            try:
+                with lasting.scope:
+                    await _drive(lasting.take, steps)
                 errors.clear()
             except Exception as error:
                 errors[0] = error
             finally:
+                del self._writes[done]
                 done.set()
+                if errors and not is_awaited:
+                    LOG.error("a write failed after its caller was cancelled: %r", errors[0])
 
+        if not self._is_guarded:
+            self._is_guarded = True
+            self._spawn(self._guard)
+        self._writes[done] = False
         self._spawn(work)
-        await done.wait()
+        try:
+            await done.wait()
+        finally:
+            is_awaited = False
         if errors:
             raise errors[0]
 
+    async def wait_for_writes(self) -> None:
+        """Wait for the writes that have begun. When asyncio shuts down, a task that has not started never will."""
+        for done in list(self._writes):
+            while self._writes.get(done) or (done in self._writes and not self.closed):  # noqa: ASYNC110
+                await anyio.sleep(_POLL_S)
+
     async def finish(self) -> None:
-        """Flush the write-behind queues."""
+        """Wait for the writes that have begun, and flush the write-behind queues."""
+        await self._finish(partial(_take, self._session.run))
+
+    async def _finish(self, take: Callable[[Step], Awaitable[Any]]) -> None:
         with anyio.CancelScope(shield=True):
-            await _perform(self._session.run, self.finish_queues())
+            await self.wait_for_writes()
+            await _drive(take, self.finish_queues())
+
+    async def _guard(self) -> None:
+        """Finish when the client's tasks are cancelled, as they are at the end of the event loop."""
+        try:
+            await anyio.sleep_forever()
+        except anyio.get_cancelled_exc_class():
+            try:
+                await self._finish(self._lasting(partial(_take, self._session.run)).take)
+            except Exception as error:
+                LOG.error("write-behind could not finish at exit: %r", error)
+            finally:
+                for drain in self._drains:
+                    drain.scope.cancel()
+            raise
 
     async def _perform_alone(self, steps: Steps[Any]) -> None:
         try:
@@ -104,7 +166,11 @@ class AsyncRuntime(RealRuntime):
                 LOG.exception("a background task failed")
 
 
-async def _perform(run: _Run, steps: Steps[T]) -> T:
+def _perform(run: _Run, steps: Steps[T]) -> Awaitable[T]:
+    return _drive(partial(_take, run), steps)
+
+
+async def _drive(take: Callable[[Step], Awaitable[Any]], steps: Steps[T]) -> T:
     resume: Callable[[Any], Step] = steps.send
     outcome: Any = None
     while True:
@@ -114,18 +180,22 @@ async def _perform(run: _Run, steps: Steps[T]) -> T:
             result: T = ended.value
             return result
         try:
-            resume, outcome = steps.send, None
-            if isinstance(step, Invoke):
-                outcome = await _invoke(step)
-            elif not isinstance(step, Sleep):
-                await run(step)
-            elif step.event is None:
-                await anyio.sleep(step.seconds)
-            else:
-                with anyio.move_on_after(step.seconds):
-                    await step.event.wait()
+            resume, outcome = steps.send, await take(step)
         except BaseException as error:
             resume, outcome = steps.throw, error
+
+
+async def _take(run: _Run, step: Step) -> Any:
+    if isinstance(step, Invoke):
+        return await _invoke(step)
+    if not isinstance(step, Sleep):
+        await run(step)
+    elif step.event is None:
+        await anyio.sleep(step.seconds)
+    else:
+        with anyio.move_on_after(step.seconds):
+            await step.event.wait()
+    return None
 
 
 async def _invoke(step: Invoke) -> Any:
@@ -291,9 +361,11 @@ class AsyncBackedCache(Generic[K, V]):
         await _perform(self._cache.run, self._backing.flush(AsyncRuntime.of(self._cache), timeout))
 
     async def aclose(self) -> None:
-        """Flush, and refuse further writes. After TimedOut, the rows that were left have gone to ``on_failure``."""
+        """Finish all writes, and refuse more. After TimedOut, the rows that were left have gone to ``on_failure``."""
+        runtime = AsyncRuntime.of(self._cache)
         with anyio.CancelScope(shield=True):
-            await _perform(self._cache.run, self._backing.close(AsyncRuntime.of(self._cache)))
+            await runtime.wait_for_writes()
+            await _perform(self._cache.run, self._backing.close(runtime))
 
     async def __aenter__(self) -> Self:
         return self

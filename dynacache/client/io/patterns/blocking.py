@@ -4,13 +4,17 @@ import atexit
 import contextvars
 import inspect
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
 
+import attrs
+
 from dynacache.client.calls import Call
+from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
 from dynacache.client.options import Duration
@@ -49,9 +53,15 @@ class BlockingRuntime(RealRuntime):
         super().__init__(session.pool)
         self._session = session
         self._process = os.getpid()
+        pool = session.pool
+        self.subscription_pool = BlockingPool(
+            attrs.evolve(pool.settings, connections_per_node=sys.maxsize), pool.router
+        )
+        """Subscriptions hold connections for long, so they take none from calls. The nodes limit their number."""
+        self.subscription_pool.lock = pool.lock  # it guards the router
 
     @classmethod
-    def of(cls, cache: _Cache) -> "BlockingRuntime":
+    def of(cls, cache: _Cache | BlockingSession) -> "BlockingRuntime":
         """Return the runtime of a client in this process."""
         pool = cache.carrier.pool
         runtime: BlockingRuntime | None = pool.runtime
@@ -76,14 +86,15 @@ class BlockingRuntime(RealRuntime):
         return super().add_queue(owner, queue)
 
     def finish(self) -> None:
-        """Flush the write-behind queues."""
+        """Flush the write-behind queues, because the client is closing."""
         atexit.unregister(self._exit)
+        self.subscription_pool.close()
         _perform(self._session.run, self.finish_queues())
 
     def _exit(self) -> None:
         if self._process == os.getpid():  # a forked process inherits the handler, but not the threads
             try:
-                self.finish()
+                _perform(self._session.run, self.finish_queues())
             except Exception as error:
                 LOG.error("write-behind could not finish at exit: %r", error)
 
