@@ -28,6 +28,7 @@ PAYLOAD_BYTES = {
 _MEMBERS = 20_000
 """Of all collections together, if one has not more."""
 _TURN_S = 0.001
+_PATIENCE_S = 60
 _HORIZON_TURNS = 50
 
 
@@ -103,5 +104,11 @@ def _removals(type_name: str, key: bytes, size: int) -> Iterator[tuple[object, .
 def _ask(core: CoreNode, message: tuple[object, ...]) -> None:
     core.now_s += _TURN_S
     replies, _, _ = core.turn(message)
+    until_s = core.now_s + _PATIENCE_S
+    while not replies:  # a large operation runs in slices, over several turns
+        if core.now_s > until_s:
+            raise StartFailed(f"a node did not answer a request within {_PATIENCE_S} virtual seconds")
+        core.pass_time()
+        replies, _, _ = core.turn()
     if replies[-1][0] not in (RESULT, DONE):
         raise StartFailed(f"a node refused a request: {replies[-1]}")

@@ -12,3 +12,7 @@ def test_removed_members_leave_a_tombstone_and_after_the_horizon_nothing(type_na
     assert figures.accounted > 0
     assert 0 < figures.removed < 2_000
     assert figures.after_horizon == 0
+
+
+def test_a_removal_that_takes_several_turns_is_waited_for() -> None:
+    assert run_isolated(run_here, "list", 10_000, 10_000).after_horizon == 0
