@@ -4,6 +4,7 @@ Each acquisition has an owner id of its own, which makes every request safe to r
 the moment it sent the request, so it always considers the lease over before the cluster does.
 """
 
+import contextlib
 import math
 from collections.abc import Iterator
 from random import Random
@@ -27,10 +28,13 @@ _RENEWALS_PER_TTL: Final = 3
 
 def lease_ms_of(ttl: Duration) -> int:
     """Return a lock's TTL in milliseconds. Raises InvalidRequest."""
-    ttl_ms = ttl_ms_of(ttl)
-    if ttl_ms <= 0:
-        raise InvalidRequest(f"ttl: got {ttl!r}, expected a finite duration, so that a crashed holder loses the lock")
-    return ttl_ms
+    with contextlib.suppress(InvalidRequest):  # its advice is for keys, which need not expire
+        if (ttl_ms := ttl_ms_of(ttl)) > 0:
+            return ttl_ms
+    raise InvalidRequest(
+        f"ttl: got {ttl!r:.80}, expected a finite number of seconds above 0 or a timedelta, after which a crashed"
+        " holder loses the lock"
+    )
 
 
 def wait_s_of(timeout: Duration | None) -> float:
@@ -51,11 +55,17 @@ class Lease:
     ttl_ms: int
     token: int = 0
     ends_s: float = -math.inf
+    sent_s: float = -math.inf
+    """When the latest `hold` began."""
 
     @property
     def renewal_s(self) -> float:
         """The interval between renewals."""
         return self.ttl_ms / 1000 / _RENEWALS_PER_TTL
+
+    def until_renewal_s(self, now_s: float) -> float:
+        """Return how long to wait before renewing. Like the TTL, it counts from when the last request began."""
+        return max(0.0, self.sent_s + self.renewal_s - now_s)
 
     def pauses(self) -> Iterator[float]:
         """Yield the seconds to sleep between attempts to acquire the lock."""
@@ -64,9 +74,18 @@ class Lease:
             yield source.uniform(pause_s / 4, pause_s)
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
-    def hold(self) -> Call[int]:
+    def hold(self, now_s: float, timeout_s: float | None) -> Call[int]:
         """Return the call that acquires the lock, or renews it once it has been acquired."""
-        return self._call(self.ttl_ms)
+        self.sent_s, call = now_s, self._call(self.ttl_ms)
+        call.timeout_s = timeout_s
+        return call
+
+    def renewal_timeout_s(self, timeout_s: float) -> float:
+        """Limit a timeout to what is left of the lease when a renewal is due.
+
+        An attempt gets at most half of that, so a node that hangs leaves time to ask another.
+        """
+        return min(timeout_s, self.ttl_ms / 1000 - self.renewal_s)
 
     def release(self) -> Call[int]:
         """Return the call that releases the lock."""

@@ -2,6 +2,9 @@
 
 A request goes to its key's first reachable owner in the ring, as clients route anyway. Any node could propose, but a
 single proposer per key avoids conflicts and can skip the prepare. Consistency levels have no effect here.
+
+A request for a lock is never forwarded. A client that asks another node has given up on the first owner, and its lease
+could run out before this node does the same.
 """
 
 from collections.abc import Callable
@@ -100,9 +103,6 @@ class Service:
         key, owner, ttl_ms, timeout_ms, is_renewal = _lock_fields(message, settings.longest_timeout_ms)
         timeout_ms = timeout_ms or settings.write_timeout_ms
         partition = partition_of_key(key, self.group.cluster.partition_shift)
-        if self.forwarder.earlier_owners(partition, hops):
-            self.forwarder.forward(connection, message, timeout_ms, hops)
-            return
         self.group.wake()
         lease_ms = ttl_ms and ttl_ms + settings.max_clock_skew_ms
         operation = LockOperation(self.group, connection, message[1], owner, lease_ms, is_renewal)

@@ -134,7 +134,8 @@ class Consensus:
         def hold(then: Callable[[float], None]) -> None:
             sent_s = heap.now_s
             client.carry(
-                lease.hold(), lambda got: then(sent_s) if type(got) is int and lease.held(got, sent_s) else None
+                lease.hold(sent_s, None),
+                lambda got: then(sent_s) if type(got) is int and lease.held(got, sent_s) else None,
             )
 
         def granted(sent_s: float) -> None:

@@ -1,5 +1,7 @@
 """The client's side of strong namespaces and locks, without a cluster."""
 
+import math
+import os
 import threading
 from random import Random
 
@@ -7,9 +9,9 @@ import anyio
 import attrs
 import pytest
 
-from dynacache import AsyncLock, ConnectionLost, Lock, LockLost, RetryPolicy
+from dynacache import AsyncLock, ConnectionLost, InvalidRequest, Lock, LockLost, RetryPolicy
 from dynacache.client.locks import Lease
-from dynacache.client.retries import settle, settle_all
+from dynacache.client.retries import attempt_deadline_s, settle, settle_all
 from dynacache.wire.messages import FLAG_RECORD, FLAG_RETRY, GET, NUMBER, RESULT
 from dynacache.wire.retries import WRITE_FIELDS, mark_retry
 from tests.strong.nodes import REQUESTS, Nodes, strong_cluster
@@ -116,3 +118,54 @@ def test_a_task_renews_a_lock_despite_errors(backend):
                 return lock.token
 
     assert anyio.run(main, backend=backend) == 7
+
+
+@pytest.mark.parametrize("ttl_s", [0.5, 1, 3, 5, 30])
+def test_a_lease_outlasts_a_first_node_that_never_answers(ttl_s):
+    lease, now_s = Lease("name", b"name", b"owner", int(ttl_s * 1000)), 0.0
+    lease.hold(now_s, None)
+    lease.held(7, now_s)
+    for _ in range(5):
+        sent_s = now_s + lease.until_renewal_s(now_s)
+        call = lease.hold(sent_s, lease.renewal_timeout_s(5.0))
+        call.deadline_s = sent_s + call.timeout_s
+        now_s = attempt_deadline_s(call, RetryPolicy(), sent_s) + ttl_s / 20
+        assert now_s < lease.ends_s
+        lease.held(7, sent_s)
+
+
+@pytest.mark.parametrize("kind", [Lock, AsyncLock])
+def test_a_lock_stays_with_the_process_that_acquired_it(kind, monkeypatch):
+    sent = []
+
+    def carry(call):
+        sent.append((call.message[3], call.message[4]))
+        return 7
+
+    async def carry_later(call):
+        return carry(call)
+
+    def do(method, *arguments):
+        return method(*arguments) if kind is Lock else anyio.run(method, *arguments)
+
+    lock = kind(carry if kind is Lock else carry_later, REQUESTS, "name", 600, None, False)
+    do(lock.acquire)
+    with monkeypatch.context() as child:
+        child.setattr(os, "getpid", lambda: -1)
+        assert (lock.held, lock.token) == (False, None)
+        do(lock.release)
+        do(lock.__exit__ if kind is Lock else lock.__aexit__, None)
+        with pytest.raises(InvalidRequest, match="by this process"):
+            do(lock.renew)
+        assert len(sent) == 1
+        do(lock.acquire)
+        assert sent[1][0] != sent[0][0]
+    assert lock.held
+    do(lock.release)
+    assert sent[2:] == [(sent[0][0], 0)]
+
+
+@pytest.mark.parametrize("ttl", [0, -1, "10s", None, math.inf, math.nan])
+def test_a_bad_ttl_gets_advice_that_a_lock_accepts(ttl):
+    with pytest.raises(InvalidRequest, match="expected a finite number of seconds above 0"):
+        Lock(None, REQUESTS, "name", ttl, None, True)

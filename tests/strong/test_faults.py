@@ -106,6 +106,7 @@ def test_a_lost_majority_needs_a_reset_which_keeps_what_survived():
     nodes.run(3)
     with pytest.raises(NotEnoughReplicas, match="strong reset"):
         nodes.on("n2").get("k")
+    assert [node.statistics()["strong_unavailable"] for node in nodes.nodes.values()] == [1, 1, 1]
     assert nodes.on("n3").command("strong_reset")["survivors"] == ["n1"]
     nodes.run(1)
     assert nodes.acceptors("n2") == ["n1", "n2", "n3"]
@@ -143,6 +144,14 @@ def test_a_lock_has_one_owner_and_rising_tokens():
     nodes.run(2 * LIFETIME_S)
     assert nodes.registers() == [0, 0, 0]
     assert first < second < lock(nodes, "n1", b"c") < 2**53
+
+
+@pytest.mark.parametrize("paused", ["n1", "n2", "n3"])
+def test_a_renewal_does_not_wait_for_a_paused_node(paused):
+    nodes = Nodes(3)
+    token = lock(nodes, "n1", b"a")
+    nodes.paused.add(paused)
+    assert [lock(nodes, name, b"a", renews=True) for name in nodes.nodes if name != paused] == [token, token]
 
 
 def test_an_acceptor_resumes_only_from_an_intact_disk():

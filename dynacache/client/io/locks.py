@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+import os
 import threading
 import time
 from collections.abc import Awaitable, Callable
@@ -24,19 +25,39 @@ _GIVING_UP_S: Final = 1.0
 
 
 class _Lock:
-    """What the two kinds of lock share."""
+    """What the two kinds of lock share. An acquisition belongs to one process, and a forked child has none."""
 
     def __init__(self, requests: Requests, name: Key, ttl: Duration, timeout: Duration | None, renew: bool) -> None:
         self._requests, self._key, self._name = requests, encode_key(name, requests.head), f"{name!r:.80}"
         self._ttl_ms, self._wait_s = lease_ms_of(ttl), wait_s_of(timeout)
         self._renews = checked_flag("renew", renew)
-        self._in_use = threading.Lock()
-        self._lease: Lease | None = None
+        self._guards: dict[int, threading.Lock] = {}
+        self._leases: dict[int, Lease] = {}
+        """Both by process id."""
+
+    @property
+    def _in_use(self) -> threading.Lock:
+        return self._guards.setdefault(os.getpid(), threading.Lock())
+
+    @property
+    def _lease(self) -> Lease | None:
+        return self._leases.get(os.getpid())
+
+    @property
+    def _is_inherited(self) -> bool:
+        """Whether only an ancestor of this process has acquired the lock."""
+        return bool(self._leases) and self._lease is None
+
+    def _keeps(self, lease: Lease) -> bool:
+        return self._lease is lease and lease.ends_s > -math.inf
+
+    def _renewal_timeout_s(self, lease: Lease) -> float:
+        return lease.renewal_timeout_s(self._requests.options.timeout_s)
 
     @property
     def token(self) -> int | None:
         """The fencing token, which is greater than that of every earlier holder. None unless acquired."""
-        return self._lease.token if self._lease else None
+        return lease.token if (lease := self._lease) else None
 
     @property
     def held(self) -> bool:
@@ -52,12 +73,13 @@ class _Lock:
         return Lease(self._name, self._key, self._requests.next_id(), self._ttl_ms), deadline_s
 
     def _current(self) -> Lease:
-        if self._lease is None:
-            raise InvalidRequest(f"lock {self._name} has not been acquired")
-        return self._lease
+        if (lease := self._lease) is None:
+            raise InvalidRequest(f"lock {self._name} has not been acquired by this process")
+        return lease
 
     def _end(self) -> Lease:
-        lease, self._lease = self._current(), None
+        lease = self._current()
+        del self._leases[os.getpid()]
         self._in_use.release()
         return lease
 
@@ -101,7 +123,7 @@ class Lock(_Lock):
                 with contextlib.suppress(DynacacheError):
                     self._carry(call)
             raise
-        self._lease, self._released = lease, threading.Event()
+        self._leases[os.getpid()], self._released = lease, threading.Event()
         if self._renews:
             threading.Thread(
                 target=self._keep, args=(lease, self._released), name="dynacache-lock", daemon=True
@@ -115,6 +137,8 @@ class Lock(_Lock):
 
     def release(self) -> None:
         """Release the lock. Raises LockLost if it has expired, and never releases another holder's."""
+        if self._is_inherited:
+            return
         self._released.set()
         lease = self._end()
         call = lease.release()
@@ -130,14 +154,16 @@ class Lock(_Lock):
             with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
                 self.release()
 
-    def _hold(self, lease: Lease) -> bool:
+    def _hold(self, lease: Lease, timeout_s: float | None = None) -> bool:
         sent_s = time.monotonic()
-        return lease.held(self._carry(lease.hold()), sent_s)
+        return lease.held(self._carry(lease.hold(sent_s, timeout_s)), sent_s)
 
     def _keep(self, lease: Lease, released: threading.Event) -> None:
-        while lease.ends_s > -math.inf and not released.wait(min(lease.renewal_s, threading.TIMEOUT_MAX)):
+        while not released.wait(min(lease.until_renewal_s(time.monotonic()), threading.TIMEOUT_MAX)):
+            if not self._keeps(lease):
+                return
             with contextlib.suppress(DynacacheError):
-                self._hold(lease)
+                self._hold(lease, self._renewal_timeout_s(lease))
 
 
 class AsyncLock(_Lock):
@@ -168,7 +194,7 @@ class AsyncLock(_Lock):
                 with anyio.CancelScope(shield=True), contextlib.suppress(DynacacheError):
                     await self._carry(call)
             raise
-        self._lease = lease
+        self._leases[os.getpid()] = lease
         self._renewer = Background(lambda _: self._keep(lease)) if self._renews else None
         return True
 
@@ -179,6 +205,8 @@ class AsyncLock(_Lock):
 
     async def release(self) -> None:
         """Release the lock. Raises LockLost if it has expired, and never releases another holder's."""
+        if self._is_inherited:
+            return
         lease = self._end()
         with anyio.CancelScope(shield=True):
             if self._renewer is not None:
@@ -196,12 +224,14 @@ class AsyncLock(_Lock):
             with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
                 await self.release()
 
-    async def _hold(self, lease: Lease) -> bool:
+    async def _hold(self, lease: Lease, timeout_s: float | None = None) -> bool:
         sent_s = time.monotonic()
-        return lease.held(await self._carry(lease.hold()), sent_s)
+        return lease.held(await self._carry(lease.hold(sent_s, timeout_s)), sent_s)
 
     async def _keep(self, lease: Lease) -> None:
-        while lease.ends_s > -math.inf:
-            await anyio.sleep(lease.renewal_s)
+        while True:
+            await anyio.sleep(lease.until_renewal_s(time.monotonic()))
+            if not self._keeps(lease):
+                return
             with contextlib.suppress(DynacacheError):
-                await self._hold(lease)
+                await self._hold(lease, self._renewal_timeout_s(lease))

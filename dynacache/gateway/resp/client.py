@@ -32,6 +32,9 @@ class Host(Protocol):
     def partitions(self, namespace: str) -> range:
         """Return the partitions of a namespace."""
 
+    def is_strong(self, namespace: str) -> bool:
+        """Return whether a namespace is known to be strong."""
+
     def is_open(self) -> bool:
         """Return whether clients need no password."""
 

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 
 import attrs
 
-from dynacache.errors import DynacacheError, WrongType, error_from_code
+from dynacache.errors import DynacacheError, LevelNotAvailable, WrongType, error_from_code
 from dynacache.events import Message
 from dynacache.gateway.resp.replies import CommandError, translated
 from dynacache.wire.messages import ERROR
@@ -35,7 +35,7 @@ class Ask:
     finish: Callable[..., Any]
     """Called with one native reply per request."""
     fallback: Callable[[], Script[Any]] | None = None
-    """Runs instead if the stored type does not have the native operation, such as ``APPEND`` on a counter."""
+    """Runs instead if the stored type or the namespace lacks the native operation, such as ``APPEND`` on a counter."""
     takes_errors: bool = False
     """``finish`` is also called if a request failed."""
 
@@ -54,7 +54,9 @@ class Ask:
 
     def needs_fallback(self, outcome: Any) -> bool:
         """Return whether an outcome calls for the fallback."""
-        return self.fallback is not None and type(outcome) is CommandError and isinstance(outcome.cause, WrongType)
+        if self.fallback is None or type(outcome) is not CommandError:
+            return False
+        return isinstance(outcome.cause, WrongType | LevelNotAvailable)
 
     def then(self, convert: Callable[[Any], Any]) -> "Ask":
         """Return an Ask whose reply is this one's, converted."""

@@ -85,6 +85,11 @@ class RespService:
         first = self.node.namespaces.factor(namespace) * count
         return range(first, first + count)
 
+    def is_strong(self, namespace: str) -> bool:
+        """Return whether a namespace is known to be strong."""
+        node = self._server.node
+        return node is not None and node.namespaces.named(namespace).is_strong
+
     def is_open(self) -> bool:
         """Return whether clients need no password."""
         return self._server.access.is_open

@@ -39,10 +39,12 @@ from dynacache.wire.messages import (
     VALUE,
 )
 
-__all__ = ["EARLY_LIMIT_BYTES", "OUTPUT_LIMIT_BYTES", "STRANGER_LIMIT_BYTES", "WINDOW", "Session"]
+__all__ = ["EARLY_LIMIT_BYTES", "OUTPUT_LIMIT_BYTES", "STRANGER_LIMIT_BYTES", "STRONG_WINDOW", "WINDOW", "Session"]
 
 WINDOW: Final = 1_024
 """Commands started and not yet answered, and requests in flight."""
+STRONG_WINDOW: Final = 128
+"""The same in a strong namespace. Its requests cost more, and a request's timeout runs from when it starts."""
 EARLY_LIMIT_BYTES: Final = 256 * 1024
 """No command starts while this much of replies waits for an earlier one."""
 OUTPUT_LIMIT_BYTES: Final = 256 * 1024
@@ -168,7 +170,8 @@ class Session:
             commands = parser.feed(data)
             count = len(commands)
             self.commands += count
-            started = self._start_plain(commands) if self._next_slot + count - self._due_slot <= WINDOW else 0
+            wanted = self._next_slot + count - self._due_slot
+            started = self._start_plain(commands) if wanted <= STRONG_WINDOW or wanted <= self._window() else 0
             if started == count and not parser.pending_bytes and parser.error is None:
                 return
             self._enqueue(commands[started:], len(data))
@@ -256,6 +259,10 @@ class Session:
         self._queue += commands
         self._queue_bytes = size_bytes + ARGUMENT_BYTES * len(commands)
 
+    def _window(self) -> int:
+        client = self.client
+        return STRONG_WINDOW if client.head and client.shared.host.is_strong(client.namespace) else WINDOW
+
     def _may_start_plain(self) -> bool:
         client = self.client
         return client.is_authenticated and not (
@@ -292,7 +299,8 @@ class Session:
     def _start_some(self) -> bool:
         """Start queued commands, up to the first that is not a plain GET or SET. Return whether any started."""
         queue = self._queue
-        room = self._due_slot + WINDOW - self._next_slot if self._early_bytes < EARLY_LIMIT_BYTES else 0
+        is_full = self._early_bytes >= EARLY_LIMIT_BYTES
+        room = 0 if is_full else max(self._due_slot + self._window() - self._next_slot, 0)
         started = self._start_plain(islice(queue, room)) if self._may_start_plain() else 0
         for _ in range(started):
             queue.popleft()
@@ -337,8 +345,8 @@ class Session:
         return job
 
     def _send(self) -> None:
-        route = self._pins.route
-        while self._unsent and len(self._jobs) < WINDOW:
+        route, window = self._pins.route, self._window()
+        while self._unsent and len(self._jobs) < window:
             job, position = self._jobs[self._next_job_id] = self._unsent.popleft()
             request: Request = job.ask.requests[position].copy()
             request[1] = self._next_job_id

@@ -94,6 +94,9 @@ class Local:
     def settings(self):
         return {"databases": 16}
 
+    def is_strong(self, namespace):
+        return self.node.namespaces.named(namespace).is_strong
+
     def is_open(self):
         return True
 

@@ -131,6 +131,10 @@ def test_a_strong_namespace_serves_strings_and_refuses_collections(connect, cach
     assert links[1].pipeline(commands) == [OK, 2, 2, b"cb", 0, 1, -1, 1]
     assert links[2].pipeline(["WATCH n", "MULTI", "SET n 7", "EXEC", "GET n", "KEYS *"])[3:] == [[OK], b"7", [b"n"]]
     assert "strong" in error_of(links[0]("SADD e a"))
+    bits = ["SET b a", "GETBIT b 1", "BITCOUNT b", "BITPOS b 1", "SETBIT b 6 1", "GET b", "GETBIT none 1"]
+    assert links[0].pipeline(bits) == [OK, 1, 3, 1, 0, b"c", 0]
+    *_, refused, left = links[0].pipeline(["WATCH w", "SET w 1", "DEL w", "MULTI", "SET w 2", "EXEC", "EXISTS w"])
+    assert ("cannot WATCH a missing key" in error_of(refused), left) == (True, 0)
 
 
 def test_a_change_of_the_topology_is_not_sent_to_redis_clients(link, cache):

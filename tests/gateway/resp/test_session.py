@@ -8,7 +8,7 @@ from dynacache.errors import ConnectionLost, NotEnoughReplicas, OutOfMemory
 from dynacache.gateway.resp import native
 from dynacache.gateway.resp.manual import command_tables
 from dynacache.gateway.resp.routing import PIN_S, Pins
-from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, WINDOW
+from dynacache.gateway.resp.session import OUTPUT_LIMIT_BYTES, STRONG_WINDOW, WINDOW
 from dynacache.wire.messages import BATCH, CALL, DONE, ERROR, GET, MISS, PAYLOAD_RAW, SET, VALUE
 from tests.fake_cluster import FakeCluster
 from tests.gateway.resp.local import LIMIT_BYTES, Local
@@ -171,3 +171,15 @@ def test_a_request_from_a_web_page_closes_the_connection(local, session):
 
 def test_the_manual_lists_the_command_table():
     assert (Path(__file__).parents[3] / "docs/reference/redis-commands.md").read_text() == command_tables()
+
+
+@pytest.mark.parametrize("commands", [["GET k"] * 500, ["INCR k"] * 500, ["MGET" + " k" * 500]])
+def test_a_long_pipeline_in_a_strong_namespace_starts_a_little_at_a_time(commands):
+    local = Local()
+    local.is_strong = lambda namespace: namespace == "ledger"
+    session = local.open()
+    local.ask(session, "SELECT ledger")
+    local.send(session, *commands)
+    assert len(session.requests) == STRONG_WINDOW
+    assert b"\n-" not in local.settle(session, 1_000)
+    assert session.is_idle

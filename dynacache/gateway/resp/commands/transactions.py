@@ -21,6 +21,7 @@ from dynacache.gateway.resp.parser import ARGUMENT_BYTES
 from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, each, gather
 from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, translated
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, WRITE, Command, Group
+from dynacache.namespaces.names import namespace_of
 from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, DELETE, SET
 
 __all__ = ["command", "enqueue"]
@@ -190,7 +191,12 @@ def _guard(requests: Sequence[Request], watched: dict[bytes, Entry]) -> bool:
 
 
 def _run_watched(client: Client, commands: Sequence[_Queued], watched: dict[bytes, Entry]) -> Script[Any]:
-    for key in watched:
+    for key, seen in watched.items():
+        if not seen.found and client.shared.host.is_strong(namespace_of(key)):  # there, a miss has no version
+            raise CommandError(
+                "EXECABORT Transaction discarded: a strong namespace cannot WATCH a missing key; create it first with"
+                " SET NX"
+            )
         client.shared.pins.add(key)
     if all(READ in queued.flags for queued, _ in commands):
         replies = yield from _run_in_order(client, commands)
