@@ -368,6 +368,16 @@ def test_a_queue_does_not_hide_a_later_write(cache, database):
 def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
     cache.configure({"eviction": "noeviction", "memory_share": 0.0001}, level="all")
     table, large = Table(), "x" * 2_000_000
+
+    def is_refused():
+        try:
+            cache.set("row:1", large)
+        except dynacache.OutOfMemory:
+            return True
+        return False
+
+    until(is_refused, 60, "the key's coordinator applies the limit")
+    cache.delete("row:1", level="all")
     table.rows[1] = "old"
     other = cache.backed_by(table, **PATIENT)
     assert other.get(1) == "old"
