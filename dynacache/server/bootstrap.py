@@ -36,7 +36,7 @@ from dynacache.events import (
     Received,
 )
 from dynacache.parsing import format_address
-from dynacache.server.discovery import ask_all
+from dynacache.server.discovery import Discovery
 from dynacache.types import Instant, Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, CLIENT_REQUESTS, ERROR
@@ -99,6 +99,10 @@ class BirthDriver:
     _refused: dict[Address, DynacacheError] = attrs.field(factory=dict, init=False)
     _answered: bool = attrs.field(default=False, init=False)
     _fatal: DynacacheError | None = attrs.field(default=None, init=False)
+    _discovery: Discovery = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._discovery = Discovery(self.birth, self.initiator, self.tls)
 
     def changed(self) -> None:
         """Look at the machine again soon."""
@@ -143,7 +147,7 @@ class BirthDriver:
         address = question.address
         try:
             with trio.fail_after(ASK_TIMEOUT_S * 0.9):
-                replies = await ask_all(self.birth, question, self.initiator, self.tls())
+                replies = await self._discovery.ask(question)
         except trio.TooSlowError:
             self._unreachable(address, "did not respond in time")
         except DynacacheError as error:
@@ -152,8 +156,9 @@ class BirthDriver:
             self._unreachable(address, str(error))
         else:
             self._answered = True
-            for reply in replies:
-                self.birth.handle_reply(monotonic_now(), address, reply)
+            for reply in replies[:-1]:  # the seed counts as answered only once the machine knows them all
+                self.birth.handle_request(monotonic_now(), reply)
+            self.birth.handle_reply(monotonic_now(), address, replies[-1])
             self.changed()
 
     def _unreachable(self, address: Address, reason: str) -> None:

@@ -2,16 +2,20 @@
 
 The name is resolved for every question, so nodes that start later are found. It counts as answered once one of its
 addresses knows the cluster, or all have answered: a silent one may already belong to a cluster.
+
+Each question goes to the addresses that have not answered yet, and to one of the others in turn. Asking all every time
+would cost a handshake per pair of nodes, and slow machines might never all answer at once.
 """
 
 import socket
 import ssl
 from collections.abc import Callable
 
+import attrs
 import trio
 
 from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S, AskState, Birth
-from dynacache.cluster.bootstrap.messages import BirthMessage, Known, Refused, Standing, decode
+from dynacache.cluster.bootstrap.messages import Asking, BirthMessage, Known, Refused, Standing, decode
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.events import Address
 from dynacache.parsing import format_address
@@ -19,61 +23,83 @@ from dynacache.server.exchange import ask
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH
 
-__all__ = ["ask_all"]
+__all__ = ["Discovery"]
 
-_ADDRESS_TIMEOUT_S = ASK_TIMEOUT_S * 0.7
+_ADDRESS_TIMEOUT_S = ASK_TIMEOUT_S * 0.8
 
 
-async def ask_all(
-    birth: Birth, question: AskState, initiator: Callable[[], Initiator], tls: ssl.SSLContext | None
-) -> list[object]:
-    """Return the replies to a bootstrap question. Raises a DynacacheError if it does not count as answered."""
-    name, port = question.address
+@attrs.define(eq=False)
+class Discovery:
+    """Sends a node's bootstrap questions."""
 
-    async def ask_host(host: str) -> object:
-        reply = await ask((host, port), initiator(), [BIRTH, question.message], BIRTH, tls, name)
+    birth: Birth
+    initiator: Callable[[], Initiator]
+    tls: Callable[[], ssl.SSLContext | None]
+    _heard: dict[Address, dict[str, object]] = attrs.field(factory=dict)
+    """By seed, the addresses that have answered, least recently asked first, each with a reply not yet passed on."""
+
+    async def ask(self, question: AskState) -> list[object]:
+        """Return the replies, those of founders last. Raises a DynacacheError if they do not count as an answer."""
+        seed = question.address
+        hosts = await _addresses(seed[0], self.birth.host) if seed in self.birth.seeds else []
+        if len(hosts) < 2:
+            return [await self._ask_host(seed[0], question)]
+        heard = self._heard[seed] = {host: kept for host, kept in self._heard.get(seed, {}).items() if host in hosts}
+        again = list(heard)[:1]
+        for host in again:
+            heard[host] = heard.pop(host)
+        answers, errors = await self._ask_hosts([*again, *(host for host in hosts if host not in heard)], question)
+        if known := [reply for message, reply in answers.values() if isinstance(message, Known)]:
+            self._heard[seed] = dict.fromkeys((*heard, *answers))
+            return known[:1]
+        heard |= {host: reply for host, (_, reply) in answers.items()}
+        if any(_is_named(message, seed) for message, _ in answers.values()) or (answers and len(heard) == len(hosts)):
+            self._heard[seed] = dict.fromkeys(heard)
+            replies = [reply for reply in heard.values() if reply is not None]
+            return sorted(replies, key=lambda reply: isinstance(decode(reply), Standing))
+        host, error = min(errors.items(), key=lambda item: (item[0] in heard, isinstance(item[1], ConnectionLost)))
+        # One badly configured node must not stop those that agree with each other. One answer may be this node's own.
+        is_alone = len(heard) < 2 and all(message.node_id == self.birth.node_id for message, _ in answers.values())
+        raise (type(error) if is_alone else ConnectionLost)(f"at {format_address(host, seed[1])}: {error}")
+
+    async def _ask_host(self, host: str, question: AskState) -> object:
+        name, port = question.address
+        reply = await ask((host, port), self.initiator(), [BIRTH, question.message], BIRTH, self.tls(), name)
         return reply[1] if len(reply) > 1 else None
 
-    hosts = await _addresses(name, birth.host) if question.address in birth.seeds else []
-    if len(hosts) < 2:
-        return [await ask_host(name)]
-    replies: list[tuple[BirthMessage, object]] = []
-    errors: dict[str, DynacacheError] = {host: ConnectionLost("did not respond in time") for host in hosts}
+    async def _ask_hosts(
+        self, hosts: list[str], question: AskState
+    ) -> tuple[dict[str, tuple[Asking | Standing | Known, object]], dict[str, DynacacheError]]:
+        """Return the answers, decoded and as received, and the errors of the other hosts."""
+        answers: dict[str, tuple[Asking | Standing | Known, object]] = {}
+        errors: dict[str, DynacacheError] = {host: ConnectionLost("did not respond in time") for host in hosts}
 
-    async def gather(host: str) -> None:
-        try:
-            reply = await ask_host(host)
-            message = decode(reply)
-        except DynacacheError as error:
-            errors[host] = error
-            return
-        if isinstance(message, Refused):
-            errors[host] = ConnectionLost(f"refused: {message.reason}")
-            return
-        del errors[host]
-        replies.append((message, reply))
-        if isinstance(message, Known) and birth.outcome is None:
-            nursery.cancel_scope.cancel()
+        async def gather(host: str) -> None:
+            try:
+                reply = await self._ask_host(host, question)
+                message = decode(reply)
+                if isinstance(message, Refused):
+                    raise ConnectionLost(f"refused: {message.reason}")
+            except DynacacheError as error:
+                errors[host] = error
+                return
+            del errors[host]
+            answers[host] = message, reply
+            if isinstance(message, Known) and self.birth.outcome is None:
+                nursery.cancel_scope.cancel()
 
-    with trio.move_on_after(_ADDRESS_TIMEOUT_S):
-        async with trio.open_nursery() as nursery:
-            for host in hosts:
-                nursery.start_soon(gather, host)
-    if decisive := [reply for message, reply in replies if _speaks_for(message, question.address)]:
-        return decisive
-    if not errors:
-        return [reply for _, reply in replies]
-    host, error = min(errors.items(), key=lambda item: isinstance(item[1], ConnectionLost))
-    # One badly configured node must not stop those that agree with each other.
-    is_alone = all(isinstance(message, Refused) or message.node_id == birth.node_id for message, _ in replies)
-    raise (type(error) if is_alone else ConnectionLost)(f"at {format_address(host, port)}: {error}")
+        with trio.move_on_after(_ADDRESS_TIMEOUT_S):
+            async with trio.open_nursery() as nursery:
+                for host in hosts:
+                    nursery.start_soon(gather, host)
+        return answers, errors
 
 
-def _speaks_for(message: BirthMessage, seed: Address) -> bool:
-    """Return whether one reply is enough: it names the cluster, or the seed is its sender's own host name."""
-    if isinstance(message, Standing):
-        return any((each.node_id, each.host, each.port) == (message.node_id, *seed) for each in message.candidates)
-    return isinstance(message, Known)
+def _is_named(message: BirthMessage, seed: Address) -> bool:
+    """Return whether the seed is the sender's own host name, so that all its addresses lead to that one node."""
+    return isinstance(message, Standing) and any(
+        (each.node_id, each.host, each.port) == (message.node_id, *seed) for each in message.candidates
+    )
 
 
 async def _addresses(name: str, own_host: str) -> list[str]:

@@ -7,8 +7,10 @@ import pytest
 import trio
 
 from dynacache.cluster.bootstrap.core import Born, Failed, Joined
-from dynacache.errors import AuthenticationFailed
+from dynacache.cluster.bootstrap.messages import decode
+from dynacache.errors import AuthenticationFailed, ConnectionLost
 from dynacache.harness.processes import free_ports
+from dynacache.server.discovery import Discovery
 from tests.server.test_bootstrap import Wish, starting
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
@@ -69,6 +71,18 @@ async def test_a_founder_waits_for_a_silent_address(service):
         with trio.move_on_after(1):
             await node.outcome()
         assert "no answer from: cache.test" in node.birth.waiting()
+
+
+async def test_addresses_need_not_answer_at_the_same_time(service):
+    service.hosts = HOSTS
+    async with service.node(0, founders=1) as node:
+        discovery = Discovery(node.birth, node.driver.initiator, lambda: None)
+        (question,) = node.birth.tick(0.0)
+        async with service.node(1):
+            with pytest.raises(ConnectionLost, match=HOSTS[2]):
+                await discovery.ask(question)
+        async with service.node(2):
+            assert {decode(reply).node_id for reply in await discovery.ask(question)} == {"n0", "n1", "n2"}
 
 
 async def test_a_wrong_secret_ends_the_start(service):
