@@ -83,6 +83,17 @@ class ClientProtocol:
         self._hello = frame_of_messages([self.initiator.first()])
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
 
+    def restart(self, initiator: Initiator) -> None:
+        """Begin the handshake again, for another socket. No request may have been sent, and they all stay queued."""
+        self.initiator, self.ready, self.topology, self.refusal = initiator, False, None, None
+        self._node_ahead_ms = None
+        self.__attrs_post_init__()
+
+    def take_hello(self) -> bytes:
+        """Return what is left to send of the handshake, without any request."""
+        hello, self._hello = self._hello, b""
+        return hello
+
     @property
     def in_flight(self) -> int:
         """The number of requests waiting for a reply."""

@@ -52,6 +52,8 @@ class Router:
     """Seeds and members."""
     table: MemberTable | None = attrs.field(default=None, init=False)
     seeds: tuple[Endpoint, ...] = attrs.field(default=(), init=False)
+    is_direct: bool | None = attrs.field(default=None, init=False)
+    """Whether members are reached at their own addresses or by a `Detour`; None until one has been reached."""
     _factors: dict[bytes, int] = attrs.field(factory=dict, init=False)
     """Replication factors of the namespaces that set one, by key prefix."""
     _by_node: dict[str, Endpoint] = attrs.field(factory=dict, init=False)
@@ -73,7 +75,7 @@ class Router:
         """Return a router with the same topology and no connections or failures, for a forked process."""
         router = Router.from_seeds([seed.address for seed in self.seeds], self.pinned_cluster_id)
         router.compressions, router.strong, router._factors = self.compressions, self.strong, self._factors
-        router.on_hot = self.on_hot
+        router.on_hot, router.is_direct = self.on_hot, self.is_direct
         for seed, original in zip(router.seeds, self.seeds, strict=True):
             seed.node_id, seed.shared = original.node_id, original.shared
         router._rebuild(self.table)
@@ -185,7 +187,7 @@ class Router:
             return
         if endpoint.node_id is not None and dialled != endpoint.address:
             raise Misdirected(f"{format_address(*dialled)} leads to more than one node")
-        if endpoint.node_id is not None and endpoint in self.seeds and not self._is_advertised(dialled):
+        if endpoint.node_id is not None and endpoint in self.seeds and not self.is_advertised(dialled):
             self._mark_shared(endpoint)
             return
         endpoint.node_id = node_id
@@ -246,8 +248,10 @@ class Router:
                 seed.node_id = None
         self.endpoints = {seed.address: seed for seed in self.seeds}
         self.table, self._by_node, self._partitions, self._members, self._others = None, {}, [], (), self.seeds
+        self.is_direct = None
 
-    def _is_advertised(self, address: Address) -> bool:
+    def is_advertised(self, address: Address) -> bool:
+        """Return whether this is a member's own address."""
         return self.table is not None and any((e.host, e.port) == address for e in self.table.entries.values())
 
     def _mark_shared(self, seed: Endpoint) -> None:

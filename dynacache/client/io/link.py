@@ -7,9 +7,11 @@ the request was never handed to the socket. Calls may be submitted at any time; 
 accepted the node that answered. Timeouts for connecting and for attempts start after the name lookup.
 """
 
+import contextlib
 import errno
 import math
 import os
+import random
 import socket
 import threading
 import time
@@ -20,6 +22,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.detours import DIRECT_SHARE, JITTER_S, Detour
 from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
 from dynacache.client.io.closing import close_now
 from dynacache.client.io.lookup import Lookup
@@ -38,6 +41,7 @@ from dynacache.errors import (
     TlsFailed,
     UnavailableError,
 )
+from dynacache.parsing import format_address
 from dynacache.security.tls.session import TlsSession
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
@@ -77,12 +81,14 @@ class Link:
     _lookup: Lookup = attrs.field(init=False)
     _held: list[Call[Any]] = attrs.field(factory=list, init=False)
     """Calls submitted during the lookup."""
+    _detour: Detour | None = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         """Start the name lookup. The first `advance` after it opens the socket."""
-        cluster_id = self.router.expected_cluster(self.endpoint)
-        self.protocol = ClientProtocol(Initiator(Role.CLIENT, cluster_id, "", self.settings.secret, draw_nonce()))
-        self._lookup = Lookup(self.endpoint.address)
+        self.protocol = ClientProtocol(self._initiator())
+        self._detour = detour = Detour.to(self.endpoint, self.router)
+        through = detour.next_address(True) if detour and self.router.is_direct is False else None
+        self._lookup = Lookup(through or self.endpoint.address)
 
     @property
     def in_flight(self) -> int:
@@ -119,8 +125,10 @@ class Link:
             held, self._held = self._held, []
             self.submit(held, now_s)
             self._dial(self._lookup.error)
+        elif self.connecting and self._is_hurried and _is_connected(self.sock):
+            self.connected()  # in time, but the application blocked the event loop
         elif self.connecting:
-            self._dial(f"no connection within {self.settings.policy.attempt_timeout_s:g} s")
+            self._dial(f"no connection within {self._connect_timeout_s:g} s")
         else:
             timeout_s = self.settings.policy.attempt_timeout_s
             self.end(UnavailableError(f"{self.endpoint}: no handshake within {timeout_s:g} s"))
@@ -132,8 +140,10 @@ class Link:
             self._dial(os.strerror(code))
             return
         self.connecting = False
+        if self._is_hurried:
+            self.advance_s += self.settings.policy.attempt_timeout_s * (1 - DIRECT_SHARE)
         try:
-            self.tls = self.settings.tls and TlsSession(self.settings.tls, self.endpoint.address[0])
+            self.tls = self.settings.tls and TlsSession(self.settings.tls, self._lookup.address[0])
         except TlsFailed as error:
             self.end(error)
         self.send()
@@ -222,6 +232,40 @@ class Link:
     def changed(self) -> None:
         """Called when the link became ready, brought a topology or ended."""
 
+    @property
+    def _is_hurried(self) -> bool:
+        return self._detour is not None and not self._detour.is_taken
+
+    @property
+    def _connect_timeout_s(self) -> float:
+        return self.settings.policy.attempt_timeout_s * (DIRECT_SHARE if self._is_hurried else 1)
+
+    def _initiator(self) -> Initiator:
+        cluster_id = self.router.expected_cluster(self.endpoint)
+        return Initiator(Role.CLIENT, cluster_id, "", self.settings.secret, draw_nonce())
+
+    def _take_detour(self, problem: str, *, is_reachable: bool) -> None:
+        """Start again through a configured address, keeping the calls. If there is none left to try, end."""
+        detour = self._detour
+        address = detour.next_address(is_reachable) if detour else None
+        if detour is None or address is None:
+            self.end(UnavailableError(f"{self.endpoint}: {(detour and detour.problem) or problem}"))
+            return
+        if self._lookup.address == self.endpoint.address:
+            detour.problem = problem
+        self.close()
+        self.protocol.restart(self._initiator())
+        self._lookup, self.tls, self.connecting, self.backlog = Lookup(address), None, False, b""
+        self.advance_s = time.monotonic() + random.random() * JITTER_S
+
+    def _leave_other_node(self, node_id: str) -> None:
+        """Finish the handshake, so that the node logs no failed login, and look further."""
+        assert self.sock is not None
+        proof = self.protocol.take_hello()
+        with contextlib.suppress(OSError):
+            self.sock.send(proof if self.tls is None else self.tls.encrypt(proof))
+        self._take_detour(f"{format_address(*self._lookup.address)} leads to {node_id} instead", is_reachable=True)
+
     def _dial(self, problem: str) -> None:
         """Connect to the host's next address. If there is none, end with the last one's problem."""
         while self._lookup.found:
@@ -236,10 +280,10 @@ class Link:
                 problem = str(error)
                 continue
             if code in (0, errno.EINPROGRESS, errno.EINTR):
-                self.connecting, self.advance_s = True, time.monotonic() + self.settings.policy.attempt_timeout_s
+                self.connecting, self.advance_s = True, time.monotonic() + self._connect_timeout_s
                 return
             problem = os.strerror(code)
-        self.end(UnavailableError(f"{self.endpoint}: {problem}"))
+        self._take_detour(problem, is_reachable=False)
 
     def _encrypted_data(self, now_s: float) -> bytes:
         assert self.tls is not None
@@ -269,11 +313,16 @@ class Link:
     def _learn(self, now_s: float) -> None:
         """Pass the node's identity and topology to the router, which may refuse them."""
         protocol, peer = self.protocol, self.protocol.initiator
+        if not self.ready and self._detour and self._detour.is_taken and peer.peer_node_id != self._detour.node_id:
+            self._leave_other_node(peer.peer_node_id)
+            return
         topology, protocol.topology = protocol.topology, None
         with self.lock:
             if not self.ready:
                 self.router.greeted(self.endpoint, self._lookup.address, peer.peer_cluster_id, peer.peer_node_id)
                 self.ready, self.advance_s = True, math.inf
+                if self._detour is not None and not self.router.is_direct:
+                    self.router.is_direct = not self._detour.is_taken
                 self.endpoint.connections += 1
             if topology is not None:
                 self.router.update(*topology, now_s, protocol.compressions, protocol.factors, self.endpoint)
@@ -283,6 +332,9 @@ class Link:
         self.changed()
 
     def _lose(self, reason: str) -> None:
+        if not self.ready and self.failure is None and self._detour and self._detour.is_taken:
+            self._take_detour(f"connection lost: {reason}", is_reachable=True)
+            return
         kind = ConnectionLost if self.ready else UnavailableError
         self.end(kind(f"connection to {self.endpoint} lost: {reason}"))
 
@@ -294,6 +346,14 @@ class Link:
         kind = type(failure) if isinstance(failure, ProtocolError | Misdirected) else UnavailableError
         for call in calls:
             _fail(call, kind(str(failure)))
+
+
+def _is_connected(sock: socket.socket) -> bool:
+    try:
+        sock.getpeername()
+    except OSError:
+        return False
+    return True
 
 
 def _fail(call: Call[Any], error: DynacacheError) -> None:

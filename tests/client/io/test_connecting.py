@@ -170,6 +170,49 @@ def test_subscriptions_hear_every_node_through_a_load_balancer(shell, cluster, l
         run(shell, address, scenario, connections_per_node=4, lazy=lazy)
 
 
+@contextlib.contextmanager
+def hidden(cluster):
+    """Make the nodes advertise ports that refuse connections, and yield their real addresses."""
+    addresses = cluster.addresses
+    with contextlib.ExitStack() as stack:
+        for node in cluster.nodes:
+            closed = stack.enter_context(socket.socket())
+            closed.bind(("127.0.0.1", 0))
+            node.port = closed.getsockname()[1]
+        yield addresses
+
+
+@pytest.mark.parametrize("through", ["balancer", "port mappings"])
+def test_every_node_is_reached_without_its_own_address(shell, cluster, through):
+    async def use(client):
+        for key in KEYS:
+            assert await client.set(key, 1)
+
+    async def scenario(client):
+        await use(client)
+        assert coordinators(cluster) == direct
+        async with subscribed(shell, client) as take:
+            for node in cluster.nodes:
+                node.told.append(b"k")
+            assert {(await take()).node for _ in range(3)} == {"n0", "n1", "n2"}
+
+    patient = {"timeout": 60, "retries": RetryPolicy(attempt_timeout_s=20)}
+    run(shell, cluster.addresses, use, **patient)
+    direct = coordinators(cluster)
+    with hidden(cluster) as addresses, balancer(addresses) as address:
+        run(shell, address if through == "balancer" else addresses, scenario, **patient)
+
+
+def test_a_balancer_with_one_node_left_still_serves(shell, cluster):
+    async def scenario(client):
+        for key in KEYS:
+            assert await client.set(key, 1)
+
+    with hidden(cluster) as addresses, balancer(addresses[:1]) as address:
+        run(shell, address, scenario, timeout=60)
+    assert cluster.nodes[0].accepted < 200
+
+
 def test_a_port_mapping_is_kept_for_its_node(shell):
     async def scenario(client):
         for _ in range(2):
