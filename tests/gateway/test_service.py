@@ -118,6 +118,19 @@ def test_a_taken_port_is_reported(nodes, web) -> None:
     assert f"cannot listen on {HOST}:{web.port}" in process.said()
 
 
+@pytest.mark.slow
+def test_a_restarted_node_is_ready_before_it_is_complete(nodes) -> None:
+    ports = free_ports(3)
+    _, second, third = nodes.found(ports, *HTTP)
+    assert Web.of(third)("GET", "/readyz?complete=perhaps").status == 400
+    until(lambda: Web.of(third)("GET", "/readyz?complete").status == 200, 60, "a founder is complete")
+    second.kill()  # the transfer waits for it
+    third.kill()
+    web = Web.of(nodes.start(ports[2], "--seed", f"{HOST}:{ports[0]}", *HTTP))
+    until(lambda: web("GET", "/readyz").status == 200, 60, "the node is ready")
+    assert web("GET", "/readyz?complete=true").status == 503
+
+
 def test_a_node_that_has_not_joined_is_alive_but_not_ready(nodes) -> None:
     process = nodes.start(0, "--founders", "2", *HTTP)
     web = Web.of(process)

@@ -79,6 +79,11 @@ class Lab:
         """Part these machines from all others."""
         self._plug(machines, "two")
 
+    def drop_between(self, source: str, target: str) -> None:
+        """Silently lose what one machine sends to another, as a firewall would."""
+        nobody = ("lladdr", "02:00:00:00:00:00", "dev", "eth0")
+        _ip("-n", self.namespace(source), "neighbour", "add", self.address(target), *nobody)
+
     def heal(self) -> None:
         """All machines reach each other again."""
         self._plug(self.machines, "one")
@@ -97,9 +102,9 @@ class Lab:
 
 
 @contextlib.contextmanager
-def lab_of(machines: Sequence[str]) -> Iterator[Lab]:
+def lab_of(machines: Sequence[str], name: str = "dynacache") -> Iterator[Lab]:
     """A lab for the length of a block; raises NamespacesRefused."""
-    lab = Lab(f"dynacache-{os.getpid()}", tuple(machines))
+    lab = Lab(f"{name}-{os.getpid()}", tuple(machines))
     try:
         lab.build()
         yield lab

@@ -31,14 +31,14 @@ HOST = "127.0.0.1"
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def until(condition: Callable[[], Any], timeout_s: float, what: str) -> Any:
+def until(condition: Callable[[], Any], timeout_s: float, what: str, interval_s: float = 0.02) -> Any:
     """Wait until something holds and return it; fail with what was waited for."""
     ends_s = time.monotonic() + timeout_s
     while time.monotonic() < ends_s:
         found = condition()
         if found:
             return found
-        time.sleep(0.02)
+        time.sleep(interval_s)
     raise AssertionError(f"{what}: not within {timeout_s:g} s")
 
 

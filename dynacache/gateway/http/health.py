@@ -5,8 +5,9 @@ from typing import Any, Final
 from starlette.requests import Request
 from starlette.responses import Response
 
-from dynacache.errors import NotReady
+from dynacache.errors import InvalidRequest, NotReady
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
+from dynacache.parsing import parse_bool
 
 __all__ = ["ENDPOINTS"]
 
@@ -19,15 +20,34 @@ async def _readyz(gateway: Gateway, request: Request) -> Response:
     report = gateway.node.reports.ready()
     if not report["ready"]:
         raise NotReady(report["reason"])
+    if parse_bool(request.query_params.get("complete", "false") or "true", "complete", InvalidRequest):
+        if report["warming_partitions"]:
+            raise NotReady(f"partitions still warming: {report['warming_partitions']}")
+        if "strong_pending" in report:
+            raise NotReady(report["strong_pending"])
     return json_response({"status": "ready", "warming_partitions": report["warming_partitions"]})
 
 
-def _operation(summary: str) -> dict[str, Any]:
+_COMPLETE: Final = {
+    "name": "complete",
+    "in": "query",
+    "description": "Also require that the node has received all its data.",
+    "schema": {"type": "boolean"},
+}
+
+
+def _operation(summary: str, **more: object) -> dict[str, Any]:
     content = {"application/json": {"schema": {"type": "object", "required": ["status"]}}}
-    return {"summary": summary, "responses": {"200": {"description": "It is.", "content": content}}}
+    return {"summary": summary, "responses": {"200": {"description": "It is.", "content": content}}, **more}
 
 
 ENDPOINTS: Final = (
     Endpoint("GET", "/healthz", _healthz, _operation("Check that the process is alive"), public=True),
-    Endpoint("GET", "/readyz", _readyz, _operation("Check that the node is serving requests"), public=True),
+    Endpoint(
+        "GET",
+        "/readyz",
+        _readyz,
+        _operation("Check that the node is serving requests", parameters=[_COMPLETE]),
+        public=True,
+    ),
 )

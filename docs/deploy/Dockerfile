@@ -1,0 +1,16 @@
+# From the project's root: docker build -f docs/deploy/Dockerfile -t dynacache:0.1.0 .
+FROM python:3.11-slim AS build
+WORKDIR /source
+COPY pyproject.toml README.md LICENSE .ci/constraints.txt ./
+COPY dynacache dynacache
+COPY sim sim
+RUN python -m venv /opt/dynacache && /opt/dynacache/bin/pip install --no-cache-dir --constraint constraints.txt '.[s3]'
+
+FROM python:3.11-slim
+COPY --from=build /opt/dynacache /opt/dynacache
+RUN install --directory --owner 10001 --group 10001 /var/lib/dynacache
+ENV PATH=/opt/dynacache/bin:$PATH
+USER 10001:10001
+EXPOSE 7400/tcp 7400/udp 8080/tcp
+ENTRYPOINT ["dynacache"]
+CMD ["--help"]

@@ -1,0 +1,53 @@
+# Three nodes on one machine, published on its loopback address. Set DYNACACHE_SECRET first.
+name: dynacache
+
+x-node: &node
+  image: dynacache:0.1.0
+  pull_policy: never
+  command: [serve, --founders=3, --seed=nodes, --host=0.0.0.0, --http-port=8080, --memory=85%, --data-dir=/var/lib/dynacache]
+  networks:
+    default:
+      aliases: [nodes]
+  secrets: [secret]
+  mem_limit: 512m
+  restart: on-failure
+  stop_grace_period: 30s
+  healthcheck:
+    test: [CMD, dynacache, ready]
+    interval: 30s
+    start_period: 60s
+
+x-environment: &environment
+  DYNACACHE_SECRET_FILE: /run/secrets/secret
+
+services:
+  node1:
+    <<: *node
+    environment:
+      <<: *environment
+      DYNACACHE_NETWORK_ADVERTISE_HOST: node1
+    ports: ["127.0.0.1:7400:7400", "127.0.0.1:8080:8080"]
+    volumes: ["node1:/var/lib/dynacache"]
+  node2:
+    <<: *node
+    environment:
+      <<: *environment
+      DYNACACHE_NETWORK_ADVERTISE_HOST: node2
+    ports: ["127.0.0.1:7401:7400", "127.0.0.1:8081:8080"]
+    volumes: ["node2:/var/lib/dynacache"]
+  node3:
+    <<: *node
+    environment:
+      <<: *environment
+      DYNACACHE_NETWORK_ADVERTISE_HOST: node3
+    ports: ["127.0.0.1:7402:7400", "127.0.0.1:8082:8080"]
+    volumes: ["node3:/var/lib/dynacache"]
+
+volumes:
+  node1:
+  node2:
+  node3:
+
+secrets:
+  secret:
+    environment: DYNACACHE_SECRET

@@ -1,0 +1,145 @@
+# Needs the Secrets dynacache and dynacache-tls, and three machines.
+apiVersion: v1
+kind: Service
+metadata:
+  name: dynacache-nodes
+spec:
+  clusterIP: None
+  # Nodes must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: dynacache}
+  ports:
+    - {name: native, port: 7400}
+    - {name: gossip, port: 7400, protocol: UDP}
+    - {name: https, port: 8080}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: dynacache
+spec:
+  selector: {app.kubernetes.io/name: dynacache}
+  ports:
+    - {name: native, port: 7400}
+    - {name: https, port: 8080}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dynacache
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: dynacache}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: dynacache
+spec:
+  serviceName: dynacache-nodes
+  replicas: 3
+  # The founders wait for each other. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: dynacache}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: dynacache}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: dynacache}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: dynacache}
+      containers:
+        - name: dynacache
+          image: dynacache:0.1.0
+          args:
+            - serve
+            - --founders=3
+            - --join
+            - --seed=dynacache-nodes.$(NAMESPACE).svc
+            - --name=$(POD)
+            - --zone=$(ZONE)
+            - --host=0.0.0.0
+            - --advertise-host=$(POD).dynacache-nodes.$(NAMESPACE).svc
+            - --http-port=8080
+            - --memory=85%
+            - --data-dir=/var/lib/dynacache/data
+            - --secret-file=/etc/dynacache/secret/secret
+            - --tls-cert=/etc/dynacache/tls/tls.crt
+            - --tls-key=/etc/dynacache/tls/tls.key
+            - --tls-ca=/etc/dynacache/tls/ca.crt
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            # For commands in `kubectl exec`.
+            - {name: DYNACACHE_SECRET_FILE, value: /etc/dynacache/secret/secret}
+            - {name: DYNACACHE_TLS_CA, value: /etc/dynacache/tls/ca.crt}
+          ports:
+            - {name: native, containerPort: 7400}
+            - {name: gossip, containerPort: 7400, protocol: UDP}
+            - {name: https, containerPort: 8080}
+          # Holds a rolling update back until the node has all its data, for up to an hour.
+          startupProbe:
+            httpGet: {path: "/readyz?complete=true", port: https, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1800
+          readinessProbe:
+            httpGet: {path: /readyz, port: https, scheme: HTTPS}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          livenessProbe:
+            httpGet: {path: /healthz, port: https, scheme: HTTPS}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: "1", memory: 2Gi}
+            limits: {memory: 2Gi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/dynacache}
+            - {name: secret, mountPath: /etc/dynacache/secret, readOnly: true}
+            - {name: tls, mountPath: /etc/dynacache/tls, readOnly: true}
+      volumes:
+        - name: secret
+          secret: {secretName: dynacache, defaultMode: 0440}
+        - name: tls
+          secret: {secretName: dynacache-tls, defaultMode: 0440}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 8Gi}
