@@ -227,7 +227,10 @@ class Server:
                     nursery.start_soon(service.run)
                 await self._begin(nursery)
         if self.disk is not None:
-            await self.disk.close()
+            try:
+                await self.disk.close()
+            except StartupError as error:
+                self._failure = self._failure or error
         if self.node is not None:
             # A start that failed is told by whoever started the process, in one sentence.
             self.log.write(Note("node.ended", {"reason": str(self._failure or "stopped")}))

@@ -1,13 +1,14 @@
 """`serve --workers` with real processes."""
 
 import os
+import shutil
 import signal
 import socket
 
 import pytest
 
 from dynacache import Client
-from dynacache.errors import AddressInUse
+from dynacache.errors import AddressInUse, DataDirectoryRefused
 from tests.processes.nodes import HOST, Process, free_ports, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]
@@ -59,3 +60,14 @@ def test_a_worker_that_cannot_start_stops_all(nodes):
         supervisor = nodes.start(port, "--workers", "1", "--founders", "1")
         assert supervisor.exit_code(60) == AddressInUse.exit_code
     assert str(port) in supervisor.said()
+
+
+def test_a_worker_that_cannot_store_its_data_fails_the_stop(nodes, tmp_path):
+    supervisor = nodes.start(0, "--workers", "1", "--founders", "1", "--data-dir", str(tmp_path / "data"))
+    until(lambda: supervisor.log("node.serving"), 60, "the worker serves")
+    until(
+        lambda: shutil.rmtree(tmp_path / "data", ignore_errors=True) or not (tmp_path / "data").exists(), 30, "removal"
+    )
+    supervisor.terminate()
+    assert supervisor.exit_code(60) == DataDirectoryRefused.exit_code
+    assert len(supervisor.log("node.ended")) == 1

@@ -21,15 +21,17 @@ __all__ = ["EXIT_RESTART", "work"]
 
 EXIT_RESTART: Final = 1
 """A worker that ends with this code or by a signal is restarted. 0 means that it left the cluster, and any other code
-that it could not start."""
+that it could not start, or could not stop cleanly."""
 
 
-@attrs.frozen
+@attrs.define
 class _Lifeline:
     server: Server
+    is_closed: bool = False
 
     async def run(self) -> None:
         await trio.lowlevel.wait_readable(sys.stdin)
+        self.is_closed = True
         self.server.stop()
 
     async def drain(self) -> None:
@@ -39,17 +41,18 @@ class _Lifeline:
 def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
     """Be a worker, and return the exit code for the supervisor."""
     config: Config = pickle.load(sys.stdin.buffer)
-    servers: list[Server] = []
+    lifelines: list[_Lifeline] = []
 
     def attach(server: Server) -> Service:
-        servers.append(server)
-        return _Lifeline(server)
+        lifelines.append(_Lifeline(server))
+        return lifelines[0]
 
     try:
         run_node(config, attach)
     except DynacacheError as error:
         sys.stderr.write(f"dynacache: {config.network.name}: {error}\n")
-        return EXIT_RESTART if servers and servers[0].node else error.exit_code
-    node = servers[0].node
+        was_serving = any(each.server.node is not None and not each.is_closed for each in lifelines)
+        return EXIT_RESTART if was_serving else error.exit_code
+    node = lifelines[0].server.node
     has_left = node is not None and node.members.table.entries[node.cluster.node_id].state is MemberState.LEFT
     return 0 if has_left else EXIT_RESTART

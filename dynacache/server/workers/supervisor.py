@@ -68,6 +68,8 @@ class _Supervisor:
             began_s = trio.current_time()
             code = await self._run_once(config)
             if self._stop.is_set():
+                if code > EXIT_RESTART:
+                    self._exit_code = self._exit_code or code
                 return
             fields = {"node": config.network.name, "exit_code": code}
             self.note(Note("worker.ended", fields, "warning" if code else "info"))
