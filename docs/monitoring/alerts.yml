@@ -43,6 +43,14 @@ groups:
           summary: "{{ $labels.instance }} cannot write to its data directory"
           runbook: docs/operations/alerts.md#diskfailure
 
+      - alert: DynacacheStrongUnavailable
+        expr: dynacache_strong_unavailable == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks a majority for strong namespaces and locks"
+          runbook: docs/operations/alerts.md#strongunavailable
+
       - alert: DynacacheDiskDamage
         expr: dynacache_disk_damaged_files > 0 and dynacache_uptime_seconds < 3600
         labels: {severity: warning}

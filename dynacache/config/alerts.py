@@ -32,7 +32,9 @@ class AlertConfig:
     """
 
     node_down_for_s: float = attrs.field(default=2.0, validator=_between(0, _DAY_S))
-    """How long a member must be dead before ``NodeDown`` is raised. After a clean stop, ``alerts.for_s`` applies."""
+    """How long a member must be dead before ``NodeDown`` is raised, and a majority missing before
+    ``StrongUnavailable``. For ``NodeDown`` after a clean stop, ``alerts.for_s`` applies.
+    """
 
     min_requests: int = attrs.field(default=100, validator=_between(1, 10**9))
     """Requests that the window must contain for latency to be judged, and reads for the hit ratio."""

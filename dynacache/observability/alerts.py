@@ -20,6 +20,7 @@ SEVERITIES: Final = {
     "NodeDown": "critical",
     "MemoryPressure": "critical",
     "DiskFailure": "critical",
+    "StrongUnavailable": "critical",
     "DiskDamage": "warning",
     "NetworkTrouble": "warning",
     "HighLatency": "warning",
@@ -84,6 +85,9 @@ class Alerts:
             else:
                 yield "NodeDown", member, f"{member} was stopped but is still in the ring", config.for_s
         values = window.last.values
+        if values.get("strong_unavailable"):
+            text = "strong namespaces and locks lack a majority; see `dynacache strong status`"
+            yield "StrongUnavailable", self.node, text, config.node_down_for_s
         if values.get("disk_failed"):
             yield "DiskFailure", self.node, "cannot write to its data directory, and acknowledges no writes", 0.0
         if values.get("disk_damaged_files") and values["uptime_s"] < _DAMAGE_SHOWN_S:

@@ -15,7 +15,7 @@ import attrs
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.dispatch.forward import Forwarder
-from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder
+from dynacache.coordinator.dispatch.key_order import FORWARDED, PROPOSED, KeyOrder
 from dynacache.coordinator.dispatch.requests import OPERATION_ID_LIMIT_BYTES, TTL_LIMIT_MS, Request, parse
 from dynacache.coordinator.read.scan import scan_fields
 from dynacache.errors import DynacacheError, InvalidRequest, LevelNotAvailable, TimedOut
@@ -81,11 +81,12 @@ class Service:
         check_request(request)
         key = request.key
         partition = partition_of_key(key, self.group.cluster.partition_shift)
-        if follows or self.forwarder.earlier_owners(partition, hops):
+        is_elsewhere = follows or self.forwarder.earlier_owners(partition, hops)
+        if is_elsewhere and not self.key_order.is_proposing(connection, key):
             self.forwarder.forward(connection, message, request.timeout_ms, hops)
             self.key_order.begin(connection, request.rid, (key,), FORWARDED)
             return
-        self.key_order.begin(connection, request.rid, (key,), READING if is_read else WRITING)
+        self.key_order.begin(connection, request.rid, (key,), PROPOSED)
         self.group.wake()
         operation = KeyOperation(self.group, connection, request.rid, request, namespace)
         self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)

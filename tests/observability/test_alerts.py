@@ -99,3 +99,11 @@ def test_disk_alerts_are_raised_at_once_and_damage_ends_after_an_hour():
     assert raised == [("alert.raised", "DiskFailure", "n1"), ("alert.raised", "DiskDamage", "n1")]
     cleared = watched.run(1, disk_failed=0, disk_damaged_files=1, uptime_s=3_600)
     assert cleared == [("alert.cleared", "DiskFailure", "n1"), ("alert.cleared", "DiskDamage", "n1")]
+
+
+def test_a_missing_majority_is_raised_within_seconds():
+    watched = Watched()
+    assert watched.run(2, strong_unavailable=1) == []
+    assert watched.run(1, strong_unavailable=1) == [("alert.raised", "StrongUnavailable", "n1")]
+    assert watched.alerts.raised()[0]["severity"] == "critical"
+    assert watched.run(1, strong_unavailable=0) == [("alert.cleared", "StrongUnavailable", "n1")]

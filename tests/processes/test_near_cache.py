@@ -124,7 +124,7 @@ def test_nothing_is_served_once_the_node_is_silent(nodes):
 def test_the_benchmark_runs(redis_server_path, monkeypatch):
     monkeypatch.setattr(benchmark, "_KEYS", ["a", "b"])
     monkeypatch.setattr(benchmark, "_HOT_READS", 200)
-    record = benchmark.measure_near_cache(BenchOptions(nodes=1, seconds=0.01, rounds=1), lambda _: None).record
+    record = benchmark.measure_near_cache(BenchOptions(nodes=1, seconds=0.1, rounds=1), lambda _: None).record
     assert all(row["hit_us"] > 0 for row in record["near_cache"])
     assert [(row["writes"], row["shares"]) for row in record["hot_key"]] == [(0, [1.0]), (2, [1.0])]
 

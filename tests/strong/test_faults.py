@@ -154,6 +154,15 @@ def test_a_renewal_does_not_wait_for_a_paused_node(paused):
     assert [lock(nodes, name, b"a", renews=True) for name in nodes.nodes if name != paused] == [token, token]
 
 
+@pytest.mark.parametrize("position", [0, 1])
+def test_a_pipeline_on_one_key_shares_its_rounds_and_keeps_its_order(position):
+    nodes = strong_cluster()
+    name, before = nodes.owners(KEY)[position], len(nodes.seen)
+    results = [nodes.send(name, call) for _ in range(300) for call in (REQUESTS.increment("k"), REQUESTS.get("k"))]
+    assert [result() for result in results] == [number for number in range(1, 301) for _ in range(2)]
+    assert sum(message[0] == PAXOS for *_, message in nodes.seen[before:]) < 20
+
+
 def test_an_acceptor_resumes_only_from_an_intact_disk():
     durable, ballot = DurableTables(is_enabled=True), BALLOT.pack(1, 7, b"proposer", 0)
     acceptor = Acceptor("n1", b"cluster", 1, durable)

@@ -4,9 +4,10 @@ Most requests take effect in the turn they arrive and leave no trace here. One t
 *lane* for its key until it has been applied or answered, and later requests on that key queue in the lane. An atomic
 batch holds the lanes of all its keys.
 
-Three shortcuts keep a long pipeline on one key from costing a round trip per request: consecutive reads run together;
-requests behind a forwarded one travel in the same message, and the receiver orders them; and a quorum read also serves
-the writes that were already queued when it began.
+Four shortcuts keep a long pipeline on one key from costing a round trip per request: consecutive reads run together;
+requests behind a forwarded one travel in the same message, and the receiver orders them; requests behind a proposed one
+share its Paxos round, and the proposer orders them; and a quorum read also serves the writes that were already queued
+when it began.
 """
 
 from collections import deque
@@ -20,9 +21,20 @@ from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import BATCH, CALL, GET
 
-__all__ = ["FORWARDED", "READING", "WRITING", "KeyOrder", "Lane", "Queued", "keys_of", "only_reads", "size_of"]
+__all__ = [
+    "FORWARDED",
+    "PROPOSED",
+    "READING",
+    "WRITING",
+    "KeyOrder",
+    "Lane",
+    "Queued",
+    "keys_of",
+    "only_reads",
+    "size_of",
+]
 
-READING, WRITING, FORWARDED = range(3)
+READING, WRITING, FORWARDED, PROPOSED = range(4)
 """What the requests that hold a lane are doing."""
 
 _SIZED = (bytes, list, tuple)
@@ -185,6 +197,11 @@ class KeyOrder:
         lanes = self._lanes_of(connection, rid)
         return max((lane.read_level for lane in lanes if lane.read_turn >= queued.turn), default=0)
 
+    def is_proposing(self, connection: ConnectionId, key: bytes) -> bool:
+        """Return whether this node's proposer has an unfinished request of a connection on a key."""
+        lane = self.lanes[connection].get(key) if connection in self.lanes else None
+        return lane is not None and lane.mode == PROPOSED and lane.running > 0
+
     def runs_alone(self, connection: ConnectionId, rid: int) -> bool:
         """Return whether a request can be repeated without overtaking another one or being overtaken."""
         return not any(lane.is_shared for lane in self._lanes_of(connection, rid))
@@ -201,7 +218,7 @@ class KeyOrder:
     def _may_start(self, queued: Queued, lane: Lane) -> bool:
         if not lane.queue or lane.queue[0] is not queued:
             return False
-        if lane.mode == FORWARDED and lane.turn == self.turn:
+        if lane.mode in (FORWARDED, PROPOSED) and lane.turn == self.turn:
             return True
         return not lane.running or (lane.mode == READING and queued.is_read)
 

@@ -245,7 +245,7 @@ def test_connections_that_never_authenticate_cannot_lock_clients_out(tmp_path):
             Client(f"{HOST}:{port}", secret=SECRET, tls=True, retries=dynacache.RetryPolicy(attempt_timeout_s=30))
 
 
-@pytest.mark.skipif(not os.environ.get("DYNACACHE_TEST_FULL"), reason="nine restarts; set DYNACACHE_TEST_FULL=1")
+@pytest.mark.slow
 def test_a_running_cluster_moves_to_tls_and_keeps_its_data_and_tokens(unstarted):
     def restart_all(mode):
         for index in range(3):

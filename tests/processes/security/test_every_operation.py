@@ -141,7 +141,8 @@ def example(name, schema):
 def request_of(endpoint):
     """Return the target and the body of a request with the route's required arguments."""
     operation = endpoint.operation or {}
-    required = [each for each in operation.get("parameters", ()) if each.get("required") and each["in"] == "query"]
+    parameters = [each for each in operation.get("parameters", ()) if each["in"] == "query"]
+    required = [each for each in parameters if each.get("required") or each["name"] == "channel"]
     query = urllib.parse.urlencode({each["name"]: example(each["name"], each["schema"]) for each in required})
     body = None
     if endpoint.method == "POST":
@@ -158,7 +159,10 @@ def test_every_route_needs_the_role_and_the_keys(secured, tokens):
         def status(endpoint, token):
             web.request(endpoint.method, *request_of(endpoint), {"authorization": f"Bearer {token}"} if token else {})
             response = web.getresponse()
-            response.read()
+            if response.getheader("content-type", "").startswith("text/event-stream"):
+                web.close()
+            else:
+                response.read()
             return response.status
 
         for endpoint in ENDPOINTS:

@@ -12,7 +12,8 @@ def test_it_has_the_operations_of_the_asynchronous_client() -> None:
     def operations(kind: type) -> set[str]:
         return {name for name, _ in inspect.getmembers(kind, inspect.isfunction) if not name.startswith("_")}
 
-    assert operations(dynacache.AsyncClient) - {"open", "aclose", "run_one"} == operations(dynacache.Client) - {"close"}
+    blocking = operations(dynacache.Client) - {"close", "carry_load"}
+    assert operations(dynacache.AsyncClient) - {"open", "aclose", "run_one"} == blocking
 
 
 def test_results_are_plain_values_at_once() -> None:
