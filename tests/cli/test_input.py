@@ -140,7 +140,8 @@ def test_flags_beat_the_url_which_beats_the_environment(command, fake_client, op
     assert {each.addresses for each in opened} == {("a:7400", "[::1]:2")}
     assert "hunter" not in repr([opened, ServeOptions(secret="hunter2", setting=("network.secret=hunter2",))])
     assert ServeOptions().overrides() == {"network.secret": "hunter2", "network.secret_file": ""}
-    assert ServeOptions(secret_file=tmp_path / "secret").overrides() == {"network.secret": "filed"}
+    filed = {"network.secret": "filed", "network.secret_file": str(tmp_path / "secret")}
+    assert ServeOptions(secret_file=tmp_path / "secret").overrides() == filed
 
 
 @pytest.mark.parametrize(
