@@ -6,6 +6,7 @@ import math
 import re
 import shutil
 import subprocess
+import sys
 from urllib.parse import urlencode
 
 import pytest
@@ -56,7 +57,11 @@ def query(prometheus, expression):
     return []
 
 
-def test_prometheus_scrapes_a_cluster_and_every_grafana_query_returns_data(prometheus, prometheus_paths, cluster):
+def test_prometheus_scrapes_a_cluster_and_every_grafana_query_returns_data(
+    prometheus, prometheus_paths, cluster, tmp_path
+):
+    backup = ["backup", "create", str(tmp_path / "backups"), "--server", f"{HOST}:{cluster[0].port}"]
+    subprocess.run([sys.executable, "-m", "dynacache", *backup], check=True, capture_output=True)
     dashboard = json.loads((FILES / "grafana.json").read_text())
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
     empty = [each.replace("$__rate_interval", "1m").replace("$instance", ".+") for each in queries]
