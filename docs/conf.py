@@ -101,7 +101,7 @@ SHORTER = {
 def plain_returns(app: Sphinx, what: str, name: str, thing: Any, options: Any, signature: str, returns: str) -> Any:
     """Show an operation's signature as the caller sees it."""
     if what == "class" and thing.__name__ not in CONSTRUCTED + RESULTS:
-        return "", None
+        return None if signature is None else ("", None)
     for wrapped in WRAPPED:
         returns = re.sub(wrapped, r"\1", returns) if returns else returns
     for long, short in SHORTER.items():

@@ -21,7 +21,6 @@ __all__ = [
     "delete_many",
     "found_values",
     "get_calls",
-    "get_many",
     "raise_failed",
     "set_calls",
     "set_many",
@@ -32,23 +31,6 @@ Bulk = tuple[Sequence[Call[Any]], Callable[[int], R]]
 """Calls to run, and a function that then takes the wall clock in milliseconds and returns their combined result."""
 
 _MISSING: Final = object()
-
-
-def get_many(
-    requests: Requests,
-    keys: Iterable[Key],
-    *,
-    level: LevelName | None = None,
-    timeout: Duration | None = None,
-    max_staleness: Duration | None = None,
-) -> Bulk[dict[Key, Any]]:
-    """Return a dict of the keys that exist and their values, in the order given.
-
-    If any read fails, raises that error with a note of how many failed.
-    """
-    wanted = listed("keys", keys)
-    calls = get_calls(requests, wanted, level, timeout, max_staleness)
-    return calls, lambda wall_ms: found_values(wanted, calls, wall_ms)
 
 
 def set_many(

@@ -122,6 +122,7 @@ class Requests:
     strong: Collection[str] = attrs.field(default=(), repr=False)
     """The strong namespaces, kept current by the router."""
     near_store: NearStore | None = attrs.field(default=None, repr=False, kw_only=True)
+    is_of_session: bool = attrs.field(default=False, kw_only=True)
     head: bytes = attrs.field(init=False, repr=False)
     near: NearView | None = attrs.field(init=False, repr=False)
     """The near cache, for this namespace."""

@@ -12,7 +12,7 @@ Nodes of another cluster are refused, with one exception: when no member can be 
 cluster the client uses. That is how a client survives the restart of every node. Pinning a cluster id disables it.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any, Final
 
 import attrs
@@ -113,6 +113,17 @@ class Router:
             if owners and owners[0].alive and not owners[0].failures:
                 return owners[0]
         return self.choose(call.key, call.spread, now_s, call.tried, call.repeatable)
+
+    def group(self, keys: list[bytes], hot: Container[int]) -> list[list[bytes]]:
+        """Group keys by their first owner. Leave out those whose hash is in ``hot`` or whose owner has failed."""
+        partitions, shift = self._partitions, self._shift
+        groups = {each: list[bytes]() for each in self._members if each.alive and not each.failures}
+        for key in keys if partitions else ():
+            hashed = key_hash(key)
+            owners = partitions[hashed >> shift if key[0] else self._numbered(key)]
+            if owners and owners[0] in groups and hashed not in hot:
+                groups[owners[0]].append(key)
+        return list(groups.values())
 
     def _numbered(self, key: bytes) -> int:
         """Return the partition of a key with a namespace prefix or a hash tag."""

@@ -176,7 +176,8 @@ def parse_token(token: object) -> SessionMemory:
 
 def requests_of_session(requests: Requests) -> Requests:
     """Return a request builder without the client's default levels, staleness and near cache."""
-    return attrs.evolve(requests, options=Options(timeout_s=requests.options.timeout_s), near_store=None)
+    options = Options(timeout_s=requests.options.timeout_s)
+    return attrs.evolve(requests, options=options, near_store=None, is_of_session=True)
 
 
 def _text_of(packed: bytes) -> str:

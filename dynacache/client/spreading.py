@@ -35,6 +35,8 @@ _MARK_AT: Final = {GET: 7, CALL: 9}
 """Where a session puts its mark."""
 _LEASE_AT: Final = 9
 """A loader's lease differs from call to call, and does not change a hit."""
+_RUN, _RUNS_AFTER = 32, 96
+"""A key that one client reads often changes replica in runs, because a node that has just answered is faster."""
 _ONE, _STRONG = int(Level.ONE), int(Level.STRONG)
 
 
@@ -77,7 +79,8 @@ class Spreader:
             trials.append(trial)
             if answer.is_steady and not 0 < call.staleness_s <= now_s - answer.asked_s:
                 answer.rotation += 1
-                trial.expected, call.spread = answer.digest, answer.rotation
+                trial.expected = answer.digest
+                call.spread = answer.rotation if answer.rotation < _RUNS_AFTER else answer.rotation // _RUN
                 if call.staleness_s:
                     message[at] = _ONE
         return trials

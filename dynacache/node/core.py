@@ -34,6 +34,7 @@ from dynacache.coordinator.quorum.links import Links
 from dynacache.coordinator.quorum.routes import Routes
 from dynacache.coordinator.read.batch import Asker
 from dynacache.coordinator.read.collection_calls import Caller
+from dynacache.coordinator.read.hits import Hits
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reconcile import Reconciler
 from dynacache.coordinator.read.scan import Scanner
@@ -101,7 +102,7 @@ from dynacache.storage.engine import Engine
 from dynacache.types import Instant, NodeId, Role
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
-from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, REPORT
+from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT
 
 __all__ = ["Node"]
 
@@ -287,9 +288,11 @@ class Node:
         turn, cluster, in_flight, settings = self.turn, self.cluster, self.in_flight, self.config.coordination
         caller = Caller(turn, self.local, in_flight, settings, self.random, self.reader)
         scanner = Scanner(turn, cluster, self.engine, in_flight, settings, self.namespaces, self.forwarder)
+        hits = Hits(cluster, settings, self.namespaces, self.key_order, self.reader, self.observed.sample_hits)
         handlers: dict[int, Handler] = {
             **self.strong.client_handlers(scanner.serve, self.invalidator.serve),
             **self.push.served(),
+            GET_HITS: hits.serve,
         }
         self.gate = Gate(
             turn, cluster, self.local, settings, self.namespaces, self.key_order, self.reader, self.writer,

@@ -20,6 +20,7 @@ from dynacache.observability.miss_counts import PREFIXES_LIMIT, MissCounts
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
+from dynacache.wire.messages import GET
 
 __all__ = ["REPORTED_PREFIXES_LIMIT", "Observed"]
 
@@ -60,6 +61,10 @@ class Observed:
         hot_keys.countdown -= len(messages)
         if hot_keys.countdown <= 0:
             hot_keys.sample(messages)
+
+    def sample_hits(self, keys: list[bytes]) -> None:
+        """Sample the keys that a GET_HITS has answered."""
+        self.sample([(GET, 0, key) for key in keys])
 
     def end_turn(self) -> None:
         """Count the turn's misses."""

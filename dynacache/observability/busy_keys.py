@@ -19,8 +19,8 @@ KEPT_S = 30.0
 """How long a key stays on the list after it has cooled down."""
 
 _WINDOW_S = 1.0
-_SHARE = 50
-"""A hot key has at least one in this many of the node's reads."""
+_SHARE = 10
+"""A hot key has at least one in this many of the node's reads. Spreading fewer would not relieve it."""
 _HYSTERESIS = 8
 
 

@@ -22,6 +22,8 @@ from dynacache.wire.messages import (
     DELETE,
     ERROR,
     GET,
+    GET_HITS,
+    HITS,
     INCREMENT,
     INVALIDATE,
     MISS,
@@ -66,7 +68,7 @@ _OPERATIONS: Final[dict[float, str]] = {
 READ_OPERATIONS: Final = ("get", "collection_read", "scan")
 KEY_OPERATIONS: Final = tuple(name for name in _OPERATIONS.values() if name not in ("scan", "invalidate"))
 """The operations that are expected to be fast."""
-_OUTCOMES: Final = {VALUE: "hit", MISS: "miss", ERROR: "error"}
+_OUTCOMES: Final = {VALUE: "hit", HITS: "hit", MISS: "miss", ERROR: "error"}
 _WEYL: Final = 0x9E3779B9
 
 Sample = tuple[str, str | None, int, float]
@@ -110,13 +112,16 @@ class RequestMeter:
                 sets += 1
             elif kind in counts:
                 counts[kind if kind != CALL else _kind_of(message)] += 1
+            elif kind == GET_HITS:  # always followed, because only its reply tells how many gets it stands for
+                self._follow(connection, message, _OPERATIONS[GET], now_s)
         if gets:
             counts[GET] += gets
         if sets:
             counts[SET] += sets
         self._countdown -= len(messages)
         while self._countdown <= 0:
-            self._follow(connection, messages[self._countdown - 1], now_s)
+            message = messages[self._countdown - 1]
+            self._follow(connection, message, _OPERATIONS.get(_kind_of(message)), now_s)
             self._draw_gap()
 
     def answered(self, sends: Mapping[ConnectionId, Sequence[Message]]) -> list[Sample]:
@@ -126,7 +131,11 @@ class RequestMeter:
             samples = self.followed[connection]
             for reply in sends[connection]:
                 if type(reply[1]) is int and reply[1] in samples:
-                    found.append(sample := samples.pop(reply[1]))
+                    sample = samples.pop(reply[1])
+                    if reply[0] == HITS:
+                        sample = (*sample[:2], len(reply[3]) - reply[3].count(None), sample[3])
+                        self._counts[GET] += sample[2]
+                    found.append(sample)
                     if sample[1] is not None:
                         self.outcomes[sample[1], _OUTCOMES.get(reply[0], "ok")] += sample[2]
                     if not samples:
@@ -156,8 +165,7 @@ class RequestMeter:
             self._labelled.add(namespace)
         return namespace if namespace in self._labelled else OTHER_LABEL
 
-    def _follow(self, connection: ConnectionId, message: Message, now_s: float) -> None:
-        operation = _OPERATIONS.get(_kind_of(message))
+    def _follow(self, connection: ConnectionId, message: Message, operation: str | None, now_s: float) -> None:
         if operation is None or len(message) < 3 or type(message[1]) is not int or not message[1]:
             return
         samples = self.followed.setdefault(connection, {})
@@ -168,6 +176,7 @@ class RequestMeter:
     def _label_of(self, message: Message) -> str | None:
         try:
             key = message[2][0][1] if message[0] == BATCH else message[2]
+            key = key[0] if message[0] == GET_HITS else key
             return self.label(split(key)[0]) if type(key) is bytes else None
         except (InvalidRequest, LookupError, TypeError):
             return None

@@ -116,6 +116,7 @@ _OPERATOR: Final = Rule(ADMIN, EVERYTHING)
 KINDS: Final[dict[int, Rule]] = {
     **dict.fromkeys((kinds.PING, kinds.STAMP, SKIPPED), _ANY_TOKEN),
     kinds.GET: _READ_KEY,
+    kinds.GET_HITS: Rule(READ, keys_at(2)),
     kinds.LEASE: _READ_KEY,
     **dict.fromkeys((kinds.SET, kinds.DELETE, kinds.TOUCH, kinds.INCREMENT, kinds.LOCK), _WRITE_KEY),
     kinds.CALL: _WRITE_KEY,  # unless the collection operation only reads

@@ -23,6 +23,8 @@ client to node
 GET                   rid, key, level=0, timeout_ms=0, flags=0, minimum_context=nil, seen=nil, part=nil ([from, to] of a
                       text or of bytes, nil for its beginning or end, counted as in Python), lease=nil ([holder,
                       lease_ms, the last share of a value's lifetime in which to grant it as for a miss])
+GET_HITS              rid, [key, ...] (1 to 256), level=0, timeout_ms=0; asks for the values that this node can give
+                      alone at level one, up to 1,200 bytes for each key on average; answered by HITS (version 2)
 LEASE                 rid, key, [holder, lease_ms (0 releases), 0], level=0, timeout_ms=0, flags=0 (1 shares the lease
                       with every client); answered by DONE, which says whether the holder had it
 SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
@@ -65,6 +67,7 @@ EVENTS                rid, subscription, number of the last event taken, wait_ms
 UNSUBSCRIBE           rid, subscription; answered by DONE, which says whether the node knew it
 node to client
 VALUE                 rid, payload_flags, payload, metadata=nil
+HITS                  rid, [payload_flags, ...], [payload, ...]; a payload is nil where the key needs a GET
 MISS                  rid, reason, metadata=nil
 DONE                  rid, applied, metadata=nil
 NUMBER                rid, value, metadata=nil
@@ -209,9 +212,13 @@ __all__ = [
     "FORWARD_REPLY",
     "FRAME_LIMIT_BYTES",
     "GET",
+    "GET_HITS",
     "GROUP_LIMIT_KEYS",
     "HAPPENED",
     "HELLO",
+    "HITS",
+    "HITS_LIMIT_KEYS",
+    "HIT_BYTES",
     "HOLDS",
     "INCREMENT",
     "INVALIDATE",
@@ -296,6 +303,9 @@ PUBLISH_LIMIT_BYTES: Final = 1024 * 1024
 CHANNEL_LIMIT_COUNT: Final = 4_096
 """Channels of one subscription, and its patterns."""
 GROUP_LIMIT_KEYS: Final = 4_096
+HITS_LIMIT_KEYS: Final = 256
+HIT_BYTES: Final = 1_200
+"""What a HITS may carry for each key that was asked for."""
 BATCH_LIMIT_COUNT: Final = 1_024
 """Requests of one batch."""
 BATCH_LIMIT_BYTES: Final = VALUE_LIMIT_BYTES + 1024 * 1024
@@ -357,6 +367,7 @@ SUBSCRIBE: Final = 41
 EVENTS: Final = 42
 UNSUBSCRIBE: Final = 43
 LEASE: Final = 44
+GET_HITS: Final = 45
 REPORT: Final = 48
 PING: Final = 49
 COMMAND: Final = 50
@@ -382,6 +393,7 @@ SCANNED: Final = 76
 SUBSCRIBED: Final = 77
 HAPPENED: Final = 78
 RESULT: Final = 79
+HITS: Final = 80
 
 LOCK: Final = 88
 PAXOS: Final = 89
@@ -394,7 +406,7 @@ CLIENT_REQUESTS: Final = frozenset(
         *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, RESTORE, INVALIDATE, BATCH, REPORT, PING, COMMAND),
         LOCK,
         *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
-        LEASE,
+        *(LEASE, GET_HITS),
     }
 )
 PEER_MESSAGES: Final = frozenset(

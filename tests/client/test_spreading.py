@@ -53,8 +53,8 @@ def test_detection_can_be_turned_off():
 def test_the_list_is_bounded_and_announced_at_most_twice_a_second():
     announced = []
     busy = BusyKeys(2, lambda _: True, announced.append)
-    for second in range(1, 21):
-        for number in range(40):
+    for second in range(1, 30):
+        for number in range(20):
             busy.add(b"%d:%d" % (second, number // 2))
         busy.tick(second)
         assert len(announced) <= 2 * second

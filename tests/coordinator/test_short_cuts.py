@@ -128,7 +128,9 @@ def draw_batch(random):
             message[at : at + 1] = [random.choice(odd)]
         yield message
         if random.random() < 0.01:
-            options = random.choice([{"default_ttl_ms": 40}, {"read_level": "quorum"}, {"write_level": "one"}])
+            options = random.choice(
+                [{"default_ttl_ms": 40}, {"default_read_level": "quorum"}, {"default_write_level": "one"}]
+            )
             yield [COMMAND, "namespace_set", {"name": "", "options": options}]
 
 

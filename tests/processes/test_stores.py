@@ -370,6 +370,7 @@ def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
     table, large = Table(), "x" * 2_000_000
 
     def is_refused():
+        cache.delete("row:1", level="all")  # replacing it would need no more room
         try:
             cache.set("row:1", large)
         except dynacache.OutOfMemory:
@@ -377,7 +378,6 @@ def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
         return False
 
     until(is_refused, 60, "the key's coordinator applies the limit")
-    cache.delete("row:1", level="all")
     table.rows[1] = "old"
     other = cache.backed_by(table, **PATIENT)
     assert other.get(1) == "old"

@@ -14,7 +14,7 @@ LIMITS = {  # in the client, and in all three nodes together
     "get": (34, 33),
     "get, miss": (33, 128),
     "set": (37, 180),
-    "get_many of 100": (350, 620),
+    "get_many of 100": (175, 370),
     "set_many of 100": (660, 1760),
     "increment": (42, 242),
     "hash set": (52, 465),

@@ -58,6 +58,8 @@ KINDS = {
     "TIME": 72,
     "SCAN": 40,
     "LEASE": 44,
+    "GET_HITS": 45,
+    "HITS": 80,
     "SUBSCRIBE": 41,
     "EVENTS": 42,
     "UNSUBSCRIBE": 43,

@@ -5,7 +5,7 @@ import os
 import random
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Any, Final
 
 import attrs
@@ -120,6 +120,11 @@ class Pool:
         """Return every member of the cluster."""
         with self.lock:
             return self.router.nodes
+
+    def group(self, hot: Container[int], keys: list[bytes]) -> list[list[bytes]]:
+        """Return the keys for which each node is the first to ask, apart from the hot ones."""
+        with self.lock:
+            return self.router.group(keys, hot)
 
     def owners_of(self, partition: int) -> list[tuple[Endpoint, bool]]:
         """Return the owners of a partition, each with whether it seems healthy."""

@@ -22,7 +22,9 @@ from dynacache.wire.messages import (
     FLAG_PREVIOUS,
     FLAG_RECEIPT,
     GET,
+    GET_HITS,
     HAPPENED,
+    HITS,
     INCREMENT,
     MISS,
     NUMBER,
@@ -42,7 +44,7 @@ if TYPE_CHECKING:
     from tests.client.io.fake_node import FakeNode
 
 _LENGTHS = {GET: 7, SET: 12, DELETE: 9, TOUCH: 6, INCREMENT: 8, REPORT: 4, COMMAND: 4, PING: 2, SUBSCRIBE: 5, EVENTS: 5}
-_LENGTHS |= {UNSUBSCRIBE: 3, BATCH: 5}
+_LENGTHS |= {UNSUBSCRIBE: 3, BATCH: 5, GET_HITS: 5}
 
 
 def answer(node: "FakeNode", message: list[Any]) -> list[Any]:
@@ -84,6 +86,11 @@ def _get(node: "FakeNode", rid: int, key: bytes, _: int, __: int, flags: int, __
     if flags & FLAG_NO_PAYLOAD:
         payload = b""
     return [VALUE, rid, payload_flags, payload, _metadata(node, flags, version)]
+
+
+def _hits(node: "FakeNode", rid: int, keys: list[bytes], *_: Any) -> list[Any]:
+    entries = [node.cluster.data.get(key, (0, None)) for key in keys]
+    return [HITS, rid, [entry[0] for entry in entries], [entry[1] for entry in entries]]
 
 
 def _holds(node: "FakeNode", key: bytes, condition: int, context: object) -> bool:
@@ -167,6 +174,7 @@ def _report(node: "FakeNode", rid: int, topic: str, argument: object) -> list[An
 
 _SERVICES: dict[int, Callable[..., list[Any]]] = {
     GET: _get,
+    GET_HITS: _hits,
     SET: _set,
     DELETE: _delete,
     TOUCH: _touch,

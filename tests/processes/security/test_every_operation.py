@@ -34,7 +34,7 @@ KEYLESS = {
     *(f"report {topic}" for topic in ("backup", "statistics", "status", "strong", "table")),
 }
 """What reveals and changes no key."""
-READS = {"GET", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
+READS = {"GET", "GET_HITS", "SCAN", "SUBSCRIBE", "LISTEN", "EVENTS", "UNSUBSCRIBE", "PING", "TRACK", "LEASE"}
 """The kinds that the read role may send."""
 PUBLIC = re.compile(r"/|/healthz|/readyz|/dashboard/[\w.]+")
 SUBSCRIPTION = 4711
@@ -42,6 +42,7 @@ FIELDS = {
     "BATCH": [[[m.DELETE, KEY.encode()]]],
     "CALL": [KEY.encode(), 16, [[b"field", b"value"]]],
     "EVENTS": [SUBSCRIPTION, 0],
+    "GET_HITS": [[KEY.encode()]],
     "INVALIDATE": [112, b"", KEY.encode() + b"*"],
     "LISTEN": [SUBSCRIPTION + 1, b"", [KEY.encode()], []],
     "SCAN": [b"", KEY.encode()],

@@ -3,10 +3,11 @@
 import functools
 import os
 import ssl
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, cast
 
-from dynacache.client import many
+from dynacache.client import many, many_reads
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import Awaited, Steps
@@ -75,6 +76,23 @@ def _bulk(
         calls, result = build(self.requests, *args, **kwargs)
         await self.run(calls)
         return result(wall_ms_now())
+
+    functools.update_wrapper(operation, build)
+    return operation
+
+
+def _in_two_rounds(
+    build: Callable[Concatenate[Requests, P], many_reads.ManyReads],
+) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, dict[Key, Any]]]:
+    """Make ``get_many``."""
+
+    async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> dict[Key, Any]:
+        reads, carrier = build(self.requests, *args, **kwargs), self.carrier
+        if calls := reads.first(functools.partial(carrier.pool.group, carrier.shortcuts.spreader.hot)):
+            await self.run(calls)
+        if calls := reads.second(time.monotonic()):
+            await self.run(calls)
+        return reads.result(wall_ms_now())
 
     functools.update_wrapper(operation, build)
     return operation
@@ -149,7 +167,7 @@ class AsyncOperations(Typed[Awaited]):
     configure = _awaited(Requests.configure)
     status = _awaited(Requests.status)
     scan_page = _awaited(Requests.scan_page)
-    get_many = _bulk(many.get_many)
+    get_many = _in_two_rounds(many_reads.get_many)
     set_many = _bulk(many.set_many)
     delete_many = _bulk(many.delete_many)
     get_or_load = patterns.get_or_load

@@ -3,11 +3,12 @@
 import functools
 import os
 import ssl
+import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Concatenate, Literal, ParamSpec, TypeVar, cast
 
-from dynacache.client import many
+from dynacache.client import many, many_reads
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import AtOnce, Steps
@@ -78,6 +79,23 @@ def _bulk(build: Callable[Concatenate[Requests, P], many.Bulk[R]]) -> Callable[C
     return operation
 
 
+def _in_two_rounds(
+    build: Callable[Concatenate[Requests, P], many_reads.ManyReads],
+) -> Callable[Concatenate["Operations", P], dict[Key, Any]]:
+    """Make ``get_many``."""
+
+    def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> dict[Key, Any]:
+        reads, carrier = build(self.requests, *args, **kwargs), self.carrier
+        if calls := reads.first(functools.partial(carrier.pool.group, carrier.shortcuts.spreader.hot)):
+            self.run(calls)
+        if calls := reads.second(time.monotonic()):
+            self.run(calls)
+        return reads.result(wall_ms_now())
+
+    functools.update_wrapper(operation, build)
+    return operation
+
+
 class Operations(Typed[AtOnce]):
     """The operations shared by clients, namespaces and sessions."""
 
@@ -143,7 +161,7 @@ class Operations(Typed[AtOnce]):
     configure = _carried_out(Requests.configure)
     status = _carried_out(Requests.status)
     scan_page = _carried_out(Requests.scan_page)
-    get_many = _bulk(many.get_many)
+    get_many = _in_two_rounds(many_reads.get_many)
     set_many = _bulk(many.set_many)
     delete_many = _bulk(many.delete_many)
     get_or_load = cache_aside.get_or_load

@@ -1,6 +1,7 @@
 """The synchronous client's connections under threads, forks and interruptions."""
 
 import gc
+import math
 import os
 import sys
 import threading
@@ -10,6 +11,7 @@ import pytest
 
 import dynacache
 from dynacache.client.io.blocking import pool
+from dynacache.client.io.blocking.pool import Lease
 from dynacache.wire.messages import SET
 from tests.client.io.fake_node import ANSWER, SILENCE, FakeCluster
 
@@ -46,12 +48,14 @@ def test_a_connection_that_timed_out_is_not_reused(cluster):
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning", "ignore::ResourceWarning")
 def test_a_full_pool_refuses_until_a_connection_is_released_or_dropped(cluster):
     with dynacache.Client(cluster.addresses, connections_per_node=1) as client, ThreadPoolExecutor() as threads:
-        with client.subscribe():
-            with pytest.raises(dynacache.Overloaded, match="all 1 connections"):
-                client.increment("n", timeout=0.05)
-            waiting = threads.submit(client.increment, "n", timeout=30)
+        pool, lease = client.pool, Lease()
+        pool.acquire(lease, *pool.nodes(), math.inf)
+        with pytest.raises(dynacache.Overloaded, match="all 1 connections"):
+            client.increment("n", timeout=0.05)
+        waiting = threads.submit(client.increment, "n", timeout=30)
+        pool.release(lease)
         assert waiting.result() == 1
-        client.subscribe()
+        pool.acquire(Lease(), *pool.nodes(), math.inf)
         gc.collect()
         assert client.increment("n") == 2
 
