@@ -78,7 +78,7 @@ def test_replies_equal_those_of_redis(connect, redis_port, seed, protocol):
     random = Random(f"{seed} {protocol}")
     commands, link, sent = Commands(random), connect(seed % 3, protocol), 0
     with Link(redis_port, protocol) as redis:
-        prepare = ["SELECT 1", "FLUSHDB", f"SELECT {random.choice([0, 0, 2])}", "FLUSHDB", *SETUP]
+        prepare = ["FLUSHDB", "SELECT 1", "FLUSHDB", f"SELECT {random.choice([0, 0, 2])}", "FLUSHDB", *SETUP]
         assert link.pipeline(prepare) == redis.pipeline(prepare)
         while sent < COMMANDS_PER_SEED:
             batch = []
