@@ -146,7 +146,7 @@ class Node:
         self.hints = HintStore(config.hints, self.engine.left)
         stale_after_ms = int(config.storage.gc_grace_max_ms * STALE_SHARE)
         self.local = LocalStore(turn, self.engine, self.hints, ActorIssuer(incarnation), stale_after_ms)
-        self.links = Links(settings)
+        self.links = Links(settings, now.monotonic_s)
         routes = Routes(node_id, Placement.from_table(table), self.links, self.engine)
         self.cluster = cluster = ClusterView(node_id, self.links, routes, partition_shift(table.partition_count))
         self.in_flight = InFlight(turn, settings)

@@ -6,6 +6,8 @@ with exponential backoff. Requests cannot wait the seconds that SWIM takes to de
 ``Links.epoch`` increases whenever the set of reachable peers changes, so routes can be cached until then.
 """
 
+import math
+
 import attrs
 
 from dynacache.config.coordination import CoordinationConfig
@@ -15,6 +17,7 @@ from dynacache.types import NodeId
 __all__ = ["Link", "Links"]
 
 _LATENCY_WINDOW = 64
+_FIRST_CONNECT_S = 2.0
 
 
 @attrs.define(eq=False)
@@ -47,6 +50,7 @@ class Links:
     """Every peer's link, by node id and by connection."""
 
     settings: CoordinationConfig
+    started_s: float = -math.inf
     by_node: dict[NodeId, Link] = attrs.field(factory=dict)
     by_connection: dict[ConnectionId, Link] = attrs.field(factory=dict)
     epoch: int = 0
@@ -137,6 +141,10 @@ class Links:
         """Return whether requests may be sent to this peer now."""
         link = self.by_node.get(node_id)
         return link is not None and link.usable()
+
+    def is_awaited(self, node_id: NodeId, now_s: float) -> bool:
+        """Return whether a peer may only seem unreachable, because this node has just started."""
+        return now_s < self.started_s + _FIRST_CONNECT_S and not self.link(node_id).connected_at_s
 
     def _forgive(self, link: Link) -> None:
         link.failures = 0

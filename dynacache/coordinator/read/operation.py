@@ -439,7 +439,7 @@ class ReadOperation:
             self.records[own] = merged
 
     def _conclude(self) -> None:
-        """Finish with the answers so far, or fail at a strict level."""
+        """Finish with the answers so far. Fail at a strict level, or if another node is likely to do better."""
         if self._counting() >= self._needed():
             self._evaluate()
             return
@@ -447,8 +447,10 @@ class ReadOperation:
         if self.level in STRICT_LEVELS:
             text = f"{self._counting()} of {self._needed()} complete replicas answered"
             self._error(NotEnoughReplicas(f"level {Level(self.level).name.lower()}: {text}"))
-            return
-        self._finish(unrepaired=False, degraded=True)
+        elif any(self.cluster.links.is_awaited(each, self.turn.now_s) for each in self.route.absent):
+            self._error(NotEnoughReplicas("this node has just started and is still connecting to the other replicas"))
+        else:
+            self._finish(unrepaired=False, degraded=True)
 
     def _repair_in_passing(self) -> None:
         """Repair even though too few replicas answered, so that the next read may reach its level."""

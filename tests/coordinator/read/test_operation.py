@@ -377,3 +377,19 @@ def test_an_answer_that_comes_during_a_blocking_repair_does_not_change_the_reply
     assert not operation.done
     operation.repaired(True)
     assert cluster.nodes["n1"].turn.effects.sends, "the repair's end answers"
+
+
+@pytest.mark.parametrize("level", [1, 2])
+def test_a_restarted_node_reports_no_miss_before_it_could_have_reached_its_peers(level):
+    cluster = FakeCluster()
+    cluster.ask("n1", [SET, b"k", 1, b"v"])
+    cluster.kill("n1")
+    cluster.cut_link("n1", "n2")
+    cluster.cut_link("n1", "n3")
+    cluster.restart("n1")
+    assert "still connecting" in cluster.ask("n1", [GET, b"k", level])[3]
+    cluster.run(2)
+    assert cluster.ask("n1", [GET, b"k", level])[0] == MISS
+    cluster.heal()
+    cluster.run(0.1)
+    assert cluster.ask("n1", [GET, b"k", level])[3] == b"v"
