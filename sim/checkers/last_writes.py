@@ -110,7 +110,9 @@ class LastWrites:
         if dot in state.dots or not covered(seen, dot):
             return ()
         rivals = {each: self.ledger.mints[key, each].version for each in self.ledger.dots(key) if covered(seen, each)}
-        rivals |= {each: left for each, left in state.dots.items() if each in rivals and not is_rival(rivals[each])}
+        for each, left in state.dots.items():  # what an ended collection or fill leaves competes like a delete
+            if each in rivals and (not is_rival(rivals[each]) or rivals[each].flags & FILL):
+                rivals[each] = left
         return tuple(each for each, version in rivals.items() if is_rival(version) and _order(each, version) > order)
 
     def _ruled(self, key: bytes, begin: int, end: int) -> bool:
