@@ -12,7 +12,7 @@ from dynacache.errors import ProtocolError
 from dynacache.types import Level
 from dynacache.wire.messages import GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW
 
-__all__ = ["ManyReads", "get_many"]
+__all__ = ["Grouping", "ManyReads", "get_many"]
 
 Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
 """Returns the keys that each node should be asked for. It may leave keys out."""

@@ -24,7 +24,7 @@ from dynacache.wire.messages import (
     FLAG_PREVIOUS,
     GET,
     GET_HITS,
-    HIT_BYTES,
+    HIT_LIMIT_BYTES,
     INCREMENT,
     REPORT,
     RESTORE,
@@ -102,7 +102,7 @@ class ReplySizes:
             is_short = len(message) > 5 and message[5] & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
             return 0 if is_short else self._record_bytes(message[2])
         if kind == GET_HITS:
-            return HIT_BYTES * len(message[2])
+            return HIT_LIMIT_BYTES * len(message[2])
         if kind == CALL and message[3] in _RETURN_MEMBERS:
             size = self._record_bytes(message[2])
             return size if size is not None and (size < guess_bytes or message[3] in _WHOLE) else None

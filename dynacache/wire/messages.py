@@ -218,7 +218,7 @@ __all__ = [
     "HELLO",
     "HITS",
     "HITS_LIMIT_KEYS",
-    "HIT_BYTES",
+    "HIT_LIMIT_BYTES",
     "HOLDS",
     "INCREMENT",
     "INVALIDATE",
@@ -304,7 +304,7 @@ CHANNEL_LIMIT_COUNT: Final = 4_096
 """Channels of one subscription, and its patterns."""
 GROUP_LIMIT_KEYS: Final = 4_096
 HITS_LIMIT_KEYS: Final = 256
-HIT_BYTES: Final = 1_200
+HIT_LIMIT_BYTES: Final = 1_200
 """What a HITS may carry for each key that was asked for."""
 BATCH_LIMIT_COUNT: Final = 1_024
 """Requests of one batch."""

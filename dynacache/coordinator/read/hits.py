@@ -21,7 +21,7 @@ from dynacache.namespaces.settings import DEFAULTS, NamespaceSettings
 from dynacache.types import Level
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING, VALUE
-from dynacache.wire.messages import HIT_BYTES, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
+from dynacache.wire.messages import HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, PAYLOAD_FLAGS
 
 __all__ = ["Hits"]
 
@@ -47,7 +47,7 @@ class Hits:
             self.reader.refuse()
         flags: list[int] = [0] * len(keys)
         payloads: list[bytes | None] = [None] * len(keys)
-        found, room_bytes = [], HIT_BYTES * len(keys)
+        found, room_bytes = [], HIT_LIMIT_BYTES * len(keys)
         busy, shift, now_ms = self.key_order.lanes.get(connection, ()), self.cluster.partition_shift, turn.now_ms
         serves_default = self._serves(self.namespaces.default or DEFAULTS, level)
         for place, key in enumerate(keys):
@@ -69,7 +69,7 @@ class Hits:
             room_bytes -= len(record)
             flags[place], payloads[place] = record[2] & PAYLOAD_FLAGS, record[offset:]
             found.append(key)
-        turn.reply_bytes += HIT_BYTES * len(keys) - room_bytes
+        turn.reply_bytes += HIT_LIMIT_BYTES * len(keys) - room_bytes
         turn.counters.reads += len(found)
         turn.counters.hits += len(found)
         self.reader.asker.earn(len(found))

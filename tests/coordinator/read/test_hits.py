@@ -7,7 +7,7 @@ import pytest
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.namespaces.names import qualify
-from dynacache.wire.messages import COMMAND, ERROR, GET, GET_HITS, HIT_BYTES, HITS, HITS_LIMIT_KEYS, SET, VALUE
+from dynacache.wire.messages import COMMAND, ERROR, GET, GET_HITS, HIT_LIMIT_BYTES, HITS, HITS_LIMIT_KEYS, SET, VALUE
 from tests.fake_cluster import FakeCluster
 
 SETTINGS = {"own": {"replication_factor": 2}, "careful": {"default_read_level": "quorum"}, "agreed": {"mode": "strong"}}
@@ -54,7 +54,7 @@ def test_every_hit_is_the_immediate_reply_to_a_get(seed):
 
 def test_a_reply_is_bounded_and_counts_only_its_hits():
     cluster = FakeCluster()
-    for key, size in ((b"small", 1), (b"large", 4 * HIT_BYTES)):
+    for key, size in ((b"small", 1), (b"large", 4 * HIT_LIMIT_BYTES)):
         cluster.ask("n1", [SET, key, 1, bytes(size)])
     assert cluster.ask("n1", [GET_HITS, [b"large", b"absent", b"small"]])[3] == [None, None, b"\0"]
     counters = cluster.nodes["n1"].turn.counters
