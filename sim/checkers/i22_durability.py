@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from math import inf
 
 from dynacache.versioning import packed
+from dynacache.versioning.newest import keep_newest
 
 from ..recording.evidence import Evidence, MachineEvent, Violation
 from ..recording.history import StoreCause, StoreEvent
@@ -47,6 +48,8 @@ def _restart(evidence: Evidence, ended: MachineEvent, restored: MachineEvent) ->
         earlier = [each for each in changes if each.sequence < ended.sequence]
         due = [each for each in earlier if each.incarnation != ended.incarnation or _is_due(each, sequence, at_s)]
         allowed = [due[-1].after if due else None, *(each.after for each in earlier[len(due) :])]
+        if evidence.options.last_write_wins:  # loading, like any write, may keep only the newest sibling
+            allowed += [keep_newest(each)[0] for each in allowed if each and each[1] == packed.MANY]
         if not _is_among(last.after, allowed, restored.detail["hybrid_ms"]):
             text = f"{ended.node_id} restarted without a change that it had to keep under {evidence.options.fsync}"
             yield Violation("I22", key, text, (*(each.sequence for each in due[-1:]), ended.sequence, last.sequence))
