@@ -62,7 +62,7 @@ class VirtualClient(Client):
         def nodes():
             return [endpoint(name) for name in self.fake.nodes]
 
-        return SimpleNamespace(owners_of=owners_of, nodes=nodes, router=self._pool.router)
+        return SimpleNamespace(owners_of=owners_of, nodes=nodes, router=self._pool.router, group=self._pool.group)
 
     def run(self, calls):
         fake, rids = self.fake, {}
