@@ -72,6 +72,7 @@ class Exchange:
 
     _seen_ms: int = attrs.field(init=False, default=0)
     _requests: int = attrs.field(init=False, default=0)
+    _strays_due_s: float = attrs.field(init=False, default=0.0)
 
     def __attrs_post_init__(self) -> None:
         """Begin with every peer never compared."""
@@ -107,6 +108,8 @@ class Exchange:
         self._visit_first()
         self.runner.tick()
         self.answers.tick()
+        if self.port.now_s >= self._strays_due_s:
+            self._find_strays()
         if self.ground.departing:
             self._hand_over()
         if len(self.runner.running) < self.settings.session_limit:
@@ -307,6 +310,13 @@ class Exchange:
         view.due_s = port.now_s + pause_s
 
     # Departing
+
+    def _find_strays(self) -> None:
+        """Hand a partition over again if a record arrived after it was dropped."""
+        self._strays_due_s = self.port.now_s + self.settings.exchange_interval_s
+        if others := self.ground.owned.flip(0, self.port.placement.numbers_end):
+            roots = self.engine.roots
+            self.ground.departing.update([each for each in others if roots[each]])
 
     def _hand_over(self) -> None:
         """Push what present owners lack of partitions that we lost; drop those that enough of them have."""

@@ -287,6 +287,17 @@ def test_a_lost_partition_that_waited_for_too_long_is_handed_over_without_what_m
     assert not any(world.owners[name].held(key) for name in "abc")
 
 
+def test_a_record_that_arrives_after_its_partition_was_handed_over_is_handed_over_too() -> None:
+    world = World(("a", "b", "c", "d"))
+    world.set_table(table_of(dict.fromkeys("abc", MemberState.NORMAL) | {"d": MemberState.LEFT}))
+    world.run(30)
+    assert not world.owners["d"].exchange.departing
+    world.write(b"late", b"value", "d", reaches=())
+    world.run(60)
+    assert not world.owners["d"].held(b"late")
+    assert all(world.owners[name].held(b"late") for name in "abc")
+
+
 def test_a_partition_that_comes_back_is_not_cleared() -> None:
     world = World(("a", "b", "c", "d"))
     table = world.table
