@@ -228,9 +228,10 @@ class NearStore:
             if self._fills.pop(fill, fill) is fill or not self.heard_s:
                 return
             for call in fill.calls:
-                reply = call.reply
-                if call.error is None and reply and type(reply[-1]) is dict and "h" in reply[-1]:
-                    self._keep(call.message[2], reply, fill)
+                if call.error is None and (reply := call.reply):
+                    self._remove(call.message[2])  # or a later heartbeat could revive a value older than this result
+                    if type(reply[-1]) is dict and "h" in reply[-1]:
+                        self._keep(call.message[2], reply, fill)
 
     def take(self, item: Heartbeat | EventsLost) -> None:
         """Apply an item of the subscription."""
@@ -288,8 +289,6 @@ class NearStore:
         for changes in fill.changes:
             if not changes.codes.isdisjoint(codes) or changes.has_prefix_of(key):
                 return
-        if key in self.entries:
-            self._remove(key)
         kept = (VALUE, 0, reply[2], reply[3]) if reply[0] == VALUE else (MISS, 0, reply[2])
         size_bytes = _ENTRY_BYTES + len(key) + _TAG_BYTES * len(tags) + (2 * len(reply[3]) if kept[0] == VALUE else 0)
         if size_bytes > self.settings.max_bytes // 8:

@@ -11,7 +11,7 @@ from dynacache.client.sessions import requests_of_session
 from dynacache.coordinator.push import change_log
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, WrongType
-from dynacache.wire.messages import CALL, COMMAND, EVENTS, HAPPENED
+from dynacache.wire.messages import CALL, COMMAND, EVENTS, HAPPENED, MISS
 from tests.client.shortcut_client import ShortcutClient
 from tests.fake_cluster import FakeCluster
 
@@ -48,6 +48,17 @@ def test_heartbeats_keep_an_entry_and_silence_ends_it(cluster, near, other):
         near.poll()
         assert near.holds("k")
     cluster.run(1.001)
+    assert not near.holds("k")
+
+
+def test_a_heartbeat_does_not_revive_an_entry_that_a_later_read_replaced(cluster, near, other):
+    filled(near, other, ["k"])
+    cluster.run(1.1)
+    call = near.requests.get("k")
+    fill = near.store.begin([call])
+    call.reply = [MISS, 0, 4, {}]  # too few owners answered to name witnesses
+    near.store.end(fill)
+    near.poll()
     assert not near.holds("k")
 
 
