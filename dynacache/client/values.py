@@ -43,6 +43,7 @@ __all__ = [
     "encode_key",
     "encode_keys",
     "encode_value",
+    "is_too_large",
     "listed",
     "pack_checked",
 ]
@@ -56,6 +57,7 @@ DEPTH_LIMIT: Final = 64
 """The maximum nesting of lists, dicts and sets."""
 INTEGER_MIN: Final = -(2**63)
 INTEGER_MAX: Final = 2**64 - 1
+_TOO_LARGE: Final = f"a value can be at most {VALUE_LIMIT_BYTES} bytes"
 _TAG_OPENS: Final = ord("{")
 """A key that begins with this may have a hash tag, and is escaped."""
 _SET, _FROZENSET = 7, 8
@@ -122,8 +124,13 @@ def encode_value(value: object) -> tuple[int, bytes]:
 def checked_size(payload: bytes) -> bytes:
     """Return the payload, or raise InvalidRequest if it is too large."""
     if len(payload) > VALUE_LIMIT_BYTES:
-        raise InvalidRequest(f"a value can be at most {VALUE_LIMIT_BYTES} bytes, got {len(payload)}")
+        raise InvalidRequest(f"{_TOO_LARGE}, got {len(payload)}")
     return payload
+
+
+def is_too_large(error: InvalidRequest) -> bool:
+    """Return whether `checked_size` raised this error."""
+    return str(error).startswith(_TOO_LARGE)
 
 
 def encode_element(value: object) -> bytes:

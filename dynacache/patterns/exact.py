@@ -17,7 +17,7 @@ from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.values import TUPLE, Key, decode_value, encode_value, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
 
-__all__ = ["encode_exact", "is_too_large", "set_exactly"]
+__all__ = ["encode_exact", "set_exactly"]
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _PAYLOAD: Final = slice(3, 5)
@@ -46,11 +46,6 @@ def set_exactly(requests: Requests, key: Key, value: Any, **options: Any) -> Cal
     call = requests.set(key, value, **options)
     _check_types(value, requests.codec.decode, *call.message[_PAYLOAD])
     return call
-
-
-def is_too_large(error: InvalidRequest) -> bool:
-    """Return whether a value was refused only for its size."""
-    return str(error).startswith("a value can be at most ")
 
 
 def _check_types(value: Any, decode: Callable[[int, bytes], Any], flags: int, payload: bytes) -> None:

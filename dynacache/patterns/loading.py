@@ -17,16 +17,18 @@ from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.tags import tags_field
-from dynacache.client.values import Key, encode_key
+from dynacache.client.values import Key, encode_key, is_too_large
 from dynacache.errors import (
+    AuthenticationFailed,
     InvalidRequest,
     LevelNotAvailable,
     ProtocolError,
+    RequestError,
     UnavailableError,
     UncertainError,
     WrongType,
 )
-from dynacache.patterns.exact import is_too_large, set_exactly
+from dynacache.patterns.exact import set_exactly
 from dynacache.patterns.invocations import detached, fits_its_key
 from dynacache.patterns.leases import Lease, keep_renewed
 from dynacache.patterns.policy import TIMEOUT_S, Policy
@@ -171,11 +173,11 @@ class Load:
         if isinstance(call.error, InvalidRequest) and self._share is not None:
             self._share = None
             return (yield from self._read())
-        if isinstance(call.error, UnavailableError | UncertainError):
+        if isinstance(call.error, RequestError | AuthenticationFailed):
+            raise call.error
+        if call.error is not None:
             self._failed("the cache is unavailable, so the loader runs without it", call)
             return _Found()
-        if call.error is not None:
-            raise call.error
         assert call.reply is not None
         metadata = _metadata(call.reply)
         grant = None if self._share is None else metadata.get("l", False)

@@ -5,6 +5,7 @@ import inspect
 import itertools
 import os
 import signal
+import socketserver
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
@@ -241,3 +242,18 @@ def test_subscriptions_leave_the_connections_to_calls(servers):
         assert cache.get_or_load("k", lambda: 1, **PATIENT) == cache.get("k") == 1
         cache.publish("b", 2)
         assert messages.get(60).data == 2
+
+
+def test_a_load_outlasts_an_address_that_speaks_another_protocol():
+    class Proxy(socketserver.BaseRequestHandler):
+        def handle(self):
+            self.request.recv(4096)
+            self.request.sendall(b"HTTP/1.1 503 Service Unavailable\r\n\r\n")
+
+    with socketserver.ThreadingTCPServer((HOST, 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        with dynacache.Client(f"{HOST}:{proxy.server_address[1]}", lazy=True) as cache:
+            with pytest.raises(dynacache.ProtocolError):
+                cache.get("k")
+            assert cache.get_or_load("k", lambda: 1, ttl=60) == 1
+        proxy.shutdown()
