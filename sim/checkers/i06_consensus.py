@@ -4,18 +4,22 @@ Every key's history is linearizable, including conditions, increments and expiry
 late by more than the clocks allow. Fencing tokens rise, and no two clients rely on a lock at the same time. The
 acceptors work again after the faults, unless at least two of them were lost.
 
-Exemption: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked.
+Exemptions: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked. If all
+founders lose their data at once, they create a new, empty cluster, and only the history before that is checked.
 """
 
 import math
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 
+import attrs
+
 from ..recording.consensus import Action, ConsensusHistory, Tenure
 from ..recording.evidence import Evidence, Violation
+from .exemptions import exempt
 from .i06_linearizable import ANY, NEXT, Step, Verdict, search
 
-__all__ = ["check", "findings", "inconclusive"]
+__all__ = ["check", "findings", "inconclusive", "until"]
 
 _SLACK_S = 1.0
 """How far the clocks of two nodes may differ, with room for a jump of each."""
@@ -45,8 +49,24 @@ def _losses(evidence: Evidence) -> int:
 def _findings(evidence: Evidence) -> list[tuple[Verdict, str]]:
     if not _last or _last[0][0] is not evidence:
         slack_s = math.inf if any(fault.kind == "clock_wrong" for fault in evidence.faults) else _SLACK_S
-        _last[:] = [(evidence, list(findings(evidence.consensus, slack_s)))]
+        found = list(findings(evidence.consensus, slack_s))
+        births = [each.at_s for each in evidence.machines if each.kind == "serving" and each.detail["complete"]]
+        ended_s = min((at_s for at_s in births if at_s > evidence.start_s), default=None)
+        if found and ended_s is not None:
+            found = list(findings(until(evidence.consensus, ended_s), slack_s))
+            exempt("I6", "a new cluster replaced one that lost all its data", not found)
+        _last[:] = [(evidence, found)]
     return _last[0][1]
+
+
+def until(history: ConsensusHistory, end_s: float) -> ConsensusHistory:
+    """Return a history as it was at a moment."""
+    actions = [
+        each if each.returned_s < end_s else attrs.evolve(each, returned_s=math.inf, result=None)
+        for each in history.actions
+        if each.call_s < end_s
+    ]
+    return ConsensusHistory(actions, [each for each in history.tenures if each.granted_s < end_s])
 
 
 def findings(history: ConsensusHistory, slack_s: float) -> Iterator[tuple[Verdict, str]]:

@@ -13,6 +13,7 @@ an order without them is an order; only if there is none are all of them admitte
 """
 
 import enum
+import itertools
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any
@@ -226,21 +227,26 @@ def _search(steps: Sequence[Step], initial: Any, limit: int) -> Verdict:
     for index, step in enumerate(ordered):
         if step.kind == "get" and step.known and writers[step.answer] == 1:
             readers[step.answer] = readers.get(step.answer, 0) | 1 << index
-    seen: set[tuple[int, Any]] = set()
+    seen: dict[tuple[int, Any], list[int]] = {(0, initial): [0]}
     left: list[tuple[int, Any]] = [(0, initial)]
-    while left:
+    for explored in itertools.count():
+        if not left:
+            break
         done, value = left.pop()
         if done & needed == needed:
             return Verdict.HELD
-        if (done, value) in seen:
-            continue
-        if len(seen) >= limit:
+        if explored >= limit:
             return Verdict.INCONCLUSIVE
-        seen.add((done, value))
         first_return = min(step.returned for index, step in enumerate(ordered) if not done >> index & 1)
         ready = [index for index, step in enumerate(ordered) if step.call <= first_return and not done >> index & 1]
         for index in _worth_trying(ordered, ready, value, readers.get(value, 0) & ~done):
-            left.extend((done | 1 << index, after) for after in _outcomes(ordered[index], value))
+            further = done | 1 << index
+            for after in _outcomes(ordered[index], value):
+                # A state that got as far with fewer steps of unknown outcome can do all that this one can.
+                rivals = seen.setdefault((further & needed, after), [])
+                if all(rival & ~further for rival in rivals):
+                    rivals.append(further)
+                    left.append((further, after))
     return Verdict.VIOLATED
 
 

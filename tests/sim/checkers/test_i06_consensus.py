@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from sim.checkers.i06_consensus import findings
+from sim.checkers.i06_consensus import findings, until
 from sim.recording.consensus import Action, ConsensusHistory, Tenure
 
 UNKNOWN = object()
@@ -52,3 +52,9 @@ def test_histories_of_a_key(calls, holds):
 def test_tenures_of_a_lock(second, fault):
     found = list(findings(ConsensusHistory(tenures=[Tenure("lock", 7, 0.0, 0.1, 2.0), second]), 0.1))
     assert [fault in text for _, text in found] == ([True] if fault else [])
+
+
+@pytest.mark.parametrize(("end_s", "holds"), [(0.9, True), (1.2, True), (1.6, False)])
+def test_a_history_is_cut_where_its_cluster_ended(end_s, holds):
+    history = ConsensusHistory([Action("k", "increment", at, at + 0.5, result=1) for at in (0, 1)])
+    assert (not list(findings(until(history, end_s), 0.1))) == holds

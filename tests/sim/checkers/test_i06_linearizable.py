@@ -1,6 +1,8 @@
 from random import Random
 from typing import Any
 
+import pytest
+
 from dynacache.types import Level
 from sim.checkers.i06_linearizable import ANY, Step, Verdict, check, inconclusive, search, steps_of
 from sim.options import Options
@@ -107,26 +109,31 @@ def test_keys_are_judged_apart_and_weaker_levels_not_at_all() -> None:
     assert [violation.key for violation in check(Evidence(Options(), history))] == [b"k1"]
 
 
-def test_the_shortcuts_of_the_search_agree_with_trying_every_order() -> None:
+@pytest.mark.parametrize("further_kinds", [[], ["compare"] * 3], ids=["registers", "compares"])
+def test_the_shortcuts_of_the_search_agree_with_trying_every_order(further_kinds) -> None:
     def has_order(steps, value=None):
         if not any(step.known for step in steps):
             return True
         first_return = min(step.returned for step in steps)
-        return any(
-            has_order([other for other in steps if other is not step], value if step.kind == "get" else step.value)
-            for step in steps
-            if step.call <= first_return and (step.kind != "get" or step.answer == value)
-        )
+        for step in steps:
+            applies = step.kind != "get" and (step.kind != "compare" or step.demanded == value)
+            fits = {"get": step.answer == value, "compare": step.answer == applies or not step.known}
+            rest, after = [other for other in steps if other is not step], step.value if applies else value
+            if step.call <= first_return and fits.get(step.kind, True) and has_order(rest, after):
+                return True
+        return False
 
     random, verdicts = Random(1), set()
     for _ in range(1500):
         steps = []
         for number in range(6):
-            call, kind = random.randrange(12), random.choice(["get", "get", "set", "set", "delete"])
+            call, kind = random.randrange(12), random.choice(["get", "get", "set", "set", "delete", *further_kinds])
             known = kind == "get" or random.random() < 0.6
             returned = call + random.randrange(6) if known else float("inf")
-            answer = random.choice([None, *(step.value for step in steps)])
-            steps.append(Step(call, returned, kind, number % 4 if kind == "set" else None, None, answer, known))
+            seen = random.choice([None, *(step.value for step in steps)])
+            demanded, answer = (seen, random.random() < 0.6) if kind == "compare" else (None, seen)
+            value = number % 4 if kind in ("set", "compare") else None
+            steps.append(Step(call, returned, kind, value, demanded, answer, known))
         verdicts.add(verdict := search(steps))
         assert verdict is (Verdict.HELD if has_order(steps) else Verdict.VIOLATED), steps
     assert len(verdicts) == 2
