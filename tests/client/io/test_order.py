@@ -10,7 +10,7 @@ from dynacache import ConnectionLost, DynacacheError, Overloaded, RetryPolicy, W
 from dynacache.client.calls import BATCH_LIMIT_CALLS, chunks
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
-from dynacache.wire.messages import SET
+from dynacache.wire.messages import GET, SET
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
 from tests.client.io.shells import SHELLS, run
 
@@ -129,7 +129,7 @@ def test_a_bulk_call_that_outlasts_an_attempt_is_not_retried(shell):
 
     with FakeCluster(1, behaviour=slow_at_each_batch) as cluster:
         run(shell, cluster.addresses, scenario, timeout=60)
-        assert len(cluster.requests) == len(keys)
+        assert [request[2] for request in cluster.requests if request[0] == GET] == list(map(str.encode, keys))
 
 
 def test_invalidations_wait_for_earlier_calls_and_later_calls_for_them():

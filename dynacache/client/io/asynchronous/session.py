@@ -41,7 +41,9 @@ class AsyncSession:
         pool = self._pool
         if pool is None or pool.closed:
             if not self._opens_on_use:
-                raise UnavailableError("the client is not open: use `async with` or `await client.open()`")
+                raise UnavailableError(
+                    "the client is not open, or was closed: use `async with` or `await client.open()`"
+                )
             self._pool = pool = AsyncPool(self.config, self.router, self.requests)
         pool.background.check_loop()
         return pool

@@ -50,9 +50,9 @@ def test_closing_fails_calls_in_flight_at_once(backend, cluster, verdict):
     retries = dynacache.RetryPolicy(attempt_timeout_s=1000, backoff_first_s=1000, backoff_longest_s=1000)
     errors = {}
 
-    async def call(name, operation, *arguments):
+    async def call(name, operation, *arguments, **options):
         with pytest.raises(dynacache.DynacacheError, match="closed") as caught:
-            await operation(*arguments)
+            await operation(*arguments, **options)
         errors[name] = caught.value
 
     async def scenario():
@@ -60,14 +60,15 @@ def test_closing_fails_calls_in_flight_at_once(backend, cluster, verdict):
         async with anyio.create_task_group() as tasks:
             tasks.start_soon(call, "get", client.get, "k")
             tasks.start_soon(call, "set", client.set, "k", 1)
-            tasks.start_soon(call, "many", client.get_many, list(map(str, range(3000))))
-            while len(cluster.requests) < 1026:  # noqa: ASYNC110
+            tasks.start_soon(call, "hits", client.get_many, list(map(str, range(20))))
+            tasks.start_soon(lambda: call("many", client.get_many, list(map(str, range(3000))), level="quorum"))
+            while len(cluster.requests) < 1027:  # noqa: ASYNC110
                 await anyio.sleep(0.01)
             await anyio.sleep(0.2)
             await client.aclose()
 
     anyio.run(scenario, backend=backend)
-    assert len(errors) == 3
+    assert len(errors) == 4
     assert not (verdict == SILENCE and errors["set"].definite)
 
 
