@@ -81,6 +81,11 @@ _ONE_PAGE: Final = 0x92
 _CONTAINER_BYTES: Final = 1_200
 """What a ``Collected`` costs beside its head and pages: its dictionary, the versions as objects, two tuples."""
 
+_RECENT_BYTES: Final = 4096
+_RECENT_COUNT: Final = 32
+_recent: "dict[bytes, Collection]" = {}
+"""Memoizes `opened` for small records, so that a hot collection is not decoded on every call. About 300 KB at most."""
+
 _unpack = msgpack.unpackb
 _length = bytes.__len__
 
@@ -127,12 +132,23 @@ def opened(record: bytes) -> Collection:
         return record.content
     if not is_collected(record):
         return Collection(decode(record))
+    if len(record) <= _RECENT_BYTES and (known := _recent.get(record)) is not None:
+        return known
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
     own_members, count, length, digest = COLLECTED_HEAD.unpack_from(record, end)
     starts, *parts = _unpack(memoryview(record)[end + COLLECTED_HEAD.size + length :])
     oldest = HEADER.unpack_from(record)[7]
     pages = assembled(list(zip(starts, parts, strict=True)), count, int.from_bytes(digest, "big"), oldest)
-    return Collection(decode(record), pages, own_members, bool(record[2] & PARTIAL))
+    collection = Collection(decode(record), pages, own_members, bool(record[2] & PARTIAL))
+    _remember(record, collection)
+    return collection
+
+
+def _remember(record: bytes, collection: Collection) -> None:
+    if len(record) <= _RECENT_BYTES:
+        if len(_recent) >= _RECENT_COUNT:
+            _recent.clear()
+        _recent[record] = collection
 
 
 def member_count(record: bytes) -> int:
@@ -180,7 +196,10 @@ def sealed(collection: Collection, local: int) -> bytes:
         )
     )
     if len(pages.pages) == 1:
-        return head + _pack_pages(pages)
+        head += _pack_pages(pages)
+        if len(state.dots) == 1 and not state.cloud and list(state.context) == sorted(state.context):
+            _remember(head, collection)  # decoding gives the same, even in order
+        return head
     record = Collected(head)
     record.content = collection
     return record

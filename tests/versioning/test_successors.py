@@ -4,6 +4,7 @@ from collections import Counter
 from random import Random
 from unittest.mock import patch
 
+import attrs
 import pytest
 
 from dynacache.datatypes import counter, reading
@@ -12,7 +13,7 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.orders import Orders
 from dynacache.errors import DynacacheError
 from dynacache.storage.records import is_tombstone
-from dynacache.versioning import packed
+from dynacache.versioning import collected, packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import TOMBSTONE
@@ -69,13 +70,26 @@ def mutated(random, record):
 def check_successor(held, incoming):
     merged = successor(held, incoming) if held[1] == incoming[1] == packed.MANY else None
     if merged is not None:
+        check_memo(merged)
         assert packed.is_well_formed(incoming)
         expected = packed.merge(held, incoming)
         assert (packed.flat(merged), len(merged)) == (packed.flat(expected), len(expected))
     return merged is not None
 
 
+def check_memo(record):
+    def parts(collection):
+        state, pages = collection.state, attrs.asdict(collection.pages) | {"_firsts": None}
+        versions = list(state.context.items()), state.cloud, list(state.dots.items())
+        return versions, pages, collection.own_members, collection.is_partial
+
+    known = collected.opened(record)
+    with patch.dict(collected._recent, clear=True):
+        assert parts(known) == parts(collected.opened(record))
+
+
 def check_reading(record, now_ms):
+    check_memo(record)
     assert is_tombstone(record) == all(each.kind == TOMBSTONE for each in decode(record).dots.values())
     view = reading.read(record, now_ms)
     with patch.object(reading, "plain_counter", return_value=None):
