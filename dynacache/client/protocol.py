@@ -161,6 +161,27 @@ class ClientProtocol:
             self._compact()
         return True
 
+    def frame_alone(
+        self, message: list[Any], timeout_position: int, now_s: float, deadline_s: float, token: Any
+    ) -> bytes:
+        """`submit` one request and return `data_to_send`. In any unusual case, return no bytes and queue nothing."""
+        ahead_ms, left_ms = self._node_ahead_ms, int((deadline_s - now_s) * 1000)
+        if self._pending or self._queue or self._hello or ahead_ms is None or now_s >= self._ask_s:
+            return b""
+        request_id = message[1] = self._last_id + 1
+        if timeout_position:
+            message[timeout_position] = left_ms if 0 < left_ms < TIMEOUT_LIMIT_MS else _bounded_ms(left_ms)
+        try:
+            frame = self._encoder.frame(
+                (message,) if message[0] == GET else ((STAMP, 0, int(now_s * 1000 + ahead_ms), False), message)
+            )
+        except (OverflowError, TypeError, ValueError):
+            return b""
+        self._last_id = self._last_handed_id = request_id
+        self._pending[request_id] = token
+        self._deadlines = [(deadline_s, request_id)]
+        return frame
+
     def data_to_send(self, now_s: float) -> bytes:
         """Return the bytes to send now, which the caller must send in full."""
         queue = self._queue

@@ -11,15 +11,15 @@ from dynacache.bench.application import our_calls
 from tests.server.lockstep import lockstep, prepare
 
 LIMITS = {  # in the client, and in all three nodes together
-    "get": (34, 33),
-    "get, miss": (33, 128),
-    "set": (37, 180),
+    "get": (31, 33),
+    "get, miss": (30, 128),
+    "set": (33, 180),
     "get_many of 100": (175, 370),
     "set_many of 100": (660, 1760),
-    "increment": (42, 242),
-    "hash set": (52, 465),
-    "hash get_all": (86, 96),
-    "sorted set increment": (46, 485),
+    "increment": (36, 242),
+    "hash set": (46, 436),
+    "hash get_all": (78, 86),
+    "sorted set increment": (40, 460),
 }
 
 

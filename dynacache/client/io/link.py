@@ -115,6 +115,25 @@ class Link:
                 except (OverflowError, TypeError, ValueError) as error:
                     _fail(call, InvalidRequest(f"an argument cannot be encoded: {error}"))
 
+    def send_alone(self, call: Call[Any], now_s: float) -> None:
+        """`submit` and `send` one call, on a link that is ready and idle."""
+        assert self.sock is not None
+        deadline_s = attempt_deadline_s(call, self.settings.policy, now_s)
+        frame = self.tls is None and self.protocol.frame_alone(
+            call.message, call.timeout_position, now_s, deadline_s, call
+        )
+        if frame:
+            try:
+                sent = self.sock.send(frame)
+            except OSError:  # `send` meets it again
+                sent = 0
+            if sent == len(frame):
+                return
+            self.backlog = memoryview(frame)[sent:]
+        else:
+            self.submit((call,), now_s)
+        self.send()
+
     def advance(self, now_s: float) -> None:
         """Act on a finished lookup or a connect timeout. The socket may be replaced."""
         if now_s < self.advance_s or self.failure is not None:

@@ -108,8 +108,7 @@ class BlockingPool(Pool):
         if slots is None or link is None or link.wait is None or now_s - link.used_s > IDLE_LIMIT_S or link.wait(0):
             self._attempt_slowly(lease, call, endpoint, link)
             return
-        link.submit((call,), now_s)
-        link.send()
+        link.send_alone(call, now_s)
         if call.error is None and not link.backlog and link.wait(_FIRST_WAIT_MS):
             link.receive()
         if call.reply is None or link.failure is not None or link.backlog:
