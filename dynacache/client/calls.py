@@ -4,7 +4,8 @@ A `Call` is one mutable object for the operation's whole life, which costs a thi
 and result objects. Single operations, pipelines and bulk operations are all lists of calls.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+import struct
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, Generic, TypeVar
 
 import attrs
@@ -25,6 +26,7 @@ BATCH_LIMIT_BYTES: Final = 4 * 1024 * 1024
 """The most payload bytes in one batch. A single larger value is a batch of its own."""
 OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
 """The position of the operation id, by message kind."""
+_NUMBER: Final = struct.Struct(">I")
 
 
 @attrs.define(eq=False)
@@ -87,15 +89,17 @@ class Call(Generic[ResultT]):
             for key in keys
         ]
 
-    def for_values(
-        self, keys: list[bytes], payloads: Iterable[tuple[int, bytes]], next_id: Callable[[], bytes]
-    ) -> "list[Call[ResultT]]":
-        """Return a copy of this new, repeatable set for each key, with its (payload flags, payload) and its own id."""
+    def for_values(self, keys: list[bytes], payloads: Iterable[tuple[int, bytes]]) -> "list[Call[ResultT]]":
+        """Return a copy of this new, repeatable set for each key, with its (payload flags, payload).
+
+        Each copy's operation id is this call's, followed by a number.
+        """
         at, position, decode, timeout_s = OPERATION_ID_AT[SET], self.timeout_position, self.decode, self.timeout_s
         before, after = self.message[5:at], self.message[at + 1 :]
+        ids = map(self.message[at].__add__, map(_NUMBER.pack, range(len(keys))))
         return [
-            Call([SET, 0, key, *payload, *before, next_id(), *after], position, key, decode, True, True, timeout_s)
-            for key, payload in zip(keys, payloads, strict=True)
+            Call([SET, 0, key, *payload, *before, own_id, *after], position, key, decode, True, True, timeout_s)
+            for key, payload, own_id in zip(keys, payloads, ids, strict=True)
         ]
 
     def result(self, wall_ms: int) -> ResultT:

@@ -89,7 +89,7 @@ def set_calls(
     if not first.repeatable:
         return [first, *map(build, keys, others)]
     payloads = map(requests.codec.encode, others)
-    return [first, *first.for_values(encode_keys(keys, requests.head), payloads, requests.next_id)]
+    return [first, *first.for_values(encode_keys(keys, requests.head), payloads)]
 
 
 def delete_calls(

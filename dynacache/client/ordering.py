@@ -30,6 +30,8 @@ def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endp
         call.endpoint, call.patient = router.choose_for(call, now_s), False
         return {call.endpoint: [call]}
     sequences = _sequences(calls)
+    if not sequences:
+        return router.choose_all(calls, now_s)
     for key, sequence in sequences.items():
         endpoint = router.choose(key, False, now_s, sequence[0].tried, all(call.repeatable for call in sequence))
         last_write = max(index for index, call in enumerate(sequence) if call.changes)
@@ -95,5 +97,5 @@ def _repeat_as_new(call: Call[Any]) -> None:
     position = OPERATION_ID_AT.get(call.message[0])
     if position is not None and call.repeatable:
         old = call.message[position]
-        # An id is 8 bytes of client id and an 8-byte counter, whose top byte is otherwise unused.
+        # An id begins with 8 bytes of client id and an 8-byte counter, whose top byte is otherwise unused.
         call.message[position] = old[:8] + bytes([(old[8] + 1) % 256]) + old[9:]

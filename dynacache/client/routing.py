@@ -12,6 +12,7 @@ Nodes of another cluster are refused, with one exception: when no member can be 
 cluster the client uses. That is how a client survives the restart of every node. Pinning a cluster id disables it.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Container, Sequence
 from typing import Any, Final
 
@@ -113,6 +114,18 @@ class Router:
             if owners and owners[0].alive and not owners[0].failures:
                 return owners[0]
         return self.choose(call.key, call.spread, now_s, call.tried, call.repeatable)
+
+    def choose_all(self, calls: Sequence[Call[Any]], now_s: float) -> dict[Endpoint, list[Call[Any]]]:
+        """Give each call the endpoint that `choose_for` would, and return the calls of each endpoint."""
+        partitions, shift = self._partitions, self._shift
+        groups: dict[Endpoint, list[Call[Any]]] = defaultdict(list)
+        for call in calls:
+            is_plain = not (call.spread or call.tried or call.address) and call.partition is None and partitions
+            owners = partitions[key_hash(key) >> shift] if is_plain and (key := call.key) and key[0] else ()
+            first = owners[0] if owners and owners[0].alive and not owners[0].failures else self.choose_for(call, now_s)
+            call.endpoint, call.patient = first, False
+            groups[first].append(call)
+        return groups
 
     def group(self, keys: list[bytes], hot: Container[int]) -> list[list[bytes]]:
         """Group keys by their first owner. Leave out those whose hash is in ``hot`` or whose owner has failed."""

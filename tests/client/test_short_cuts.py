@@ -8,7 +8,7 @@ import pytest
 
 from dynacache import Client
 from dynacache.client import many
-from dynacache.client.calls import chunks
+from dynacache.client.calls import OPERATION_ID_AT, chunks
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
@@ -47,7 +47,11 @@ def test_copied_writes_equal_built_ones(seed) -> None:
     one, other = (Requests(Options(), b"c" * 8, *fields, strong) for _ in range(2))
     copied = many.set_calls(one, values, **named)
     built = [other.set(key, value, **named) for key, value in values.items()]
+    ids = [call.message[OPERATION_ID_AT[SET]] for call in copied if call.repeatable]
+    assert len({*ids, one.next_id()}) == len(ids) + 1
     for call in copied + built:
+        if call.repeatable:
+            call.message[OPERATION_ID_AT[SET]] = None
         call.decode = getattr(call.decode, "func", call.decode), getattr(call.decode, "keywords", None)
     assert [attrs.asdict(call) for call in copied] == [attrs.asdict(call) for call in built]
 
@@ -99,14 +103,17 @@ def test_found_values_equal_the_results_of_their_calls(serializer) -> None:
 
 
 def test_a_call_is_routed_as_its_key_is() -> None:
-    random, routers = Random(1), (router_of(), router_of())
+    random, routers = Random(1), (router_of(), router_of(), router_of())
     for key in KEYS + [b"{tag}%d" % number for number in range(20)]:
         health = [(random.random() < 0.8, random.choice([0, 0, 0, 1, 3]), random.randrange(2)) for _ in range(5)]
         for router in routers:
             for endpoint, state in zip(router.nodes, health, strict=True):
                 endpoint.alive, endpoint.failures, endpoint.connections = state
         call = Requests(Options(), b"c" * 8).get(key)
-        assert routers[0].choose_for(call, 0.0).node_id == routers[1].choose(call.key, False, 0.0).node_id
+        call.spread = random.choice([0, 0, 1])
+        expected = routers[0].choose(call.key, call.spread, 0.0).node_id
+        assert routers[1].choose_for(call, 0.0).node_id == expected
+        assert [each.node_id for each in routers[2].choose_all([call], 0.0)] == [expected] == [call.endpoint.node_id]
 
 
 @pytest.mark.parametrize("seed", range(20))

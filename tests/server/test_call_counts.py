@@ -15,7 +15,7 @@ LIMITS = {  # in the client, and in all three nodes together
     "get, miss": (30, 128),
     "set": (33, 180),
     "get_many of 100": (175, 370),
-    "set_many of 100": (660, 1760),
+    "set_many of 100": (460, 1760),
     "increment": (36, 242),
     "hash set": (46, 436),
     "hash get_all": (78, 86),
