@@ -40,6 +40,7 @@ __all__ = [
     "REFUSED_LONGEST_S",
     "RETRY_FIRST_S",
     "RETRY_LONGEST_S",
+    "SPARE_ATTEMPTS",
     "Conversation",
     "Conversations",
     "EventsLost",
@@ -62,6 +63,9 @@ RETRY_LONGEST_S: Final = 1.0
 
 REFUSED_LONGEST_S: Final = 60.0
 """The longest pause before a refused subscription is tried again."""
+
+SPARE_ATTEMPTS: Final = 2
+"""Further attempts at a live node before a subscription begins. A search through a load balancer can take a while."""
 
 LOOK_S: Final = 0.5
 """How often a subscription checks who the members are."""
@@ -169,6 +173,8 @@ class Conversation(Generic[ItemT]):
     number: int
     """The subscription's number, chosen here unless the node returns another."""
     late: bool = False
+    spare_attempts: int = 0
+    """How often a live node may stay silent before the subscription begins without it."""
     subscribed: bool = False
     """The node has accepted the subscription at least once."""
     failure: DynacacheError | None = None
@@ -230,7 +236,10 @@ class Conversation(Generic[ItemT]):
                 raise
             self.failure = error
             self.pause_s = min(max(2 * self.pause_s, RETRY_FIRST_S), RETRY_LONGEST_S)
-            self.late = self.late or not self.subscribed
+            if self.spare_attempts and self.endpoint.alive and _is_silence(error):
+                self.spare_attempts -= 1
+            elif not self.subscribed:
+                self.late = True
             return []
         self.failure = None
         return items
@@ -260,13 +269,14 @@ class Conversations(Generic[ItemT]):
 
     wanted: Interest[ItemT]
     random: Random
+    spare_attempts: int = 0
     _open: dict[Endpoint, Conversation[ItemT]] = attrs.field(factory=dict)
     _begun: bool = False
 
     def follow(self, nodes: Sequence[Endpoint]) -> tuple[list[Conversation[ItemT]], list[Conversation[ItemT]]]:
         """Take the present members; return the conversations that begin now, and those that end."""
         begun = [
-            Conversation(self.wanted, endpoint, self.random.getrandbits(62), self._begun)
+            Conversation(self.wanted, endpoint, self.random.getrandbits(62), self._begun, self.spare_attempts)
             for endpoint in nodes
             if endpoint not in self._open
         ]
@@ -297,14 +307,16 @@ class Conversations(Generic[ItemT]):
 
     @property
     def are_settled(self) -> bool:
-        """Whether every node has answered or failed once, and at least one has accepted or refused."""
+        """Whether every node has accepted or used up its attempts, and at least one has accepted or refused."""
         ones = self._open.values()
-        return all(one.subscribed or one.failure for one in ones) and any(
+        return all(one.subscribed or (one.failure and one.late) for one in ones) and any(
             one.subscribed or not _is_silence(one.failure) for one in ones
         )
 
     def require_begun(self) -> None:
         """Raise if any node has no free slot, since its events would be missed, or if no node has accepted."""
+        for one in self._open.values():
+            one.late = one.late or not one.subscribed
         failures = [one.failure for one in self._open.values() if one.failure]
         is_begun = any(one.subscribed for one in self._open.values())
         for failure in failures:

@@ -211,3 +211,20 @@ def test_refused_subscriptions_back_off_and_unanswered_ones_do_not(refusal):
         pauses.append(resubscribe_pause_s(pauses[-1], refusal))
     assert pauses[1:] == [1, 2, 4, 8, 16, 32, 60, 60]
     assert resubscribe_pause_s(60, UnavailableError("down")) == 1
+
+
+@pytest.mark.parametrize("is_alive", [True, False])
+def test_it_waits_for_a_live_node_that_was_silent_once(is_alive) -> None:
+    many = Conversations(watch(b"", b"", None), Random(1), spare_attempts=1)
+    (first, second), _ = many.follow([Endpoint(("n0", 1)), Endpoint(("n1", 1), alive=is_alive)])
+    answer(first, SUBSCRIBED, 1)
+    fail(second, UnavailableError("timed out while connecting"))
+    assert many.are_settled != is_alive
+    assert answer(second, SUBSCRIBED, 1) == ([] if is_alive else [EventsLost("n1:1", None)])
+
+
+def test_a_node_that_answers_after_the_beginning_is_reported() -> None:
+    many, (first, second) = begun(2)
+    answer(first, SUBSCRIBED, 1)
+    many.require_begun()
+    assert answer(second, SUBSCRIBED, 1) == [EventsLost("n1:1", None)]

@@ -24,6 +24,7 @@ from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
+    SPARE_ATTEMPTS,
     Conversation,
     Conversations,
     EventsLost,
@@ -61,7 +62,7 @@ class AsyncSubscription(Generic[ItemT]):
 
     def __attrs_post_init__(self) -> None:
         """Prepare for the first conversations."""
-        self._conversations = Conversations(self._interest, draw_random())
+        self._conversations = Conversations(self._interest, draw_random(), SPARE_ATTEMPTS)
 
     async def __aenter__(self) -> Self:
         """Wait until every reachable node has accepted the subscription.

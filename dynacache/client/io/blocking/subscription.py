@@ -27,6 +27,7 @@ from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
+    SPARE_ATTEMPTS,
     Conversation,
     Conversations,
     EventsLost,
@@ -80,7 +81,7 @@ class Subscription(Generic[ItemT]):
 
     def __attrs_post_init__(self) -> None:
         """Wait until every reachable node has accepted the subscription."""
-        self._conversations = Conversations(self._interest, draw_random())
+        self._conversations = Conversations(self._interest, draw_random(), SPARE_ATTEMPTS)
         self._pool = self._session.pool
         self._links = BlockingRuntime.of(self._session).subscription_pool
         until_s = time.monotonic() + self._timeout_s
