@@ -367,12 +367,29 @@ class CatalogueSync:
         return peer.report or {}
 
     def _heard_all(self, peer: _Peer, *, knows: bool) -> None:
-        """A node that started empty learns the namespaces from a peer that knows them, or finds that most do not."""
-        entries = self.members.table.entries.values()
+        """A node that started empty learns the namespaces from a peer that knows them.
+
+        It goes on without them if most members do not know them, and none of the others can be reached.
+        """
         peer.knows = knows
-        ignorant = 1 + sum(each.confirmed and not each.knows for each in self._peers.values())
-        if knows or 2 * ignorant > sum(entry.state not in GONE for entry in entries):
+        self.namespaces.is_known |= knows
+        if self.namespaces.is_known:
+            return
+        others, links = self._other_members(), self.cluster.links
+        unheard = [each for each in others if not self._peer(each).confirmed or self._peer(each).knows]
+        may_answer = any(links.usable(each) or links.is_awaited(each, self.turn.now_s) for each in unheard)
+        if 2 * len(unheard) <= len(others) and not may_answer:
             self.namespaces.is_known = True
+            self.turn.note("namespace.settings_lost", "error", unreachable=unheard)
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether there is no other member to learn the namespaces from."""
+        return not self._other_members()
+
+    def _other_members(self) -> list[NodeId]:
+        entries = self.members.table.entries.values()
+        return [each.node_id for each in entries if each.state not in GONE and each.node_id != self.cluster.node_id]
 
     def _differ(self, node_id: NodeId, peer: _Peer) -> None:
         peer.mismatches += 1

@@ -71,7 +71,6 @@ from dynacache.node.admin.explanation import Explainer
 from dynacache.node.admin.namespaces import NamespaceAdmin
 from dynacache.node.admin.reports import Reports
 from dynacache.node.admin.tokens import TokenAdmin
-from dynacache.node.catalogue_change import GONE
 from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.node.cleaning import Cleaning
 from dynacache.node.clock_watch import ClockWatch
@@ -177,8 +176,7 @@ class Node:
         if not complete:
             self.transfer.start_empty()
             # Until it has the settings, it would serve a strong namespace as an ordinary one.
-            is_alone = all(each.node_id == node_id or each.state in GONE for each in table.entries.values())
-            self.namespaces.is_known = not table.factors and (self.durable.is_intact or is_alone)
+            self.namespaces.is_known = self.catalogue_sync.is_alone
         self._peers: dict[ConnectionId, Peer] = {}
         self._started = False
         self._next_tick_s = now.monotonic_s

@@ -230,7 +230,7 @@ class StateLoader:
         if is_distrusting:
             node.retirement.catch_up()
         is_known = self._row(b"known", False) and not self.stored.damaged
-        node.namespaces.is_known = is_known or not node.members.table.factors
+        node.namespaces.is_known = is_known or node.catalogue_sync.is_alone
         self._load_partitions()
 
     def _row(self, key: bytes, default: Any) -> Any:

@@ -4,8 +4,8 @@ Every key's history is linearizable, including conditions, increments and expiry
 late by more than the clocks allow. Fencing tokens rise, and no two clients rely on a lock at the same time. The
 acceptors work again after the faults, unless at least two of them were lost.
 
-Exemptions: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked. If all
-founders lose their data at once, they create a new, empty cluster, and only the history before that is checked.
+Exemptions: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked. If most
+nodes lose their data at once, the namespace can be lost with it, and only the history before that is checked.
 """
 
 import math
@@ -50,13 +50,19 @@ def _findings(evidence: Evidence) -> list[tuple[Verdict, str]]:
     if not _last or _last[0][0] is not evidence:
         slack_s = math.inf if any(fault.kind == "clock_wrong" for fault in evidence.faults) else _SLACK_S
         found = list(findings(evidence.consensus, slack_s))
-        births = [each.at_s for each in evidence.machines if each.kind == "serving" and each.detail["complete"]]
-        ended_s = min((at_s for at_s in births if at_s > evidence.start_s), default=None)
-        if found and ended_s is not None:
+        if found and (ended_s := _namespace_lost_s(evidence)) is not None:
             found = list(findings(until(evidence.consensus, ended_s), slack_s))
-            exempt("I6", "a new cluster replaced one that lost all its data", not found)
+            exempt("I6", "most nodes lost the namespace's settings", not found)
         _last[:] = [(evidence, found)]
     return _last[0][1]
+
+
+def _namespace_lost_s(evidence: Evidence) -> float | None:
+    """Return when a new cluster was first founded, or a node went on without the namespace settings."""
+    times_s = [each.at_s for each in evidence.machines if each.kind == "serving" and each.detail["complete"]]
+    if _losses(evidence) >= 2:
+        times_s += [at_s for at_s, _, event, _ in evidence.notes if event == "namespace.settings_lost"]
+    return min((at_s for at_s in times_s if at_s > evidence.start_s), default=None)
 
 
 def until(history: ConsensusHistory, end_s: float) -> ConsensusHistory:

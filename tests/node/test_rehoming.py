@@ -233,6 +233,24 @@ def test_where_most_have_begun_nobody_is_waited_for() -> None:
     assert known(cluster, "n2", "n3", "n4") == [True, True, True]
 
 
+def test_a_majority_without_the_settings_waits_for_a_connected_node_that_has_them() -> None:
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    set_factor(cluster, "n1", "web", 2)
+    for name in ("n2", "n3"):
+        cluster.kill(name)
+    cluster.run(0.5)
+    for name in ("n2", "n3"):
+        cluster.restart(name)
+    cluster.paused.add("n1")
+    cluster.run(0.5)
+    assert known(cluster, "n2", "n3") == [False, False]
+    cluster.paused.clear()
+    cluster.run(4.0)
+    assert [cluster.nodes[name].namespaces.factor("web") for name in ("n2", "n3")] == [2, 2]
+    assert known(cluster, "n2", "n3") == [True, True]
+
+
 def test_a_scan_is_refused_and_not_empty_before_namespaces_are_known() -> None:
     cluster, keys = begun_cut_off("n2", "n3", members=5)
     prefix = keys[0][:5]

@@ -133,6 +133,18 @@ def test_damage_is_repaired_from_the_replicas():
     assert node(cluster, "n2").engine.held()[0] == 50
 
 
+def test_a_node_with_a_damaged_disk_serves_named_namespaces_only_once_it_has_their_settings():
+    cluster = start("always")
+    cluster.client().namespace("payments").configure({"mode": "strong"})
+    before = node(cluster, "n2")
+    cluster.fault("disk_damage", node="n2", down_s=0.1)
+    cluster.fault("isolate", node="n2", duration_s=3.0)
+    assert cluster.wait_until(lambda: node(cluster, "n2") not in (None, before))
+    assert not node(cluster, "n2").namespaces.is_known
+    cluster.settle()
+    assert node(cluster, "n2").namespaces.of(b"\0\10paymentsk").is_strong
+
+
 def test_a_namespace_that_opts_out_is_kept_off_the_disk_and_refilled_by_peers():
     cluster = start("always")
     cache = cluster.client()
