@@ -2,7 +2,7 @@
 
 Every record and hint that a restarted node holds, and every absence of one, was its state at some moment since its
 promise. That is the last turn whose messages left under ``always``, two seconds before it under ``everysec``, and the
-end of the process after a graceful stop.
+end of the process after a graceful stop. A process that never synced its disk is bound by its predecessor's promise.
 
 Exemptions: the disk was damaged or replaced, or the entry expired or was evicted while the node loaded.
 """
@@ -26,17 +26,22 @@ def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each key that a restart set back too far."""
     found: list[Violation] = []
     exits: dict[str, MachineEvent] = {}
+    promisers: dict[str, MachineEvent] = {}
     for event in evidence.machines:
         if "promised" in event.detail:
             exits[event.node_id] = event
+            if event.detail["promised"][0] or event.node_id not in promisers:
+                promisers[event.node_id] = event
         elif event.kind == "restored" and not exempt("I22", "disk damaged or replaced", event.detail["is_tampered"]):
-            found += _restart(evidence, exits[event.node_id], event)
+            found += _restart(evidence, promisers[event.node_id], exits[event.node_id], event)
     return found
 
 
-def _restart(evidence: Evidence, ended: MachineEvent, restored: MachineEvent) -> Iterator[Violation]:
-    sequence, at_s = ended.detail["promised"]
-    at_s -= 0.0 if ended.kind == "stopped" and ended.detail["is_durable"] else _WINDOWS_S[evidence.options.fsync]
+def _restart(
+    evidence: Evidence, promiser: MachineEvent, ended: MachineEvent, restored: MachineEvent
+) -> Iterator[Violation]:
+    sequence, at_s = promiser.detail["promised"]
+    at_s -= 0.0 if promiser.kind == "stopped" and promiser.detail["is_durable"] else _WINDOWS_S[evidence.options.fsync]
     events: dict[tuple[str, bytes], list[StoreEvent]] = {}
     for event in evidence.store_events:
         if event.node_id == ended.node_id and event.sequence < restored.sequence:
@@ -46,7 +51,12 @@ def _restart(evidence: Evidence, ended: MachineEvent, restored: MachineEvent) ->
         if last.sequence < ended.sequence or last.cause in (StoreCause.EXPIRE, StoreCause.EVICT):
             continue
         earlier = [each for each in changes if each.sequence < ended.sequence]
-        due = [each for each in earlier if each.incarnation != ended.incarnation or _is_due(each, sequence, at_s)]
+        due = [
+            each
+            for each in earlier
+            if each.sequence < promiser.sequence
+            and (each.incarnation != promiser.incarnation or _is_due(each, sequence, at_s))
+        ]
         allowed = [due[-1].after if due else None, *(each.after for each in earlier[len(due) :])]
         if evidence.options.last_write_wins:  # loading, like any write, may keep only the newest sibling
             allowed += [keep_newest(each)[0] for each in allowed if each and each[1] == packed.MANY]

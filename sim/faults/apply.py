@@ -231,14 +231,16 @@ class Trouble:
 
     def _start_as_owner(self, machine: Machine) -> None:
         """Start with the setting to take a place; what runs already is asked for it, once it has left."""
-        if machine.name in self.gone and (machine.process is not None or self._is_leaving(machine.name)):
-            machine.start()  # a crash came between: it goes on leaving first, whoever starts it
+        is_leaving = machine.name in self.gone and (machine.process is not None or self._is_leaving(machine.name))
+        if not is_leaving:
+            wants_place(machine)
+        machine.start()
+        # After a crash it goes on leaving first, even if only its own disk remembers that.
+        if is_leaving or (machine.name in self.gone and self._is_leaving(machine.name)):
             if not self.has_ended:  # else it stays away: who comes back after the faults would disturb the rest
                 self._when_ended(machine, 0.0)
             return
         self.gone.discard(machine.name)
-        wants_place(machine)
-        machine.start()
         command(machine, lambda running: running.ring.request_join())
 
     def _is_leaving(self, name: str) -> bool:
