@@ -109,6 +109,8 @@ class FrameReader:
         self._wanted_bytes = wanted_bytes
 
     def _too_large(self, length: int) -> FrameTooLarge:
+        if (text := length.to_bytes(LENGTH_BYTES, "big").decode("latin-1")).isascii() and text.isprintable():
+            return FrameTooLarge(f"received {text!r}, which belongs to another protocol; check the port")
         return FrameTooLarge(f"frame is too large: {length} bytes, the limit is {self.limit_bytes}")
 
     def _feed_many(self, data: bytes | memoryview, end: int) -> list[Message]:

@@ -253,7 +253,7 @@ def test_a_load_outlasts_an_address_that_speaks_another_protocol():
     with socketserver.ThreadingTCPServer((HOST, 0), Proxy) as proxy:
         threading.Thread(target=proxy.serve_forever, daemon=True).start()
         with dynacache.Client(f"{HOST}:{proxy.server_address[1]}", lazy=True) as cache:
-            with pytest.raises(dynacache.ProtocolError):
+            with pytest.raises(dynacache.ProtocolError, match="'HTTP', which belongs to another protocol"):
                 cache.get("k")
             assert cache.get_or_load("k", lambda: 1, ttl=60) == 1
         proxy.shutdown()
