@@ -142,7 +142,7 @@ class Governor:
         self._measured_s = now_s
         floor_bytes = self.floor_bytes
         self.store_limit_bytes = max(floor_bytes, min(self.store_limit_bytes, self.settings.limit_bytes))
-        at_floor = excess > 0 and self.store_limit_bytes == floor_bytes
+        at_floor = resident_bytes > self.settings.limit_bytes and self.store_limit_bytes == floor_bytes
         waste_bytes = resident_bytes - self.base_bytes - used_bytes
         is_pressing = resident_bytes > self.settings.pressing_bytes
         is_worth_it = self._waste.calls_for_trim(waste_bytes, used_bytes, now_s, is_pressing)  # below the aim as well

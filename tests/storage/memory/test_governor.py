@@ -157,6 +157,7 @@ def test_the_floor_holds_when_something_else_fills_the_memory_and_is_told() -> N
     assert verdict.store_limit_bytes == governor.floor_bytes == governor.first_bytes // 2
     assert verdict.at_floor
     assert governor.measured(2 * LIMIT, governor.floor_bytes, 1.0 + SETTLE_S).trim
+    assert not governor.measured(LIMIT - 1, governor.floor_bytes, 3.9).at_floor
     assert not governor.measured(LIMIT // 2, governor.floor_bytes, 4.0).at_floor
 
 
