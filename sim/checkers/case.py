@@ -155,11 +155,22 @@ class Case:
 
     def unprotected(self, key: bytes, dot: Dot) -> bool:
         """Return whether more memories lost this version than the fault model allows, or its hint was lost aloud."""
-        if self.losses.exceeded_by(key, dot):
+        if self.losses.exceeded_by(key, dot) or self._reaped_while_all_were_stale(key, dot):
             return True
         # A hint that held the version's successor had taken its place, and was what should have been remembered.
         lost = self.lost_hints.get(key)
         return lost is not None and not lost.isdisjoint((dot, *self.ledger.successors(key, dot)))
+
+    def _reaped_while_all_were_stale(self, key: bytes, dot: Dot) -> bool:
+        """Return whether a tombstone was reaped before it reached some owner, and every owner had gone stale."""
+        if (key, dot) not in self.ledger.mints or not self.ledger.left_by(key, dot, StoreCause.REAP):
+            return False
+        evidence, minted_s = self.evidence, self.ledger.mints[key, dot].event.at_s
+        changes = self.ledger.departures[key, dot]
+        reaped_s = min(each.event.at_s for each in changes if each.event.cause is StoreCause.REAP)
+        stale = {node for at_s, node, name, _ in evidence.notes if name == "copy.stale" and minted_s < at_s < reaped_s}
+        owners, holders = set(evidence.owners.get(key, ())), {each.event.node_id for each in changes}
+        return owners <= stale and not owners <= holders
 
     def untold(self, key: bytes, dot: Dot) -> tuple[StoreEvent, ...]:
         """Return the losses of memory that alone excuse a version's end and that no node spoke of."""

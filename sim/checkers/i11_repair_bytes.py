@@ -82,6 +82,10 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     allowed += BYTES_A_STALE_PARTITION * sum(about["partitions"] for _, about in _caught_up(evidence, traffic))
     if traffic.phase not in _WITHOUT_ENDS or traffic.repair_bytes <= allowed:
         return []
+    events = [each for each in evidence.store_events if traffic.begin_s <= each.at_s <= traffic.end_s]
+    reaped_bytes = BYTES_A_DIFFERENCE * sum(each.cause is StoreCause.REAP for each in events)
+    if exempt("I11", "owners reap a tombstone at different moments", traffic.repair_bytes <= allowed + reaped_bytes):
+        return []
     forgotten_bytes = BYTES_A_DIFFERENCE * traffic.forgotten
     if exempt("I11", "entries behind a watermark", traffic.repair_bytes <= allowed + forgotten_bytes):
         return []

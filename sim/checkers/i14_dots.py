@@ -55,7 +55,7 @@ def _departures(case: Case) -> list[Violation]:
                 "I14", "invalidated record replaced", case.invalidated(key, dot)
             ):
                 continue
-            if change.lawful and case.last_writes.taken_by(event, dot):
+            if change.lawful and (case.last_writes.taken_by(event, dot) or case.last_writes.winners(key, dot)):
                 continue
             reason = "what replaced it had superseded nothing" if change.lawful else "what replaced it had not seen it"
             text = f"{event.node_id} dropped {dot}: {reason}"

@@ -28,6 +28,8 @@ __all__ = ["check"]
 
 _STRICT = (Level.STRICT_QUORUM, Level.ALL, Level.STRONG)
 _NO_ROOM = ("OutOfMemory", "ReplicasFull")
+_MEMBER_BYTES = 100
+"""About what the store accounts for a member of a small collection."""
 _REPLACING = (SETTERS | DELETERS) - {OperationKind.FILL, OperationKind.INVALIDATE_VERSION}
 """A fill yields to other writes, and invalidating a version removes that version only."""
 
@@ -63,8 +65,11 @@ def _refusals(history: Sequence[OperationRecord], conditions: Conditions) -> Ite
 
 
 def _is_oversized(write: OperationRecord, history: Sequence[OperationRecord], conditions: Conditions) -> bool:
-    """Return whether a value with its siblings can exceed its namespace's whole share, so that no eviction helps."""
+    """Return whether a value with its siblings, or a collection, can exceed its namespace's whole share."""
     namespace, size = namespace_of(write.key)[0], SIBLING_LIMIT * len(write.arguments.get("value", b""))
+    calls = [each for each in history if each.key == write.key and each.call_sequence <= write.call_sequence]
+    lists = [part for each in calls for part in each.arguments.get("given", ()) if isinstance(part, list | tuple)]
+    size += _MEMBER_BYTES * sum(map(len, lists))
     return any(
         0 < each.arguments["settings"].get("memory_share", 0) * conditions.options.storage_limit_bytes < size
         for each in history
