@@ -384,9 +384,10 @@ class Operations:
         if request.flags & FLAG_PREVIOUS:
             metadata["p"] = [before.flags & PAYLOAD_FLAGS, before.payload] if before and before.found else None
         if request.flags & FLAG_RECEIPT:
+            own = [] if route.self_stands_for in ("", self.cluster.node_id) else [route.self_stands_for]
             metadata["r"] = {
                 "asked": [self.cluster.node_id, *(each.node_id for each in route.others)],
-                "stood_in": [each.stands_for for each in route.fallbacks],
+                "stood_in": own + [each.stands_for for each in route.fallbacks],
                 "level": request.level,
                 "coordinator": self.cluster.node_id,
             }

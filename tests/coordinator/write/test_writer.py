@@ -9,7 +9,7 @@ from dynacache.errors import NotEnoughReplicas, OutOfMemory, TimedOut
 from dynacache.events import Effects
 from dynacache.types import Level, WriteCondition
 from dynacache.versioning import packed
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, GET, SET
+from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, FLAG_RECEIPT, GET, SET
 from tests.fake_cluster import FakeCluster
 
 RAW = 1
@@ -57,6 +57,16 @@ def test_a_fallback_without_room_for_hints_refuses() -> None:
     reply = cluster.ask(fallback, [SET, b"key", RAW, b"value", Level.ONE, 100], 0.2)
     assert reply[0] == ERROR
     assert node.hints.find(b"key", node.turn.now_ms) is None
+
+
+def test_the_receipt_of_a_fallback_names_the_owner_it_stood_in_for() -> None:
+    cluster = FakeCluster(5)
+    owners = cluster.owners(b"key")
+    for owner in owners:
+        cluster.kill(owner)
+    reply = cluster.ask(min(cluster.nodes), [SET, b"key", RAW, b"value", Level.QUORUM, 0, 0, FLAG_RECEIPT])
+    stood_in = reply[3]["r"]["stood_in"]
+    assert len(set(stood_in) & set(owners)) == 2
 
 
 def test_sequential_writes_at_one_node_keep_one_clock_entry() -> None:
