@@ -264,6 +264,7 @@ class Node:
             self.begin_warming,
             self.catalogue_sync.forget_after,
             self.writer.give_up,
+            lambda: sync.is_alone,
         )
 
     def _build_admin(self) -> Commands:

@@ -67,6 +67,7 @@ class Quarantine:
     begin_warming: Callable[[str], None]
     forget_after: Callable[[int], None]
     give_up_writes: Callable[[], None]
+    is_only_member: Callable[[], bool]
     times: int = 0
     """How often the node has quarantined itself."""
     _ran_ahead: bool = False
@@ -129,6 +130,8 @@ class Quarantine:
     def _judge(self, now: Instant) -> None:
         linked = self._linked()
         before = self.watch.trust
+        if before is Trust.UNSAFE and not linked and self.is_only_member():  # nobody is left to confirm the clock
+            self.watch.trust = Trust.UNSURE
         trust = self.watch.judge(now, linked)
         agreed_ms = self.watch.agreed_ms(now, linked)
         if agreed_ms is not None and (trust is Trust.UNSAFE or (trust is Trust.SAFE and self.watch.doubtful)):

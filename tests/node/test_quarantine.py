@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import ClockUnsafe
 from dynacache.node.quarantine import is_dated_after
 from dynacache.types import Instant, Level
@@ -245,6 +246,18 @@ def test_a_pair_that_disagrees_stops_both() -> None:
     cluster.wall_offset_ms["n2"] = 0
     cluster.run(3.0)
     assert all(cluster.ask(name, [GET, b"key"])[0] == MISS for name in cluster.nodes)
+
+
+def test_the_last_member_serves_again_once_the_peer_that_contradicted_it_has_left() -> None:
+    cluster = FakeCluster(2)
+    cluster.wall_offset_ms["n2"] = HOUR_MS
+    cluster.run(3.0)
+    cluster.kill("n2")
+    cluster.run(3.0)
+    assert not cluster.nodes["n1"].turn.clock_safe
+    cluster.set_state("n2", MemberState.LEFT, known_to=("n1",))
+    cluster.run(1.0)
+    assert cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ONE])[0] == DONE
 
 
 def test_a_request_forwarded_to_a_node_in_quarantine_is_served_by_another() -> None:
