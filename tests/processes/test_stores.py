@@ -19,6 +19,7 @@ import dynacache
 from dynacache import Change, RowRefused, WriteBehind
 from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
+from dynacache.errors import ReplicasFull
 from dynacache.patterns import backing, write_behind
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres
@@ -375,6 +376,8 @@ def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
             cache.set("row:1", large)
         except dynacache.OutOfMemory:
             return True
+        except ReplicasFull:  # the other replicas applied the limit first
+            pass
         return False
 
     until(is_refused, 60, "the key's coordinator applies the limit")
