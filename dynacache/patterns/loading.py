@@ -50,7 +50,8 @@ _ALWAYS: Final = 1.0
 """The refresh share that asks for the lease whatever the value's age."""
 
 
-_policy = functools.lru_cache(maxsize=256, typed=True)(Policy)
+_new_policy = functools.partial(Policy, background=False)
+_policy = functools.lru_cache(maxsize=256, typed=True)(_new_policy)
 
 
 def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]) -> tuple[Policy, Sequence[Key]]:
@@ -60,7 +61,7 @@ def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]
     try:
         policy = _policy(**options)
     except TypeError:  # an unhashable option: let the check name it
-        policy = Policy(**options)
+        policy = _new_policy(**options)
     return policy, () if tags == () else tags_field(tags) or ()
 
 
@@ -118,7 +119,7 @@ class Load:
         if found.is_holder and found.is_pending:
             yield [self.lease.release()]
         elif found.is_holder:
-            if (function := detached(self.loader.function)) is None:
+            if not self.policy.background or (function := detached(self.loader.function)) is None:
                 return (yield from self._reload(found))
             self.loader.function = function
             with runtime.lock:

@@ -22,9 +22,12 @@ class LoadOptions(TypedDict, total=False):
     ttl: Duration | None
     """How long a loaded value is fresh. By default, the namespace's default TTL."""
     stale_while_revalidate: Duration
-    """For this long after ``ttl``, return the old value at once while one caller reloads it in the background."""
+    """For this long after ``ttl``, one caller reloads the value while the others get the old one at once."""
     early_refresh: Duration
-    """Reload a value in the background if it is read this close to the end of ``ttl``."""
+    """Reload a value if it is read this close to the end of ``ttl``."""
+    background: bool
+    """Whether a reload runs after its call has returned the old value. The default for ``cached`` and ``backed_by`` is
+    True. For ``get_or_load`` it is False, because its loader may refer to objects that the caller goes on to change."""
     jitter: float
     """Shorten each TTL by a random share up to this, such as 0.1, so that values loaded together expire apart."""
     negative_ttl: Duration | None
@@ -52,6 +55,7 @@ class Policy:
     """Checked `LoadOptions`. Raises InvalidRequest."""
 
     __slots__ = (
+        "background",
         "jitter",
         "lease_ms",
         "level",
@@ -69,6 +73,7 @@ class Policy:
         ttl: Duration | None = None,
         stale_while_revalidate: Duration = 0,
         early_refresh: Duration = 0,
+        background: bool = True,
         jitter: float = 0,
         negative_ttl: Duration | None = None,
         lease: Duration = 3,
@@ -91,7 +96,9 @@ class Policy:
                 raise InvalidRequest("stale_while_revalidate, early_refresh and jitter need a finite ttl")
         elif early_s >= ttl_s:
             raise InvalidRequest(f"early_refresh: got {early_s:g} seconds, expected less than the ttl of {ttl_s:g}")
-        self.jitter = jitter
+        if type(background) is not bool:
+            raise InvalidRequest(f"background: got {background!r:.80}, expected True or False")
+        self.background, self.jitter = background, jitter
         self.lifetime_s: float | None = None if ttl is None else ttl_s + stale_s
         self.refresh_s = stale_s + early_s
         """A value is reloaded when less than this is left of its lifetime."""

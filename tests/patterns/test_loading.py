@@ -61,7 +61,7 @@ def test_a_slow_loader_keeps_its_lease(cluster, clients):
 @pytest.mark.parametrize("is_refresh", [False, True])
 def test_an_overtaken_load_is_not_stored(cluster, clients, overtake, is_refresh):
     cache, other = clients
-    options = {"ttl": 1, "stale_while_revalidate": 60, "tags": ["t"], "max_wait": 0.5}
+    options = {"ttl": 1, "stale_while_revalidate": 60, "tags": ["t"], "max_wait": 0.5, "background": True}
     if is_refresh:
         cache.get_or_load("k", lambda: "stale", **options)
         cluster.advance(1.1)
@@ -85,7 +85,7 @@ def test_a_write_during_the_load_wins(clients):
 @pytest.mark.parametrize("options", [{"ttl": 2, "stale_while_revalidate": 3}, {"ttl": 5, "early_refresh": 3}])
 def test_an_ageing_value_is_refreshed_once_in_the_background(cluster, clients, count, options):
     def read():
-        return [cache.get_or_load("k", count, **options) for cache in clients]
+        return [cache.get_or_load("k", count, background=True, **options) for cache in clients]
 
     assert read() == [1, 1]
     cluster.advance(1.8)
@@ -217,6 +217,7 @@ def test_decorated_methods(cache, count):
         {"ttl": [1]},
         {"stale_while_revalidate": 1},
         {"ttl": 1, "early_refresh": 1},
+        {"background": "no"},
         {"ttl": 1, "jitter": 5},
         {"negative_ttl": -1},
         {"lease": 0},
@@ -263,20 +264,36 @@ def test_a_refresh_has_its_own_arguments(cluster, cache, count):
     assert log == [1, 2] * 3
 
 
-def test_a_refresh_has_its_own_loop_variable(cluster, cache):
-    loads = 0
+def test_a_loader_is_not_run_after_its_caller_has_moved_on(cluster, cache, count):
+    query = {}
 
     def load():
-        nonlocal loads
-        loads += 1
-        return name
+        return query["page"], count()
 
-    for _ in range(3):
-        for name in "ab":
-            assert cache.get_or_load(name, load, ttl=1, stale_while_revalidate=60) == name
-        name = "changed"
+    for first in (1, 3, 5):
+        for query["page"] in (0, 1):
+            cache.get_or_load(str(query["page"]), load, ttl=1, stale_while_revalidate=60)
+        query["page"] = "changed"
         cluster.advance(1.1)
-    assert loads == 6
+        assert [cache.get("0"), cache.get("1")] == [(0, first), (1, first + 1)]
+
+
+@pytest.mark.parametrize("is_decorated", [False, True])
+def test_others_get_the_old_value_at_once_during_a_refresh_in_the_call(cluster, clients, is_decorated):
+    cache, other = clients
+    options = {"ttl": 1, "stale_while_revalidate": 60}
+    cache.get_or_load("k", lambda: "old", **options)
+    cluster.advance(1.1)
+    began_s = cluster.now_s
+
+    def load():
+        return "new after " + other.get_or_load("k", pytest.fail, **options)
+
+    if is_decorated:
+        assert cache.cached(key="k", background=False, **options)(load)() == "new after old"
+    else:
+        assert cache.get_or_load("k", load, **options) == "new after old"
+    assert cluster.now_s - began_s < 0.1
 
 
 def test_arguments_that_cannot_be_copied_are_refreshed_in_the_call(cluster, cache, count):

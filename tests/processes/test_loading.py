@@ -126,7 +126,7 @@ def test_a_stale_value_is_refreshed_in_a_task(backend, servers):
             await may_finish.wait()
             return "new"
 
-        options = PATIENT | {"ttl": 0.001, "stale_while_revalidate": 600}
+        options = PATIENT | {"ttl": 0.001, "stale_while_revalidate": 600, "background": True}
         await cache.get_or_load("k", lambda: "old", **options)
         await anyio.sleep(0.01)
         assert [await cache.get_or_load("k", load, **options) for _ in range(3)] == ["old"] * 3
@@ -138,7 +138,7 @@ def test_a_stale_value_is_refreshed_in_a_task(backend, servers):
 
 
 def test_a_stale_value_is_refreshed_in_a_thread(cache):
-    options = PATIENT | {"ttl": 0.001, "stale_while_revalidate": 600}
+    options = PATIENT | {"ttl": 0.001, "stale_while_revalidate": 600, "background": True}
     here = cache.get_or_load("k", threading.get_ident, **options)
     until(lambda: cache.get_or_load("k", threading.get_ident, **options) != here, 60, "another thread refreshes")
 
