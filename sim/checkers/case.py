@@ -29,7 +29,8 @@ from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Mint, dots_of
 from ..scenario.frames import unframed
-from .invalidations import Invalidations, namespace_of
+from ..scenario.node_config import config
+from .invalidations import Invalidations, concerns, namespace_of
 from .last_writes import LastWrites
 from .lost_hints import lost_hints
 from .memory_losses import MemoryLosses, was_told, with_removals_as_losses
@@ -277,7 +278,28 @@ class Case:
             return True
         if self.invalidated(key, dot):
             return True
-        return self.ledger.left_by(key, dot, StoreCause.REAP) > 0 or self.unprotected(key, dot)
+        is_tombstone = self.ledger.mints[key, dot].version.kind == TOMBSTONE
+        causes = (StoreCause.REAP, StoreCause.DISCARD) if is_tombstone else (StoreCause.REAP,)  # both for its age
+        return any(self.ledger.left_by(key, dot, cause) for cause in causes) or self.unprotected(key, dot)
+
+    def is_under_lapsed_invalidation(self, key: bytes, dot: Dot) -> bool:
+        """Return whether only unacknowledged invalidations cover a version, and faults outlasted their grace period."""
+        mint, evidence = self.ledger.mints.get((key, dot)), self.evidence
+        if mint is None:
+            return False
+        tags = self.invalidations.tags_of(value_of(mint.version))
+        covering = [
+            each
+            for each in self.invalidations.operations
+            if each.outcome is not Outcome.FAILED
+            and concerns(each, key, tags)
+            and (each.return_s or evidence.end_s) >= mint.event.at_s
+        ]
+        grace_s = config(evidence.options).storage.gc_grace_max_ms / 1000
+        healed_s = max(evidence.faults_end_s, evidence.linked_s)
+        return bool(covering) and all(
+            each.outcome is Outcome.UNKNOWN and each.call_s + grace_s < healed_s for each in covering
+        )
 
 
 def _time_of(record: bytes) -> int:

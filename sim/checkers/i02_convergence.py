@@ -23,6 +23,7 @@ from dynacache.versioning import packed
 
 from ..recording.evidence import Evidence, NodeSnapshot, Violation
 from ..recording.history import StoreCause
+from ..recording.ledger import dots_of
 from . import i02_settings
 from .case import Case
 from .exemptions import exempt
@@ -55,6 +56,7 @@ def check(evidence: Evidence) -> list[Violation]:
             if not exempt("I2", "full store", _refused(case, node_id, key, held))
             and not exempt("I2", "record below a watermark", _below_watermark(case, node_id, key, held))
             and not exempt("I2", "eviction learned from another owner", _took_over(case, node_id, key, held))
+            and not exempt("I2", "an unacknowledged invalidation expired", _invalidated(case, node_id, key, held))
         }
         if all(record is None or is_tombstone(record) for record in held.values()):
             # A tombstone is dropped here a moment before it is there, by the clock or since all are known to hold it.
@@ -99,6 +101,17 @@ def _took_over(case: Case, node_id: str, key: bytes, held: dict[str, bytes | Non
     remembered = case.evidence.snapshots[node_id].remembered.get(key, 0)
     is_newest = remembered >= newest or remembered == newest >> 16 << 16
     return held[node_id] is None and remembered > 0 and is_newest and remembered in case.evicted_times(key)
+
+
+def _invalidated(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:
+    """Return whether an owner dropped what the others hold, for an invalidation that expired before it reached them."""
+    events = [each for each in case.events_of(key) if each.node_id == node_id and not each.place]
+    dots = {dot for record in held.values() if record is not None for dot in dots_of(record)}
+    return (
+        held[node_id] is None
+        and any(each.cause is StoreCause.INVALIDATE for each in events)
+        and all(case.is_under_lapsed_invalidation(key, dot) for dot in dots)
+    )
 
 
 def _below_watermark(case: Case, node_id: str, key: bytes, held: dict[str, bytes | None]) -> bool:

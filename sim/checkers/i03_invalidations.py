@@ -24,7 +24,6 @@ from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..recording.ledger import Mint
-from ..scenario.node_config import config
 from . import i03_members
 from .case import SETTERS, Case, value_of
 from .exemptions import exempt
@@ -127,27 +126,11 @@ def _held(case: Case) -> Iterator[Violation]:
         for place, key, record in places:
             for dot, version in decode(record).dots.items():
                 if version.kind not in (TOMBSTONE, COLLECTION) and case.invalidated(key, dot, version, kept=True):
-                    if exempt("I3", "an unacknowledged invalidation expired during faults", _lapsed(case, key, dot)):
+                    is_lapsed = case.is_under_lapsed_invalidation(key, dot)
+                    if exempt("I3", "an unacknowledged invalidation expired during faults", is_lapsed):
                         continue
                     text = f"{name} holds {dot}{place} at the end, which was invalidated"
                     yield Violation("I3", key, text, (case.ledger.mints[key, dot].event.sequence,))
-
-
-def _lapsed(case: Case, key: bytes, dot: Dot) -> bool:
-    """Return whether only unacknowledged invalidations cover a version, and faults outlasted their grace period."""
-    mint, evidence = case.ledger.mints[key, dot], case.evidence
-    tags = case.invalidations.tags_of(value_of(mint.version))
-    covering = [
-        each
-        for each in case.invalidations.operations
-        if each.outcome is not Outcome.FAILED
-        and concerns(each, key, tags)
-        and (each.return_s or evidence.end_s) >= mint.event.at_s
-    ]
-    grace_s = config(evidence.options).storage.gc_grace_max_ms / 1000
-    return bool(covering) and all(
-        each.outcome is Outcome.UNKNOWN and each.call_s + grace_s < evidence.faults_end_s for each in covering
-    )
 
 
 def _named(case: Case) -> Iterator[Violation]:

@@ -27,6 +27,7 @@ from dynacache.versioning.sketches import is_large
 
 from ..recording.evidence import Evidence, Traffic, Violation
 from ..recording.history import StoreCause
+from .case import Case
 from .exemptions import exempt
 
 __all__ = [
@@ -88,6 +89,11 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
         return []
     forgotten_bytes = BYTES_A_DIFFERENCE * traffic.forgotten
     if exempt("I11", "entries behind a watermark", traffic.repair_bytes <= allowed + forgotten_bytes):
+        return []
+    case = Case.of(evidence)
+    lapsed = sum(case.is_under_lapsed_invalidation(key, dot) for key, dots in case.living.items() for dot in dots)
+    is_explained = traffic.repair_bytes <= allowed + BYTES_A_DIFFERENCE * lapsed
+    if exempt("I11", "an unacknowledged invalidation expired", is_explained):
         return []
     text = (
         f"repair took {traffic.repair_bytes} bytes in phase {traffic.phase} for {traffic.differences} differences, "

@@ -4,7 +4,8 @@ Every record and hint that a restarted node holds, and every absence of one, was
 promise. That is the last turn whose messages left under ``always``, two seconds before it under ``everysec``, and the
 end of the process after a graceful stop. A process that never synced its disk is bound by its predecessor's promise.
 
-Exemptions: the disk was damaged or replaced, or the entry expired or was evicted while the node loaded.
+Exemptions: the disk was damaged or replaced, the entry expired or was evicted while the node loaded, or the node no
+longer owns the key. In that case I1 checks that the new owners have it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -46,7 +47,7 @@ def _restart(
     for event in evidence.store_events:
         if event.node_id == ended.node_id and event.sequence < restored.sequence:
             events.setdefault((event.place, event.key), []).append(event)
-    for (_, key), changes in events.items():
+    for (place, key), changes in events.items():
         last = changes[-1]
         if last.sequence < ended.sequence or last.cause in (StoreCause.EXPIRE, StoreCause.EVICT):
             continue
@@ -60,7 +61,10 @@ def _restart(
         allowed = [due[-1].after if due else None, *(each.after for each in earlier[len(due) :])]
         if evidence.options.last_write_wins:  # loading, like any write, may keep only the newest sibling
             allowed += [keep_newest(each)[0] for each in allowed if each and each[1] == packed.MANY]
-        if not _is_among(last.after, allowed, restored.detail["hybrid_ms"]):
+        if _is_among(last.after, allowed, restored.detail["hybrid_ms"]):
+            continue
+        is_given_up = key in evidence.partitions and evidence.partitions[key] not in restored.detail["owned"]
+        if not exempt("I22", "no longer an owner", is_given_up and not place and last.after is None):
             text = f"{ended.node_id} restarted without a change that it had to keep under {evidence.options.fsync}"
             yield Violation("I22", key, text, (*(each.sequence for each in due[-1:]), ended.sequence, last.sequence))
 

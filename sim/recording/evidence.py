@@ -353,6 +353,8 @@ class Evidence:
     """From here on all nodes reach each other, and nobody writes; 0 when that never came."""
     faults_end_s: float = 0.0
     """From here on nothing is wrong with network, clocks and machines."""
+    linked_s: float = 0.0
+    """From here on all nodes reach each other again. A corrupt frame can stall a link beyond the end of the faults."""
     end_s: float = 0.0
     converged: bool = True
     """False when the cluster did not come to rest in the time given."""

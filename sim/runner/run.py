@@ -169,6 +169,7 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     world.phase("drain")
     world.end_faults()
     settled = world.advance_until(lambda: world.founders_serve() and world.is_linked(), _SETTLE_LIMIT_S)
+    linked_s = world.heap.now_s
     rested = world.advance_until(lambda: not _unfinished(world), options.drain_limit_s)
     if not options.healing:
         _read_back(world, scenario)
@@ -181,6 +182,7 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     rested = rested and world.advance_until(lambda: not _unfinished(world), _CLOCKWORK_S, _INSTANT_S)
     end = {
         "converged": rested,
+        "linked_s": linked_s,
         "unfinished": unfinished or _unfinished(world),
         "snapshots": world.snapshots(),
         "snapshots_sequence": world.recorder.sequence,

@@ -430,7 +430,8 @@ class Machine:
         process.begin(node, self.recorder)
         if self._former is not None and process.observer is not None and logged is not None:
             report_restored(self._former, process.observer)
-            self.recorder.machine(self.name, "restored", is_tampered=self._is_tampered, hybrid_ms=node.turn.now_ms)
+            detail = {"is_tampered": self._is_tampered, "owned": tuple(node.exchange.ground.owned)}
+            self.recorder.machine(self.name, "restored", 0, hybrid_ms=node.turn.now_ms, **detail)
             self._former, self._is_tampered = None, self._is_tampered and node.turn.disk_failed
         for effects in started:
             self._perform(process, effects)
