@@ -34,6 +34,7 @@ from dynacache.errors import (
     UnavailableError,
     UncertainError,
 )
+from dynacache.wire.messages import SET
 from dynacache.wire.retries import mark_retry
 
 __all__ = ["RetryPolicy", "attempt_deadline_s", "give_up", "settle", "settle_all"]
@@ -46,7 +47,9 @@ class RetryPolicy:
     attempts_limit: int = 10
     """Maximum attempts per call, including the first."""
     attempt_timeout_s: float = attrs.field(default=1.0, converter=seconds_of)
-    """Timeout for connecting to a node, and for one attempt of a call that is safe to repeat."""
+    """Timeout for connecting to a node, and for one attempt of a call that is safe to repeat.
+
+    A set gets as long again for each MiB of its value."""
     backoff_first_s: float = attrs.field(default=0.02, converter=seconds_of)
     """Initial delay between attempts. It doubles with each attempt."""
     backoff_longest_s: float = attrs.field(default=1.0, converter=seconds_of)
@@ -59,8 +62,8 @@ def attempt_deadline_s(call: Call[Any], policy: RetryPolicy, now_s: float) -> fl
     """Return when an attempt that starts now times out, in monotonic seconds."""
     if not call.repeatable or call.patient or call.attempts + 1 >= policy.attempts_limit:
         return call.deadline_s
-    half_s = (call.deadline_s - now_s) / 2
-    return now_s + (min(policy.attempt_timeout_s, half_s))
+    mebibytes = len(call.message[4]) >> 20 if call.message[0] == SET else 0
+    return now_s + min(policy.attempt_timeout_s * (1 + mebibytes), (call.deadline_s - now_s) / 2)
 
 
 def settle(call: Call[Any], policy: RetryPolicy, now_s: float, random_source: random.Random) -> float | None:

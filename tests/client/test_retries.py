@@ -259,3 +259,9 @@ def test_a_write_is_not_retried_if_an_answered_read_would_be_repeated_after_a_la
     refused.error, answered.reply, applied.reply = NotEnoughReplicas("x"), [MISS, 1, 0], [DONE, 2, True]
     assert settle_all(calls, POLICY, 0.0, random.Random(1))[0] == []
     assert [type(call.error) for call in calls] == [NotEnoughReplicas, type(None), type(None)]
+
+
+def test_a_large_set_has_time_to_be_sent() -> None:
+    call = REQUESTS.set("k", bytes(4 * 2**20))
+    call.deadline_s = 40.0
+    assert attempt_deadline_s(call, POLICY, 10.0) == 15.0
