@@ -25,10 +25,12 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import REPORT, REPORTED, TOPOLOGY
 
-__all__ = ["HOST", "Caller", "Nodes", "Process", "filled", "free_ports", "nodes_in", "until"]
+__all__ = ["HOST", "PATIENT_NODE", "Caller", "Nodes", "Process", "filled", "free_ports", "nodes_in", "until"]
 
 HOST = "127.0.0.1"
 ROOT = Path(__file__).resolve().parents[2]
+PATIENT_NODE = ("--set", "coordination.read_timeout_ms=20000", "--set", "coordination.write_timeout_ms=20000")
+"""For tests of what a request does rather than how fast. Test workers share the machine's cores."""
 
 
 def until(condition: Callable[[], Any], timeout_s: float, what: str, interval_s: float = 0.02) -> Any:

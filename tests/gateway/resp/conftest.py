@@ -6,13 +6,13 @@ import pytest
 
 import dynacache
 from tests.gateway.resp.link import OK, Link, port_of
-from tests.processes.nodes import HOST, free_ports, nodes_in
+from tests.processes.nodes import HOST, PATIENT_NODE, free_ports, nodes_in
 
 
 @pytest.fixture(scope="session")
 def resp_cluster(tmp_path_factory):
     with nodes_in(tmp_path_factory.mktemp("resp")) as shared:
-        processes = shared.found(free_ports(3), "--resp-port", "0")
+        processes = shared.found(free_ports(3), "--resp-port", "0", *PATIENT_NODE)
         yield processes
         assert [(process.popen.poll(), process.said()) for process in processes] == [(None, "")] * 3
 
@@ -41,5 +41,5 @@ def link(connect):
 
 @pytest.fixture
 def cache(resp_cluster):
-    with dynacache.Client(f"{HOST}:{resp_cluster[0].port}") as client:
+    with dynacache.Client(f"{HOST}:{resp_cluster[0].port}", timeout=30) as client:
         yield client
