@@ -108,7 +108,7 @@ def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
     return lambda: source + next(sequence).to_bytes(8, "big")
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, on_setattr=attrs.setters.NO_OP)
 class Requests:
     """Builds the calls of one client in one namespace."""
 

@@ -70,7 +70,7 @@ def _with_tls_context(settings: Settings) -> Settings:
     return settings if settings.tls is None else attrs.evolve(settings, tls=context_of(settings.tls))
 
 
-@attrs.define(eq=False, repr=False)
+@attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
 class Pool:
     """Routes and retries calls, with the router behind a lock. Each client adds its way of holding links."""
 

@@ -1,4 +1,4 @@
-"""A connection of the asynchronous client: one task reads, and a second writes only while the socket is full."""
+"""A connection of the asynchronous client: one task waits for replies, and a second writes while the socket is full."""
 
 import time
 from collections.abc import Callable
@@ -9,6 +9,7 @@ import anyio.abc
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.io.asynchronous.waiting import whenever_readable
 from dynacache.client.io.link import Link
 from dynacache.client.io.pool import CLOSED
 from dynacache.errors import ConnectionLost, UnavailableError
@@ -35,9 +36,8 @@ class AsyncLink(Link):
             async with anyio.create_task_group() as self._tasks:
                 while self.failure is None and not self.ready:
                     await self._connect_step()
-                while self.failure is None and self.sock is not None:
-                    await anyio.wait_readable(self.sock)
-                    self.receive()
+                if self.failure is None and self.sock is not None:
+                    await whenever_readable(self.sock, self.receive)
         finally:
             self._tasks = None
             self.end(UnavailableError(CLOSED), blame=False)

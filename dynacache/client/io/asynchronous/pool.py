@@ -1,7 +1,7 @@
 """The asynchronous client's connections, with one timer for all deadlines and keep-alives.
 
-Any number of tasks share a connection. The first task that queues a call lets the others run once and then sends for
-all of them, so fifty tasks that were woken together cost one system call.
+Any number of tasks share a connection. A lone caller sends at once. Otherwise the first task that queues a call lets
+the others run once and then sends for all of them, so fifty tasks that were woken together cost one system call.
 """
 
 import math
@@ -31,7 +31,7 @@ KEEP_ALIVE_S = 60.0
 """A link that is idle for this long is pinged, because nodes close silent connections."""
 
 
-@attrs.define(eq=False, repr=False)
+@attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
 class AsyncPool(Pool):
     """The connections of one open client, in the event loop that creates this object."""
 
@@ -45,6 +45,8 @@ class AsyncPool(Pool):
     _early: list[Callable[[], Coroutine[Any, Any, None]]] = attrs.field(factory=list, init=False)
     _links: dict[Endpoint, list[AsyncLink]] = attrs.field(factory=dict, init=False)
     _dirty: dict[AsyncLink, None] = attrs.field(factory=dict, init=False)
+    callers: int = attrs.field(default=0, init=False)
+    """Tasks that have calls in flight."""
     is_gathering: bool = attrs.field(default=False, init=False)
     """A task is in `flush_soon`, and will send what others queue."""
     _wakes_s: float = attrs.field(default=math.inf, init=False)

@@ -120,11 +120,15 @@ class AsyncSession:
                     call.waiter = waiter
                 for endpoint, group in pool.route(todo, now_s).items():
                     pool.submit(pool.link_to(endpoint), group, now_s)
-                if len(todo) >= _FLUSH_AT_ONCE:
-                    pool.flush()
-                elif not pool.is_gathering:
-                    await pool.flush_soon()
-                await waiter.wait()
+                pool.callers += 1
+                try:
+                    if pool.callers == 1 or len(todo) >= _FLUSH_AT_ONCE:
+                        pool.flush()
+                    elif not pool.is_gathering:
+                        await pool.flush_soon()
+                    await waiter.wait()
+                finally:
+                    pool.callers -= 1
                 todo, delay_s = pool.settle(todo)
                 if delay_s:
                     with anyio.move_on_after(delay_s):

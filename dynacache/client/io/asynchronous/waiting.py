@@ -1,16 +1,20 @@
-"""Lets a task wait until all calls of its batch have ended, with one wake-up.
+"""Waits for a batch of calls, and for a socket, in the cheapest way that each event loop offers.
 
-One task waits, once. Calls may end before it starts waiting or after it was cancelled. The task is parked
+One task waits for a batch, once. Calls may end before it starts waiting or after it was cancelled. The task is parked
 directly, which costs a third as much as an event.
 """
 
 import asyncio
+import contextlib
+import socket
+from collections.abc import Callable
 from typing import Protocol
 
+import anyio
 import attrs
 import trio
 
-__all__ = ["EventWaiter", "TrioWaiter", "Waiter", "waiter_type"]
+__all__ = ["EventWaiter", "TrioWaiter", "Waiter", "waiter_type", "whenever_readable"]
 
 
 class Waiter(Protocol):
@@ -75,3 +79,21 @@ class EventWaiter:
 def waiter_type() -> type[TrioWaiter] | type[EventWaiter]:
     """Return the waiter class for the current event loop."""
     return TrioWaiter if trio.lowlevel.in_trio_run() else EventWaiter
+
+
+async def whenever_readable(sock: socket.socket, receive: Callable[[], None]) -> None:
+    """Call ``receive`` each time that a socket is readable, until cancelled.
+
+    Asyncio calls it from the loop itself, which saves two system calls and a pass of the loop for each reply.
+    """
+    if not trio.lowlevel.in_trio_run():
+        loop = asyncio.get_running_loop()
+        with contextlib.suppress(NotImplementedError):  # the default loop on Windows
+            loop.add_reader(sock, receive)
+            try:
+                await anyio.sleep_forever()
+            finally:
+                loop.remove_reader(sock)
+    while True:
+        await anyio.wait_readable(sock)
+        receive()

@@ -63,7 +63,7 @@ class _Slots:
     freed: queue.SimpleQueue[None] = attrs.field(factory=queue.SimpleQueue)
 
 
-@attrs.define(eq=False, repr=False)
+@attrs.define(eq=False, repr=False, on_setattr=attrs.setters.NO_OP)
 class BlockingPool(Pool):
     """The connections of one client in one process."""
 
