@@ -86,7 +86,7 @@ class Backing:
             value = copy.deepcopy(row.change.value)
         elif (value := peek(self.requests, name, self.policy)) is MISSING:
             loader = Invoke(partial(self.store.load, key), blocks=True)
-            value = yield from Load(runtime, self.requests, name, loader, self.policy).run()
+            value = yield from Load(runtime, self.requests, name, loader, self.policy, may_miss=False).run()
         return default if value is None else value
 
     def set(self, runtime: Runtime, key: Any, value: Any) -> Steps[None]:

@@ -34,7 +34,7 @@ from dynacache.patterns.leases import Lease, keep_renewed
 from dynacache.patterns.policy import TIMEOUT_S, Policy
 from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, MISS, VALUE
+from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, MISS, VALUE
 
 __all__ = ["MISSING", "PENDING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
 
@@ -46,6 +46,7 @@ REFRESHES_LIMIT: Final = 32
 
 _POLL_SHORTEST_S, _POLL_LONGEST_S = 0.005, 0.1
 _PING_PAUSE_S: Final = 0.2
+_FLAGS_AT: Final = 5
 _ALWAYS: Final = 1.0
 """The refresh share that asks for the lease whatever the value's age."""
 
@@ -96,6 +97,8 @@ class Load:
     loader: Invoke
     policy: Policy
     tags: Sequence[Key] = ()
+    may_miss: bool = True
+    """A needless miss costs only a load. False where the cache can be ahead of the loader, as with write-behind."""
     lease: Lease = attrs.field(init=False)
     is_refreshing: bool = attrs.field(default=False, init=False)
     """The call has returned, and its loader runs in the background."""
@@ -165,6 +168,7 @@ class Load:
         call.hurried = True
         if self._share is not None:
             self.lease.attach(call, self._share)
+            call.message[_FLAGS_AT] |= FLAG_MAY_MISS if self.may_miss else 0
         try:
             yield (call,)
         except BaseException as error:  # the node may have granted the lease

@@ -199,6 +199,7 @@ __all__ = [
     "FLAG_APPEND",
     "FLAG_EXPORT",
     "FLAG_LENGTH",
+    "FLAG_MAY_MISS",
     "FLAG_METADATA",
     "FLAG_NEAR",
     "FLAG_NO_PAYLOAD",
@@ -439,6 +440,8 @@ FLAG_RETRY: Final = 32
 """Of a write with an operation id: an earlier attempt may have been applied."""
 FLAG_NEAR: Final = 16
 """Of a GET, for a near cache: read at least a quorum, and answer with ``h``. Version 1 ignores it."""
+FLAG_MAY_MISS: Final = 32
+"""Of a GET at level ``one``: the caller can load the value, so no second replica need confirm a miss (version 2)."""
 FLAG_APPEND: Final = 64
 """Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""
 FLAG_LENGTH: Final = 128

@@ -338,3 +338,14 @@ def test_a_method_of_a_pydantic_model(cache, count):
 def test_a_result_that_is_too_large_is_returned(cache):
     assert len(cache.get_or_load("k", lambda: [bytes(17 << 20)])[0]) == 17 << 20
     assert cache.get_or_load("k", lambda: "small") == "small"
+
+
+@pytest.mark.parametrize("level", [None, "quorum"])
+def test_only_the_first_owner_is_asked_about_a_miss_unless_the_level_is_higher(level):
+    cluster = SimulatedCluster.start(1, nodes=3)
+    cache = cluster.client(read_level="one")
+    cluster.advance(3)
+    counters = [machine.node.turn.counters for machine in cluster.world.machines.values()]
+    before = sum(each.replica_reads for each in counters)
+    assert cache.get_or_load("k", lambda: "loaded", level=level) == "loaded"
+    assert (sum(each.replica_reads for each in counters) > before) == (level is not None)

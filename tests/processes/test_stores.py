@@ -21,6 +21,7 @@ from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
 from dynacache.errors import ReplicasFull
 from dynacache.patterns import backing, write_behind
+from dynacache.wire.messages import FLAG_MAY_MISS, GET
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres
 
@@ -387,6 +388,14 @@ def test_a_row_that_the_cache_refuses_is_written_at_once(cache):
     with cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT) as rows:
         rows.set(1, large)
         assert (rows.pending, other.get(1) == large) == (0, True)
+
+
+def test_a_miss_is_confirmed_because_a_queued_row_may_be_on_other_replicas(cache, monkeypatch):
+    sent, run = [], cache.run
+    monkeypatch.setattr(cache, "run", lambda calls: (sent.extend(call.message for call in calls), run(calls)))
+    cache.backed_by(Table(), **PATIENT).get(1)
+    cache.get_or_load("other", lambda: 1, timeout=60)
+    assert [bool(message[5] & FLAG_MAY_MISS) for message in sent if message[0] == GET] == [False, True]
 
 
 def test_a_row_has_only_one_key(cache, database):

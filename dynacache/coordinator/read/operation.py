@@ -31,6 +31,7 @@ from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.context import Context, reaches
 from dynacache.versioning.sketches import is_large, sketch, told_by_difference
+from dynacache.wire.messages import FLAG_MAY_MISS
 
 __all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "Concluded", "Questioner", "ReadOperation", "Then"]
 
@@ -109,7 +110,10 @@ class ReadOperation:
     def begin(self) -> None:
         """Take the local answer, then ask as many peers as the level needs."""
         self._take(self.cluster.node_id, self.own_answer())
-        self._step()
+        if self.flags & FLAG_MAY_MISS and self.absent and not self.watermarks:
+            self._finish(unrepaired=False)
+        else:
+            self._step()
 
     def resume(self, own_answer: Any, target: Target) -> None:
         """Continue a fast-path read that has the local answer and has asked ``target``."""

@@ -24,7 +24,7 @@ from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.context import Context
 from dynacache.versioning.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.packed import VALUE as KIND_VALUE
-from dynacache.wire.messages import FLAG_NEAR, MISS, PAYLOAD_FLAGS, VALUE
+from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, MISS, PAYLOAD_FLAGS, VALUE
 
 __all__ = ["Reader"]
 
@@ -100,7 +100,9 @@ class Reader:
         self.in_flight.require_room()
         if self.turn.reply_bytes > self.settings.turn_reply_limit_bytes:
             self.refuse()
-        if flags & FLAG_NEAR and level == _ONE:
+        if level != _ONE:
+            flags &= ~FLAG_MAY_MISS
+        elif flags & FLAG_NEAR:
             level = Level.QUORUM
         parts = self.turn, self.cluster, self.local, self.in_flight, self.asker
         deadline_s = self.turn.now_s + timeout_ms / 1000
