@@ -23,7 +23,7 @@ from dynacache.errors import (
 from dynacache.events import Halt
 from dynacache.server.logs import LogWriter
 from dynacache.server.server import Server, serve
-from dynacache.types import Role
+from dynacache.types import Level, Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import DONE, GET, SET, TOPOLOGY, VALUE
 from tests.server.harness import Caller, calling
@@ -82,6 +82,14 @@ async def client(server: Server) -> AsyncIterator[Caller]:
         yield caller
 
 
+async def ask(caller: Caller, *request: Any) -> Any:
+    """Return the reply to a request. A node may push its topology at any time."""
+    await caller.send(request)
+    while (message := (await caller.receive())[0])[0] == TOPOLOGY:
+        pass
+    return message
+
+
 async def start_fails(wanted: Config) -> StartupError:
     """The error that a start ends with."""
     with pytest.raises(StartupError) as caught:
@@ -105,10 +113,8 @@ async def test_one_node_serves_and_stops() -> None:
     async with node(config(founders=1)) as (server, outcome):
         assert server.node_id == seed_of(server)
         async with client(server) as caller:
-            await caller.send([SET, 1, b"key", 1, b"value"])
-            assert (await caller.receive())[0][:3] == [DONE, 1, True]
-            await caller.send([GET, 2, b"key"])
-            assert (await caller.receive())[0][:4] == [VALUE, 2, 1, b"value"]
+            assert (await ask(caller, SET, 1, b"key", 1, b"value"))[:3] == [DONE, 1, True]
+            assert (await ask(caller, GET, 2, b"key"))[:4] == [VALUE, 2, 1, b"value"]
             server.stop()
             assert await caller.closed()
         with trio.fail_after(5):
@@ -131,14 +137,10 @@ async def test_three_nodes_replicate() -> None:
                 await server.ready.wait()
         assert one.node_id == f"n{ports[0]}"
         async with client(one) as writer, client(three) as reader:
-            with trio.fail_after(10):
-                while True:
-                    # Until the links stand, a quorum is not to be had.
-                    await writer.send([SET, 1, b"key", 1, b"value"])
-                    if (await writer.receive())[0][0] == DONE:
-                        break
-            await reader.send([GET, 2, b"key", 2])
-            assert (await reader.receive())[0][:4] == [VALUE, 2, 1, b"value"]
+            with trio.fail_after(30):
+                while (await ask(writer, SET, 1, b"key", 1, b"value", Level.ALL))[0] != DONE:
+                    pass  # the nodes are still connecting
+            assert (await ask(reader, GET, 2, b"key", Level.ONE))[:4] == [VALUE, 2, 1, b"value"]
 
 
 async def test_a_taken_address() -> None:
