@@ -198,13 +198,23 @@ def test_a_node_without_near_caches_logs_nothing(cluster, near):
     assert all(node.engine.store.on_change is None for node in cluster.nodes.values())
 
 
-def test_a_mutated_result_does_not_change_the_entry(near, other):
-    other.set("k", {"items": [1]})
+@pytest.mark.parametrize(
+    ("stored", "mutate"),
+    [
+        ({"items": [1]}, lambda value: value["items"].append(2)),
+        ([[1], 2], lambda value: value[0].clear()),
+        ({"a": 1, "b": "text"}, dict.clear),
+        ([1, None], list.clear),
+        (list(range(16)), list.clear),
+    ],
+)
+def test_a_mutated_result_does_not_change_the_entry(near, other, stored, mutate):
+    other.set("k", stored)
     near.poll()
-    for read in (near.get, near.get, near.requests.near.peek, near.requests.near.peek):
+    for read in (near.get, near.get, *[near.requests.near.peek] * 3):
         value = read("k")
-        assert value == {"items": [1]}
-        value["items"].append(2)
+        assert value == stored
+        mutate(value)
 
 
 def test_reads_that_ask_for_more_go_to_the_cluster(near, other):
