@@ -83,7 +83,7 @@ class Policy:
         **unknown: object,
     ) -> None:
         if unknown:
-            known = ", ".join(LoadOptions.__annotations__)
+            known = ", ".join([*LoadOptions.__annotations__, "tags (not for backed_by)"])
             raise InvalidRequest(f"unknown option {next(iter(unknown))!r:.80}; the options of a load are {known}")
         ttl_ms_of(ttl)
         ttl_s = seconds_of(ttl)

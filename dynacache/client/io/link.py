@@ -32,6 +32,7 @@ from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.entropy import draw_nonce
 from dynacache.errors import (
+    ClusterMismatch,
     ConnectionLost,
     DynacacheError,
     InvalidRequest,
@@ -363,6 +364,8 @@ class Link:
 
     def _fail_unsent(self, calls: Sequence[Call[Any]], failure: DynacacheError) -> None:
         kind = type(failure) if isinstance(failure, ProtocolError | Misdirected) else UnavailableError
+        if kind is ClusterMismatch and not self.router.pinned_cluster_id:
+            kind = UnavailableError  # every node may have restarted, and the client will then follow them
         for call in calls:
             _fail(call, kind(str(failure)))
 

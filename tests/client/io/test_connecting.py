@@ -99,6 +99,23 @@ def test_a_subscription_survives_a_restart_of_every_node(shell, cluster, kind):
         run(shell, addresses, scenario, timeout=30)
 
 
+def test_a_call_that_gives_up_during_a_restart_of_every_node_is_only_unavailable(shell, cluster):
+    async def scenario(client):
+        await client.set_many(dict.fromkeys(KEYS, 1))
+        restart_as_new_cluster(cluster)
+        errors = []
+        while len(errors) < 100:
+            try:
+                await client.get("k0")
+                break
+            except dynacache.DynacacheError as error:
+                errors.append(error)
+        assert any("belongs to cluster" in str(error) for error in errors)
+        assert not any(isinstance(error, ProtocolError) for error in errors)
+
+    run(shell, cluster.addresses, scenario, timeout=30, retries=RetryPolicy(attempts_limit=1, attempt_timeout_s=20))
+
+
 def test_a_pinned_cluster_id_accepts_no_other(shell, cluster):
     async def scenario(client):
         assert await client.set("k", 1)
