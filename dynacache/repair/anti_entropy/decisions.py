@@ -30,7 +30,7 @@ from dynacache.repair.anti_entropy.differences import (
     pack_entries,
 )
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import RESIDENT
+from dynacache.repair.anti_entropy.store_port import REAPED, RESIDENT
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS
 from dynacache.versioning import packed
 from dynacache.versioning.sketches import is_large
@@ -85,6 +85,8 @@ class Decisions:
                 ground.counters.forgotten_differences += 1
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
                     self._verify(partition, leaf, key, our)
+                elif only.kind == RESIDENT and our is None and self._goes_to_last_owner(partition):
+                    self._tell.setdefault(partition, []).append(Entry(fingerprint, 0, only.time_ms + 1, 0, REAPED))
                 continue
             ground.counters.differences += 1
             sides = [entry for entry in (our, their) if entry is not None]
@@ -151,6 +153,12 @@ class Decisions:
         if entry.time_ms << 16 >= watermark:
             return False
         return entry.kind != RESIDENT or self.session.ground.engine.may_evict(partition, key)
+
+    def _goes_to_last_owner(self, partition: int) -> bool:
+        """Return whether we leave a single owner behind. It has nobody to ask about a delete that it missed and we
+        have forgotten, so it must drop the values that we abstain on."""
+        placement = self.session.ground.port.placement
+        return self.session.one_way and len(placement.new(partition)) == 1 < placement.factor_of(partition)
 
     def _verify(self, partition: int, leaf: int, key: bytes, our: Entry | None) -> None:
         """Let a read of all owners decide about a value below a watermark: theirs is fetched if a quorum confirms it,

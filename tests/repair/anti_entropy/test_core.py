@@ -269,6 +269,22 @@ def test_a_lost_partition_is_handed_over_and_cleared() -> None:
     assert world.owners["d"].exchange.statistics()["pushed_partitions"]
 
 
+def test_the_last_owner_drops_a_value_whose_delete_the_leaver_has_forgotten() -> None:
+    world = World(("a", "b"))
+    leaver = world.owners["b"]
+    world.write(b"kept", b"value", "a")
+    world.write(b"deleted", b"old", "a", reaches=())
+    world.cut.add(frozenset("ab"))
+    world.run(5)
+    for key in (b"kept", b"deleted"):
+        leaver.engine.inherit_watermark(leaver.partition(key), leaver.now_ms << 16)
+    world.cut.clear()
+    world.set_table(table_of({"a": MemberState.NORMAL, "b": MemberState.LEFT}))
+    world.run(60)
+    assert not leaver.exchange.departing
+    assert [bool(world.owners["a"].held(key)) for key in (b"kept", b"deleted")] == [True, False]
+
+
 def test_a_lost_partition_that_waited_for_too_long_is_handed_over_without_what_may_have_been_deleted() -> None:
     world = World(("a", "b", "c", "d"), storage=StorageSettings(gc_grace_min_ms=20_000, gc_grace_max_ms=60_000))
     owned = world.owners["d"].placement.owned_by("d")
