@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.gateway.web import Web
-from tests.processes.nodes import PATIENT_NODE, Nodes, Process, free_ports, nodes_in
+from tests.processes.nodes import Nodes, Process, free_ports, nodes_in
 
 
 @pytest.fixture
@@ -20,7 +20,7 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Process]]:
     """Three nodes, shared by the tests that leave them running."""
     with nodes_in(tmp_path_factory.mktemp("gateway")) as shared:
-        processes = shared.found(free_ports(3), "--http-port", "0", *PATIENT_NODE)
+        processes = shared.found(free_ports(3), "--http-port", "0")
         yield processes
         assert [line for process in processes for line in process.log("http.failed")] == []
 

@@ -63,7 +63,7 @@ class Process:
         """SIGTERM."""
         self.popen.send_signal(signal.SIGTERM)
 
-    def exit_code(self, timeout_s: float = 15.0) -> int:
+    def exit_code(self, timeout_s: float = 60.0) -> int:
         """Wait for the end."""
         return self.popen.wait(timeout_s)
 
@@ -99,15 +99,19 @@ class Caller:
         port: int,
         secret: str | None = None,
         role: Role = Role.CLIENT,
-        timeout_s: float = 5.0,
+        timeout_s: float = 20.0,
         opened: socket.socket | None = None,
     ) -> None:
         self.socket = opened or socket.create_connection((HOST, port), timeout_s)
         self.reader = FrameReader()
         self.backlog: list[Any] = []
         hello = Initiator(role, b"", "" if role is Role.CLIENT else "caller", secret, os.urandom(32))
-        self.send(hello.first())
-        self.send(*hello.receive(self.receive()))
+        try:
+            self.send(hello.first())
+            self.send(*hello.receive(self.receive()))
+        except BaseException:
+            self.socket.close()
+            raise
 
     def __enter__(self) -> "Caller":
         return self

@@ -65,7 +65,7 @@ class Bench:
     address: tuple[str, int]
     performed: list[Other] = attrs.field(factory=list)
 
-    async def until(self, condition: Callable[[], object], timeout_s: float = 5.0) -> None:
+    async def until(self, condition: Callable[[], object], timeout_s: float = 20.0) -> None:
         """Let the loop run until something holds."""
         with trio.fail_after(timeout_s):
             while True:

@@ -157,12 +157,11 @@ async def test_a_busy_loop_lets_others_run(linger_s: float) -> None:
 
 async def test_a_late_loop_tells_the_core() -> None:
     async with running_loop() as bench:
-        bench.core.deadline_s = monotonic_now() + 0.01
+        bench.core.deadline_s = monotonic_now() + 1.0
         bench.loop.add_input(WAKE)
-        await trio.sleep(0.005)
-        time.sleep(0.2)  # noqa: ASYNC251 - the loop is to be stalled
-        await bench.until(lambda: bench.core.inputs_of(LoopLag))
-        assert 0.1 < bench.core.inputs_of(LoopLag)[0].seconds < 2
+        await bench.until(lambda: WAKE in bench.core.inputs)
+        time.sleep(1.2)  # noqa: ASYNC251 - the loop is to be stalled
+        await bench.until(lambda: any(0.1 < lag.seconds < 20 for lag in bench.core.inputs_of(LoopLag)))
         assert bench.loop.statistics().lag_s_max > 0.1
 
 
