@@ -33,6 +33,8 @@ from ..recording.ledger import Ledger, dots_of
 __all__ = ["MemoryLosses", "founded_since", "was_told", "with_removals_as_losses"]
 
 _LOSSES = (StoreCause.LOST, StoreCause.CLEANSE)
+_NOTED_WITHIN_S = 0.25
+"""A stale replica discards its data as soon as it has the new table, and notes its removal at its next tick."""
 
 _Step = tuple[StoreEvent, Collection[Dot], Collection[Dot]]
 """An event with the dots that were lost and those held after it."""
@@ -138,7 +140,8 @@ def with_removals_as_losses(evidence: Evidence) -> Sequence[StoreEvent]:
     removals = {(node_id, at_s) for at_s, node_id, name, _ in evidence.notes if name == "ring.own_place_removed"}
     return [
         attrs.evolve(event, cause=StoreCause.LOST)
-        if event.cause is StoreCause.DISCARD and (event.node_id, event.at_s) in removals
+        if event.cause is StoreCause.DISCARD
+        and any(node_id == event.node_id and 0 <= at_s - event.at_s < _NOTED_WITHIN_S for node_id, at_s in removals)
         else event
         for event in evidence.store_events
     ]
