@@ -14,7 +14,7 @@ timer.
 
 import heapq
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Any, Final
 
@@ -35,6 +35,7 @@ UNSENT_LIMIT_BYTES: Final = 64 * 1024 * 1024
 TIMEOUT_LIMIT_MS: Final = 60_000
 """The longest timeout a node accepts; the caller's own deadline may lie later."""
 _COMPACT_SLACK: Final = 256
+_PROGRESS_BYTES: Final = 64 * 1024
 _ASK_TIME_S: Final = 60.0
 _FORGET_TIME_S: Final = 90.0
 
@@ -68,6 +69,8 @@ class ClientProtocol:
     _deadlines: list[tuple[float, int]] = attrs.field(factory=list, init=False)
     _queue: list[bytes] = attrs.field(factory=list, init=False)
     _queued_bytes: int = attrs.field(default=0, init=False)
+    _partial_bytes: int = attrs.field(default=0, init=False)
+    """How much of a frame had arrived at the last `extend_if_receiving`."""
     _last_id: int = attrs.field(default=0, init=False)
     _last_handed_id: int = attrs.field(default=0, init=False)
     _has_gaps: bool = attrs.field(default=False, init=False)
@@ -234,6 +237,17 @@ class ClientProtocol:
         while deadlines and deadlines[0][1] not in self._pending:
             heapq.heappop(deadlines)
         return deadlines[0][0] if deadlines else math.inf
+
+    def extend_if_receiving(self, deadline_of: Callable[[Any], float]) -> None:
+        """Give all requests later deadlines, by token, if much of a large frame has arrived since the last call."""
+        before, self._partial_bytes = self._partial_bytes, self._reader.pending_bytes
+        if self._partial_bytes - (before if before <= self._partial_bytes else 0) >= _PROGRESS_BYTES:
+            pending = self._pending
+            self._deadlines = sorted(
+                (max(due_s, deadline_of(pending[number])), number)
+                for due_s, number in self._deadlines
+                if number in pending
+            )
 
     def expire(self, now_s: float) -> list[Any]:
         """Give up every request whose deadline has passed; return their tokens, earliest first."""

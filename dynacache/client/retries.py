@@ -49,7 +49,7 @@ class RetryPolicy:
     attempt_timeout_s: float = attrs.field(default=1.0, converter=seconds_of)
     """Timeout for connecting to a node, and for one attempt of a call that is safe to repeat.
 
-    A set gets as long again for each MiB of its value."""
+    A set gets as long again for each MiB of its value, and any call does while a large reply is arriving."""
     backoff_first_s: float = attrs.field(default=0.02, converter=seconds_of)
     """Initial delay between attempts. It doubles with each attempt."""
     backoff_longest_s: float = attrs.field(default=1.0, converter=seconds_of)

@@ -212,6 +212,9 @@ class Link:
             self._held = [call for call in self._held if call.deadline_s > now_s]
             self._count_failure()
             self._fail_unsent(late, UnavailableError(f"{self.endpoint}: the name lookup timed out"))
+        if self.protocol.next_deadline() <= now_s:  # a retry would only start a large reply again
+            until_s = now_s + self.settings.policy.attempt_timeout_s
+            self.protocol.extend_if_receiving(lambda call: min(call.deadline_s, until_s))
         expired = self.protocol.expire(now_s)
         if expired and not self.ready:
             self._count_failure()

@@ -11,6 +11,7 @@ import pytest
 import dynacache
 from dynacache import ClusterMismatch, InvalidRequest, ProtocolError, RetryPolicy, UnavailableError
 from dynacache.client import endpoints, routing, watching
+from dynacache.client.io.link import Link
 from dynacache.errors import NotReady
 from dynacache.wire.messages import GET, SET
 from tests.client.io.balancer import balancer
@@ -420,3 +421,19 @@ def test_large_requests_and_replies_cross(shell):
 
     with FakeCluster(1) as cluster:
         run(shell, cluster.addresses, scenario, timeout=60, retries=RetryPolicy(attempt_timeout_s=30))
+
+
+def test_a_large_reply_on_a_slow_link_is_not_asked_for_again(shell, cluster, monkeypatch):
+    value, take = bytes(4_000_000), Link._take
+
+    def take_slowly(link, data):
+        time.sleep(len(data) / 1_000_000)
+        take(link, data)
+
+    async def scenario(client):
+        await client.set("k", value)
+        monkeypatch.setattr(Link, "_take", take_slowly)
+        assert await client.get("k") == value
+
+    run(shell, cluster.addresses, scenario, timeout=60, retries=RetryPolicy(attempt_timeout_s=3))
+    assert [request[0] for request in cluster.requests] == [SET, GET]

@@ -56,9 +56,9 @@ class AsyncLink(Link):
             return
         if self.ready:
             self.receive()  # the replies may have arrived while the application blocked the event loop
-        is_late = self.next_deadline() <= now_s
+        waiting = self.in_flight
         super().expire(now_s)
-        if is_late and self.ready and now_s - self.protocol.heard_s > SILENCE_LIMIT_S:
+        if self.in_flight < waiting and self.ready and now_s - self.protocol.heard_s > SILENCE_LIMIT_S:
             self.end(ConnectionLost(f"{self.endpoint} stopped answering"))
 
     def changed(self) -> None:
