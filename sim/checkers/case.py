@@ -156,11 +156,11 @@ class Case:
 
     def unprotected(self, key: bytes, dot: Dot) -> bool:
         """Return whether more memories lost this version than the fault model allows, or its hint was lost aloud."""
-        if self.losses.exceeded_by(key, dot) or self._reaped_while_all_were_stale(key, dot):
+        if self.losses.exceeded_by(key, dot):
             return True
-        # A hint that held the version's successor had taken its place, and was what should have been remembered.
-        lost = self.lost_hints.get(key)
-        return lost is not None and not lost.isdisjoint((dot, *self.ledger.successors(key, dot)))
+        # A successor had taken the version's place, and was what should have been remembered.
+        lost, line = self.lost_hints.get(key, ()), (dot, *self.ledger.successors(key, dot))
+        return any(each in lost or self._reaped_while_all_were_stale(key, each) for each in line)
 
     def _reaped_while_all_were_stale(self, key: bytes, dot: Dot) -> bool:
         """Return whether a tombstone was reaped before it reached some owner, and every owner had gone stale."""

@@ -93,11 +93,21 @@ def _false_siblings(case: Case, bare: dict[Dot, int]) -> list[Violation]:
                 if not exempt("I4", "hidden sibling", _may_return(case, event, each, versions[each]))
             }
             older = {each for each in older if not _never_covered(case, event.key, dot, each)}
+            older = {each for each in older if not _skipped_a_change(case, event, dot, each)}
             if older and not exempt("I4", "stale replica dropped a clock", event.sequence >= bare.get(dot, inf)):
                 text = f"{event.node_id} holds {dot} and {min(older)} as siblings, but the first superseded the second"
                 found.append(Violation("I4", event.key, text, (event.sequence,)))
                 break
     return found
+
+
+def _skipped_a_change(case: Case, event: StoreEvent, newer: Dot, older: Dot) -> bool:
+    """Return whether the change that emptied a collection met an earlier tombstone, without the changes in between."""
+    mints, key = case.ledger.mints, event.key
+    ended = mints[key, newer].superseded
+    are_tombstones = mints[key, newer].version.kind == mints[key, older].version.kind == TOMBSTONE
+    is_change = older not in ended and any(mints[key, each].version.kind == COLLECTION for each in ended)
+    return exempt("I4", "two tombstones of a collection", are_tombstones and is_change)
 
 
 def _never_covered(case: Case, key: bytes, newer: Dot, older: Dot) -> bool:
