@@ -9,8 +9,7 @@ read if that is later, and it is served until ``max_staleness`` after that momen
 All times are when this client sent a request, on its own clock, so neither delays nor clock skew can stretch the bound.
 Changes that arrive during a read also apply to its result.
 
-Entries are kept encoded. Hits share an immutable value, copy a small flat dict or list, and decode any other again.
-They take no lock. Eviction is CLOCK.
+Entries are kept encoded, and only immutable values are shared between hits. Hits take no lock. Eviction is CLOCK.
 """
 
 import math
@@ -29,15 +28,13 @@ from dynacache.client.watching import POLL_WAIT_S, EventsLost, Interest
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import namespace_of
 from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_code, prefix_length, tag_code, unpack
-from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, TRACK, VALUE
+from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
 
 __all__ = ["Changes", "Fill", "Heartbeat", "NearCache", "NearCacheStatistics", "NearStore", "NearView", "Tracking"]
 
 _ENTRY_BYTES: Final = 800
 """The memory of an entry without its key, value and tags."""
 _TAG_BYTES: Final = 320
-_ITEM_BYTES: Final = 200
-"""The memory of one decoded item of a dict or list, without its text."""
 _UNDECODED: Final = object()
 _IMMUTABLE: Final = frozenset({bytes, str, int, float, bool, type(None)})
 _FLAGS_AT: Final = 5
@@ -53,17 +50,6 @@ def _staleness_s(given: Duration) -> float:
 def _positive(_: object, field: "attrs.Attribute[int]", value: object) -> None:
     if type(value) is not int or value <= 0:
         raise InvalidRequest(f"{field.name}: got {value!r:.80}, expected a positive integer")
-
-
-def _few_items(reply: Sequence[Any]) -> int:
-    """Return the length of a dict or list of up to 15 items, which msgpack keeps in its first byte; otherwise 0."""
-    payload: bytes = reply[3]
-    return payload[0] & 0x0F if reply[2] == PAYLOAD_MSGPACK and payload and 0x80 <= payload[0] <= 0x9F else 0
-
-
-def _is_flat(value: object) -> bool:
-    parts = [*value, *value.values()] if type(value) is dict else value
-    return type(parts) is list and _IMMUTABLE.issuperset(map(type, parts))
 
 
 @attrs.frozen
@@ -165,7 +151,6 @@ class _Entry:
     """When its TTL passes or must be renewed; minus infinity once it is dropped."""
     expires_s: float
     value: Any = _UNDECODED
-    flat: dict[Any, Any] | list[Any] | None = None
     is_used: bool = False
 
 
@@ -305,9 +290,7 @@ class NearStore:
             if not changes.codes.isdisjoint(codes) or changes.has_prefix_of(key):
                 return
         kept = (VALUE, 0, reply[2], reply[3]) if reply[0] == VALUE else (MISS, 0, reply[2])
-        size_bytes = _ENTRY_BYTES + len(key) + _TAG_BYTES * len(tags)
-        if kept[0] == VALUE:
-            size_bytes += 2 * len(reply[3]) + _ITEM_BYTES * _few_items(reply)
+        size_bytes = _ENTRY_BYTES + len(key) + _TAG_BYTES * len(tags) + (2 * len(reply[3]) if kept[0] == VALUE else 0)
         if size_bytes > self.settings.max_bytes // 8:
             return
         self._make_room(size_bytes)
@@ -363,7 +346,7 @@ class NearView:
         entry = store.find(encode_key(key, self.head), min_ttl_s)
         if entry is None:
             return default
-        value = entry.value if entry.flat is None else entry.flat.copy()
+        value = entry.value
         if value is _UNDECODED:
             reply = entry.reply
             if reply[0] != VALUE:
@@ -371,7 +354,5 @@ class NearView:
             value = self.decode(reply[2], reply[3])
             if type(value) in _IMMUTABLE and not reply[2] & PAYLOAD_COMPRESSED:
                 entry.value = value
-            elif _few_items(reply) and _is_flat(value):
-                entry.flat = value.copy()
         store.hits += 1
         return value
