@@ -101,6 +101,6 @@ def test_flags_are_single_bits() -> None:
     flags = {name: value for name, value in vars(messages).items() if name.startswith("FLAG_")}
     # All eight bits are taken, so some flags of different requests share one.
     assert flags.pop("FLAG_RECORD") == flags.pop("FLAG_EXPORT") == flags["FLAG_APPEND"]  # of GET, SCAN and SET
-    assert flags.pop("FLAG_RETRY") == flags["FLAG_ONE_PARTITION"]  # of writes only
+    assert flags.pop("FLAG_RETRY") == flags.pop("FLAG_MAY_MISS") == flags["FLAG_ONE_PARTITION"]  # writes, GET, SCAN
     assert flags.pop("FLAG_NEAR") == flags["FLAG_PREVIOUS"]  # of GET, and of writes
     assert sorted(flags.values()) == [1 << position for position in range(len(flags))]
