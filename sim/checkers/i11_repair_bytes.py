@@ -77,8 +77,9 @@ def _proportion(evidence: Evidence, traffic: Traffic) -> list[Violation]:
     allowed = (BYTES_A_DIFFERENCE + value_bytes) * traffic.differences
     exchanges = traffic.exchanges + len(evidence.snapshots)  # each node may have had one under way when it began
     allowed += (BYTES_AT_REST if traffic.phase == "rest" else BYTES_AN_EXCHANGE) * exchanges
-    if traffic.phase != "rest" or any(snapshot.evicted for snapshot in evidence.snapshots.values()):
-        allowed += FIXED_BYTES  # what was evicted differs until it is settled, and is looked at until then
+    has_ghosts = any(each.evicted or any(each.remembered.values()) for each in evidence.snapshots.values())
+    if traffic.phase != "rest" or has_ghosts:
+        allowed += FIXED_BYTES  # what was evicted or declined differs until it is settled, and is looked at until then
     allowed += _sent_whole_bytes(evidence, traffic, value_bytes) + _brought_bytes(evidence, traffic)
     allowed += BYTES_A_STALE_PARTITION * sum(about["partitions"] for _, about in _caught_up(evidence, traffic))
     if traffic.phase not in _WITHOUT_ENDS or traffic.repair_bytes <= allowed:

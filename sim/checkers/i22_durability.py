@@ -43,6 +43,8 @@ def _restart(
 ) -> Iterator[Violation]:
     sequence, at_s = promiser.detail["promised"]
     at_s -= 0.0 if promiser.kind == "stopped" and promiser.detail["is_durable"] else _WINDOWS_S[evidence.options.fsync]
+    starts = [each for each in evidence.machines if (each.node_id, each.kind) == (promiser.node_id, "started")]
+    began = max((each.sequence for each in starts if each.sequence < promiser.sequence), default=0)
     events: dict[tuple[str, bytes], list[StoreEvent]] = {}
     for event in evidence.store_events:
         if event.node_id == ended.node_id and event.sequence < restored.sequence:
@@ -55,8 +57,7 @@ def _restart(
         due = [
             each
             for each in earlier
-            if each.sequence < promiser.sequence
-            and (each.incarnation != promiser.incarnation or _is_due(each, sequence, at_s))
+            if each.sequence < promiser.sequence and (each.sequence < began or _is_due(each, sequence, at_s))
         ]
         allowed = [due[-1].after if due else None, *(each.after for each in earlier[len(due) :])]
         if evidence.options.last_write_wins:  # loading, like any write, may keep only the newest sibling

@@ -168,6 +168,8 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
     world.advance_until(world.clients_rest, 2 * options.client_timeout_s + THINK_LIMIT_S)
     world.phase("drain")
     world.end_faults()
+    world.advance_until(world.founders_serve, _SETTLE_LIMIT_S)
+    world.restart_stranded()
     settled = world.advance_until(lambda: world.founders_serve() and world.is_linked(), _SETTLE_LIMIT_S)
     linked_s = world.heap.now_s
     rested = world.advance_until(lambda: not _unfinished(world), options.drain_limit_s)

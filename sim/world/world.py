@@ -32,6 +32,7 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .clocks import WallClock
 from .consensus import Consensus, ConsensusClient
+from .disks import Disk
 from .gauges import gauge, inside_of, refused, repair_spent, snapshot
 from .heap import START_S, Heap
 from .loaders import SimLoader
@@ -203,6 +204,16 @@ class World:
         for reader in self.readers:
             reader.stop()
         self.faults_end_s = self.heap.now_s
+
+    def restart_stranded(self) -> None:
+        """Do as the manual says where all founders lost their data at once and began a new cluster without the rest."""
+        tables = {name: each.node.members.table for name, each in self.machines.items() if each.node is not None}
+        founded = {table.cluster_id for name, table in tables.items() if self.machines[name].settings.founders}
+        for name, table in tables.items():
+            if len(founded) == 1 and table.cluster_id not in founded:
+                self.recorder.coverage["a member of a former cluster was restarted"] += 1
+                self.machines[name].crash(tamper=Disk.wipe)
+                self.machines[name].start()
 
     def advance(self, seconds: float) -> None:
         """Let time pass."""
