@@ -122,6 +122,7 @@ def many(
     jobs: Annotated[int, cyclopts.Parameter(help="Processes; 0 for one per core.")] = 0,
     output: Output = "table",
     coverage: Annotated[bool, cyclopts.Parameter(help="Print how often each rare branch was reached.")] = False,
+    require_coverage: Annotated[bool, cyclopts.Parameter(help="Fail if a rare branch was never reached.")] = False,
     fixed: Fixed | None = None,
 ) -> int:
     """Run many seeds and print a summary.
@@ -154,7 +155,7 @@ def many(
     else:
         _print_counts(tally.coverage if coverage else used(tally.coverage))
         _say(tally.line)
-    missing = unreached(tally.coverage) if tally.seeds >= SEEDS_ENOUGH and not values else []
+    missing = unreached(tally.coverage) if require_coverage or (tally.seeds >= SEEDS_ENOUGH and not values) else []
     for name in missing:
         sys.stderr.write(f"never reached: {name}\n")
     return 1 if tally.verdicts["violated"] or missing else 2 if tally.verdicts["unknown"] else 0
