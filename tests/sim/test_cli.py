@@ -33,6 +33,11 @@ def test_many_end_with_one_summary_line(capsys: pytest.CaptureFixture[str]) -> N
     assert re.fullmatch(r"2 seeds: 2 held, 0 violated, 0 unknown; \d+ operations, .*", text.splitlines()[-1])
 
 
+def test_an_unreached_branch_fails_a_run_that_requires_coverage(capsys: pytest.CaptureFixture[str]) -> None:
+    code, _ = _run(capsys, "run", "--seeds", "1", "--jobs", "1", "--duration-s", "1", "--require-coverage")
+    assert code == 1
+
+
 def test_the_schedule_can_be_printed(capsys: pytest.CaptureFixture[str]) -> None:
     _, text = _run(capsys, "--seed", "28", "--duration-s", "2", "--schedule")
     assert all(len(fault) == 3 for fault in json.loads(text.splitlines()[0]))
