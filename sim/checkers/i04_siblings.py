@@ -113,13 +113,14 @@ def _skipped_a_change(case: Case, event: StoreEvent, newer: Dot, older: Dot) -> 
 def _never_covered(case: Case, key: bytes, newer: Dot, older: Dot) -> bool:
     """Return whether a version that counts as superseded may only have been left out where the newer one was stored."""
     return exempt("I4", "invalidated hint", _began_anew(case, key, newer, older)) or exempt(
-        "I4", "last write wins", _won_alone(case, key, older)
+        "I4", "last write wins", _won_alone(case, key, newer, older)
     )
 
 
-def _won_alone(case: Case, key: bytes, older: Dot) -> bool:
-    """Return whether all that took the place of a version did so where the last write wins."""
-    mints = [case.ledger.mints[key, each] for each in case.ledger.superseders.get((key, older), ())]
+def _won_alone(case: Case, key: bytes, newer: Dot, older: Dot) -> bool:
+    """Return whether all that took the place of ``older`` on the way to ``newer`` did so where the last write wins."""
+    line = {newer, *case.ledger.ancestors(key, newer)}
+    mints = [case.ledger.mints[key, each] for each in case.ledger.superseders.get((key, older), ()) if each in line]
     rules_at = case.last_writes.rules_at
     return bool(mints) and all(
         is_rival(mint.version) and rules_at(mint.event.node_id, key, mint.event.sequence) for mint in mints

@@ -33,8 +33,6 @@ from ..recording.ledger import Ledger, dots_of
 __all__ = ["MemoryLosses", "founded_since", "was_told", "with_removals_as_losses"]
 
 _LOSSES = (StoreCause.LOST, StoreCause.CLEANSE)
-_NOTED_WITHIN_S = 0.25
-"""A stale replica discards its data as soon as it has the new table, and notes its removal at its next tick."""
 
 _Step = tuple[StoreEvent, Collection[Dot], Collection[Dot]]
 """An event with the dots that were lost and those held after it."""
@@ -136,13 +134,16 @@ class MemoryLosses:
 
 
 def with_removals_as_losses(evidence: Evidence) -> Sequence[StoreEvent]:
-    """Return the store events. What a member discards when it learns of its removal is lost, as in a restart."""
+    """Return the store events. What a node discards after it left or was removed is lost, as in a restart."""
     removals = {(node_id, at_s) for at_s, node_id, name, _ in evidence.notes if name == "ring.own_place_removed"}
+
+    def is_loss(event: StoreEvent) -> bool:
+        partition = evidence.partitions.get(event.key)
+        is_former_owner = partition is not None and bool(evidence.tables) and not _owned(evidence, event, partition)
+        return is_former_owner or (event.node_id, event.at_s) in removals
+
     return [
-        attrs.evolve(event, cause=StoreCause.LOST)
-        if event.cause is StoreCause.DISCARD
-        and any(node_id == event.node_id and 0 <= at_s - event.at_s < _NOTED_WITHIN_S for node_id, at_s in removals)
-        else event
+        attrs.evolve(event, cause=StoreCause.LOST) if event.cause is StoreCause.DISCARD and is_loss(event) else event
         for event in evidence.store_events
     ]
 
