@@ -1,4 +1,4 @@
-# Recipes for people and for CI. CI runs `just check check-slow`.
+# Recipes for people and for CI. CI runs `just check check-slow`, with 150 simulator seeds.
 # A `just` installed in a virtual environment (from PyPI as rust-just) uses the Python beside it.
 
 beside := parent_directory(just_executable()) / "python"
