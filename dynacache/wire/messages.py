@@ -284,7 +284,7 @@ __all__ = [
 ]
 
 PROTOCOL_VERSION_MIN: Final = 1
-PROTOCOL_VERSION_MAX: Final = 2
+PROTOCOL_VERSION_MAX: Final = 3
 
 USER_KEY_LIMIT_BYTES: Final = 1024
 """An application's key."""
