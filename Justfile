@@ -45,7 +45,7 @@ tests-marked marks:
     {{python}} -m pytest -m '{{marks}}' --numprocesses auto --dist worksteal --ignore tests/acceptance --ignore {{replace(outside, " ", " --ignore ")}}
     {{python}} -m pytest -m '{{marks}}' --numprocesses 4 --dist loadgroup {{outside}}
 
-# Test real nodes against Redis, behind gunicorn and uvicorn, and with the previous release.
+# Test real nodes against Redis, behind gunicorn and uvicorn, and with the earlier releases.
 acceptance:
     {{python}} -m pytest --numprocesses 3 --dist loadgroup tests/acceptance
 

@@ -14,8 +14,9 @@ CURRENT = Path(__file__).resolve().parents[2]
 class Cluster:
     """Nodes always restart with the same command line, as under a service manager."""
 
-    def __init__(self, nodes):
+    def __init__(self, nodes, persistent):
         self.nodes = nodes
+        self.persistent = persistent
         self.ports = free_ports(3)
         self.addresses = [f"{HOST}:{port}" for port in self.ports]
         self.running = {}
@@ -27,6 +28,8 @@ class Cluster:
             log_path = self.nodes.folder / f"node-{port}-{len(self.nodes.started)}.log"
             # With -m, the package in the working directory takes precedence over the installed one.
             command = [sys.executable, "-m", "dynacache", "serve", "--port", str(port), *founding(self.ports, port)]
+            if self.persistent:
+                command += ["--data-dir", str(self.nodes.folder / f"data-{index}")]
             with log_path.open("wb") as log:
                 popen = subprocess.Popen(command, stdout=log, stderr=log, cwd=source)
             self.running[index] = Process(port, popen, log_path)
@@ -44,9 +47,9 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running_cluster(folder, source=CURRENT):
+def running_cluster(folder, source=CURRENT, persistent=False):
     with nodes_in(folder) as nodes:
-        cluster = Cluster(nodes)
+        cluster = Cluster(nodes, persistent)
         cluster.start(0, 1, 2, source=source)
         yield cluster
         assert [process.said() for process in cluster.running.values() if process.popen.poll() is not None] == []

@@ -7,19 +7,20 @@ import pytest
 
 from tests.acceptance.cluster import CURRENT
 
-RELEASED_COMMIT = "777e9a6"
+RELEASES = {"0.1.0": "777e9a6", "0.2.0": "0ccaa6d"}
 
 
-@pytest.fixture(scope="session")
-def released(tmp_path_factory, missing):
-    """A directory with the released package, taken from the Git history."""
+@pytest.fixture(scope="session", params=RELEASES)
+def released(request, tmp_path_factory, missing):
+    """A directory with the package of each earlier release, taken from the Git history."""
     if importlib.util.find_spec("typed_settings") is None:
-        missing("history", "the released nodes need typed-settings, which is in the dev extra")
+        missing("history", "release 0.1.0 needs typed-settings, which is in the dev extra")
     folder = tmp_path_factory.mktemp("released")
-    command = ["git", "archive", RELEASED_COMMIT, "dynacache"]
+    commit = RELEASES[request.param]
+    command = ["git", "archive", commit, "dynacache"]
     try:
         archive = subprocess.run(command, cwd=CURRENT, stdout=subprocess.PIPE, check=True).stdout
     except (OSError, subprocess.CalledProcessError):
-        missing("history", f"needs a Git clone that has commit {RELEASED_COMMIT} (git fetch --unshallow)")
+        missing("history", f"needs a Git clone that has commit {commit} (git fetch --unshallow)")
     subprocess.run(["tar", "-xf", "-"], input=archive, cwd=folder, check=True)
     return folder

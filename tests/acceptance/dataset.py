@@ -77,8 +77,8 @@ def update(client, name, n):
         cache.invalidate_tag(f"{name}:{n - 1}")
 
 
-def check(client, name, n):
-    """Check the dataset after update `n`."""
+def check(client, name, n, age=0):
+    """Check the dataset after update `n`, about `age` seconds after it was created."""
     values = {f"value{index}": value for index, value in enumerate(VALUES)}
     values |= dict.fromkeys(["expiring", "sliding", "touched", "tagged"], "kept")
     values |= dict.fromkeys(["overwritten", "swapped", f"deleted{n % 2}", f"tagged{n}"], n)
@@ -104,7 +104,7 @@ def check(client, name, n):
         wrong = {key: (results[at], value) for key, at, value in expected if results[at] != value}
         assert not wrong, f"{p} after update {n}, (found, expected): {wrong}"
         for key, at in ttls.items():
-            assert TTL - 600 < (results[at] or 0) < TTL + 2, f"TTL of {p}{key}: {results[at]}"
+            assert TTL - age - 600 < (results[at] or 0) < TTL + 2, f"TTL of {p}{key}: {results[at]}"
     assert client.namespace(name).get("flushed") is None
     assert client.namespace(name).settings()["settings"]["default_ttl_ms"] == TTL * 1000
 

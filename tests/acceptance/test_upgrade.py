@@ -89,6 +89,18 @@ def test_rolling_upgrade_keeps_all_data(released, tmp_path):
             writer.check()
 
 
+@pytest.mark.parametrize("released", ["0.2.0"], indirect=True)
+def test_data_directories_survive_a_rolling_upgrade_and_a_full_stop(released, tmp_path):
+    with running_cluster(tmp_path, released, persistent=True) as cluster:
+        run_client(released, cluster, ("create", "data"))
+        cluster.stop(0)
+        cluster.start(0)
+        run_client(CURRENT, cluster, ("check", "data", 0), ("update", "data", 1))
+        cluster.stop(0, 1, 2)
+        cluster.start(0, 1, 2)
+        run_client(CURRENT, cluster, ("check", "data", 1), ("update", "data", 2), ("check", "data", 2))
+
+
 def check_new_counter_operations(client):
     """A client that stayed open through the upgrade can use them on counters that released nodes created."""
     for cache, prefix in dataset.copies(client, "idle"):
