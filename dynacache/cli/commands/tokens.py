@@ -17,7 +17,7 @@ from dynacache.cli.options import Repeated
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table
 from dynacache.errors import InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
-from dynacache.security.tls.files import replace_file
+from dynacache.security.tls.files import editing, replace_file
 from dynacache.server.credential_files import read_token_file
 from dynacache.server.text_files import read_text
 from dynacache.wire.credentials import format_token, is_token, token_id, verifier_of
@@ -60,11 +60,7 @@ def create(
     if file is None:
         context.client.command("token_create", grant.to_map())
     else:
-        grants = read_token_file(file) if file.exists() else []
-        if any(each.name == name for each in grants):
-            raise InvalidRequest(f"a token named {name} exists in {file}; revoke it or choose another name")
-        before = read_text(file, str(file)).rstrip() if file.exists() else ""
-        _write(file, f"{before}\n\n{_table(grant)}".lstrip(), [*grants, grant])
+        _add_to_file(file, grant)
     return Result({"token": token, "id": grant.id, **grant.describe()}, text=token)
 
 
@@ -98,27 +94,44 @@ def revoke(context: Context, name: str, *, file: _File = None) -> Result:
     name
         The token's name or id, or the token itself.
     """
+    name = name.strip()
     name = token_id(verifier_of(name)) if is_token(name) else name
-    grants = [] if file is None else read_token_file(file)
-    rows = _tokens(context)[0] if file is None else [_row(each) for each in grants]
-    rows = [row for row in rows if name in (row["name"], row["id"])]
-    if not rows and file is None:
-        rows = [row for row in context.client.report("tokens")["revoked"] if name in (row["name"], row["id"])]
+    rows = _revoke_in_cluster(context, name) if file is None else _remove_from_file(file, name)
     if not rows:
         return Result({"revoked": []}, error=f"no token has the name or id {name!r:.80}", exit_code=EXIT_NOT_FOUND)
-    ids, notes = [row["id"] for row in rows], []
-    if file is not None:
-        hashes = [each.verifier.hex() for each in grants if each.id in ids]
-        tables = re.split(r"(?m)^(?=[ \t]*\[\[)", read_text(file, str(file)))
-        kept = "".join(table for table in tables if not any(each in table.lower() for each in hashes))
-        _write(file, kept, [each for each in grants if each.id not in ids])
-    else:
-        for each in ids:
-            context.client.command("token_revoke", {"token_id": each})
-        if any(row.get("source") == "file" for row in rows):
-            notes = ["Also remove it from the token file, or it may be valid again after a restart of all nodes."]
+    notes = []
+    if file is None and any(row.get("source") == "file" for row in rows):
+        notes = ["Also remove it from the token file, or it may be valid again after a restart of all nodes."]
     text = "\n".join(f"revoked {row['name']} ({row['id']})" for row in rows)
-    return Result({"revoked": ids}, text=text, notes=tuple(notes))
+    return Result({"revoked": [row["id"] for row in rows]}, text=text, notes=tuple(notes))
+
+
+def _revoke_in_cluster(context: Context, name: str) -> list[dict[str, Any]]:
+    rows = [row for row in _tokens(context)[0] if name in (row["name"], row["id"])]
+    rows = rows or [row for row in context.client.report("tokens")["revoked"] if name in (row["name"], row["id"])]
+    for row in rows:
+        context.client.command("token_revoke", {"token_id": row["id"]})
+    return rows
+
+
+def _add_to_file(file: Path, grant: Grant) -> None:
+    with editing(file):
+        grants = read_token_file(file) if file.exists() else []
+        if any(each.name == grant.name for each in grants):
+            raise InvalidRequest(f"a token named {grant.name} exists in {file}; revoke it or choose another name")
+        before = read_text(file, str(file)).rstrip() if file.exists() else ""
+        _write(file, f"{before}\n\n{_table(grant)}".lstrip(), [*grants, grant])
+
+
+def _remove_from_file(file: Path, name: str) -> list[dict[str, Any]]:
+    with editing(file):
+        grants = read_token_file(file)
+        removed = [each for each in grants if name in (each.name, each.id)]
+        if removed:
+            tables = re.split(r"(?m)^(?=[ \t]*\[\[)", read_text(file, str(file)))
+            kept = [table for table in tables if not any(each.verifier.hex() in table.lower() for each in removed)]
+            _write(file, "".join(kept), [each for each in grants if each not in removed])
+    return [_row(each) for each in removed]
 
 
 def _tokens(context: Context) -> tuple[list[dict[str, Any]], list[str]]:
@@ -145,4 +158,4 @@ def _write(path: Path, edited: str, grants: Sequence[Grant]) -> None:
     with contextlib.suppress(InvalidRequest, ValueError):
         if list(map(parse_grant, tomllib.loads(edited).get("token", ()))) == grants:
             text = edited
-    replace_file(path, text.encode(), path.stat().st_mode if path.exists() else 0o644)
+    replace_file(path, text.encode(), 0o644)
