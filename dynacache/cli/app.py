@@ -11,7 +11,7 @@ from typing import Any
 from cyclopts import App, CycloptsError, Group
 
 from dynacache.cli.commands import atomic, channels, diagnostics, explain, invalidate, keys, scan, serve
-from dynacache.cli.output import print_error
+from dynacache.cli.output import escape_controls, print_error
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
 
@@ -116,7 +116,7 @@ def run(arguments: Sequence[str]) -> int:
         check_global_flags(app, arguments)
         code = app(list(arguments), exit_on_error=False, print_error=False, result_action="return_value")
     except CycloptsError as error:
-        print(f"dynacache: {describe_error(app, error, arguments)} (see --help)", file=sys.stderr)
+        print(f"dynacache: {escape_controls(describe_error(app, error, arguments))} (see --help)", file=sys.stderr)
         return _EXIT_USAGE
     except BrokenPipeError:
         return 1

@@ -2,11 +2,15 @@
 
 Standard output holds only the result. In JSON, bytes that are not UTF-8 appear as ``{"base64": ...}``; a real map with
 that single key is wrapped in ``{"map": ...}`` so that the two cannot be confused.
+
+Stored text must not control the terminal, so control characters are printed as escapes. Only the text of a result that
+goes to a pipe or file is left as it is, because scripts read values from there.
 """
 
 import base64
 import json
 import math
+import re
 import sys
 from collections.abc import Mapping, Sequence
 from datetime import date, time
@@ -21,6 +25,7 @@ __all__ = [
     "Output",
     "Result",
     "Table",
+    "escape_controls",
     "format_bytes",
     "format_cell",
     "format_key",
@@ -35,6 +40,8 @@ Output = Literal["table", "json"]
 
 EXIT_NOT_FOUND = 3
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
+_CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Control characters other than tab and newline, those that reorder text, and bytes that were not UTF-8."""
 
 
 @attrs.frozen
@@ -103,13 +110,13 @@ def show(result: Result, output: Output, stream: TextIO | None = None, errors: T
         print(json.dumps({name: jsonable(each) for name, each in result.record.items()}), file=stream)
     else:
         if result.text:
-            print(result.text, file=stream)
+            print(escape_controls(result.text) if stream.isatty() else result.text, file=stream)
         for table in result.tables:
             _print_table(table, stream)
         for note in result.notes:
-            print(note, file=stream)
+            print(escape_controls(note), file=stream)
     if result.error:
-        print(result.error, file=errors or sys.stderr)
+        print(escape_controls(result.error), file=errors or sys.stderr)
     return result.exit_code
 
 
@@ -120,12 +127,12 @@ def _print_table(rows: Table, stream: TextIO) -> None:
     from rich.text import Text
 
     if rows.title:
-        print(rows.title, file=stream)
+        print(escape_controls(rows.title), file=stream)
     table = RichTable(box=SIMPLE_HEAD, pad_edge=False)
     for column in rows.columns:
-        table.add_column(column, overflow="fold")
+        table.add_column(Text(escape_controls(column)), overflow="fold")
     for row in rows.rows:
-        table.add_row(*(Text(str(cell)) for cell in row))
+        table.add_row(*(Text(escape_controls(str(cell))) for cell in row))
     # Without a terminal, rich would wrap at 80 columns.
     Console(file=stream, width=None if stream.isatty() else 200, highlight=False).print(table)
 
@@ -133,8 +140,13 @@ def _print_table(rows: Table, stream: TextIO) -> None:
 def print_error(error: DynacacheError | OSError | ValueError, errors: TextIO | None = None) -> int:
     """Print an error on one line and return its exit code."""
     sentence = " ".join(str(error).split()) or type(error).__name__
-    print(f"dynacache: {sentence}", file=errors or sys.stderr)
+    print(f"dynacache: {escape_controls(sentence)}", file=errors or sys.stderr)
     return error.exit_code if isinstance(error, DynacacheError) else 1
+
+
+def escape_controls(text: str) -> str:
+    """Replace the characters that a terminal would act on by backslash escapes."""
+    return _CONTROLS.sub(lambda found: ascii(found[0])[1:-1], text)
 
 
 def format_cell(value: object) -> object:
