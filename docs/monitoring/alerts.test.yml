@@ -46,6 +46,44 @@ tests:
               summary: Prometheus cannot scrape n1
               runbook: docs/operations/alerts.md#nodedown
 
+  - name: credential problems are reported at once, until they are fixed
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_secret_guessable{instance="n1"}', values: 1x4 0x8}
+      - {series: 'dynacache_credential_files_rejected{instance="n1"}', values: 2x4 0x8}
+    alert_rule_test:
+      - eval_time: 15s
+        alertname: DynacacheGuessableSecret
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: n1 accepts a comment line as the cluster secret; rotate the secret
+              runbook: docs/operations/alerts.md#guessablesecret
+      - eval_time: 15s
+        alertname: DynacacheCredentialsRejected
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: n1 cannot reload a secret, token or certificate file
+              runbook: docs/operations/alerts.md#credentialsrejected
+      - {eval_time: 2m, alertname: DynacacheGuessableSecret, exp_alerts: []}
+      - {eval_time: 2m, alertname: DynacacheCredentialsRejected, exp_alerts: []}
+
+  - name: a certificate is reported 14 days before its chain expires, and a node without TLS never
+    interval: 15s
+    input_series:
+      - {series: 'dynacache_certificate_expiry_timestamp_seconds{instance="n1"}', values: 1209690x12}
+      - {series: 'dynacache_certificate_expiry_timestamp_seconds{instance="n2"}', values: 0x12}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: DynacacheCertificateExpiring, exp_alerts: []}
+      - eval_time: 2m
+        alertname: DynacacheCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: n1}
+            exp_annotations:
+              summary: The certificate of n1, or an authority in its chain, expires within 14 days
+              runbook: docs/operations/alerts.md#certificateexpiring
+
   - name: a failed disk is reported at once, and damage for an hour after the start
     interval: 15s
     input_series:

@@ -51,6 +51,27 @@ groups:
           summary: "{{ $labels.instance }} lacks a majority for strong namespaces and locks"
           runbook: docs/operations/alerts.md#strongunavailable
 
+      - alert: DynacacheGuessableSecret
+        expr: dynacache_secret_guessable == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} accepts a comment line as the cluster secret; rotate the secret"
+          runbook: docs/operations/alerts.md#guessablesecret
+
+      - alert: DynacacheCredentialsRejected
+        expr: dynacache_credential_files_rejected > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reload a secret, token or certificate file"
+          runbook: docs/operations/alerts.md#credentialsrejected
+
+      - alert: DynacacheCertificateExpiring
+        expr: (dynacache_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }}, or an authority in its chain, expires within 14 days"
+          runbook: docs/operations/alerts.md#certificateexpiring
+
       - alert: DynacacheDiskDamage
         expr: dynacache_disk_damaged_files > 0 and dynacache_uptime_seconds < 3600
         labels: {severity: warning}

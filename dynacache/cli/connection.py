@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Self
@@ -12,7 +13,7 @@ from cyclopts import Group, Parameter
 from dynacache.cli.options import DURATION
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.parsing import format_address, parse_bool, parse_duration, parse_target
-from dynacache.server.credential_files import read_secrets
+from dynacache.server.credential_files import read_secret_file
 from dynacache.server.text_files import read_text
 from dynacache.wire.credentials import is_token
 
@@ -145,7 +146,12 @@ class KeyConnection(Connection):
 
 def read_secret(path: Path | None, option: str = "--secret-file") -> str:
     """Return the first non-blank line of a secret file, or "" without a file."""
-    return "" if path is None else read_secrets(path, option)[0]
+    if path is None:
+        return ""
+    secrets, has_comment = read_secret_file(path, option)
+    if has_comment:
+        print(f"dynacache: warning: {option}: the first line of {path} is used, but is a comment", file=sys.stderr)
+    return secrets[0]
 
 
 def _checked_token(token: str) -> str:

@@ -50,3 +50,6 @@ class AlertConfig:
 
     failed_probe_share: float = attrs.field(default=0.1, validator=_between(0, 1))
     """``NetworkTrouble`` is raised when more than this fraction of gossip probes get no answer over UDP."""
+
+    certificate_expiry_s: float = attrs.field(default=14.0 * _DAY_S, validator=_between(0, 3_650 * _DAY_S))
+    """``CertificateExpiring`` is raised this long before the certificate or an authority in its chain expires."""

@@ -11,6 +11,7 @@ import attrs
 
 from dynacache.config.alerts import AlertConfig
 from dynacache.events import Note
+from dynacache.formatting import format_duration
 from dynacache.observability.latency import quantile_s
 from dynacache.observability.readings import Window
 
@@ -21,6 +22,9 @@ SEVERITIES: Final = {
     "MemoryPressure": "critical",
     "DiskFailure": "critical",
     "StrongUnavailable": "critical",
+    "GuessableSecret": "critical",
+    "CredentialsRejected": "critical",
+    "CertificateExpiring": "warning",
     "DiskDamage": "warning",
     "NetworkTrouble": "warning",
     "HighLatency": "warning",
@@ -49,7 +53,7 @@ class Alerts:
         """Raise and clear alerts; return the log events."""
         now_s, notes = window.last.time_s, []
         before, self._holding = self._holding, {}
-        for name, node, summary, for_s in self._conditions(window):
+        for name, node, summary, for_s in self._conditions(window, wall_ms):
             alert = self._holding[name, node] = before.pop((name, node), _Alert(summary, now_s, wall_ms))
             alert.summary = summary
             if not alert.is_raised and now_s - alert.began_s >= for_s:
@@ -77,7 +81,7 @@ class Alerts:
             if alert.is_raised
         ]
 
-    def _conditions(self, window: Window) -> Iterator[tuple[str, str, str, float]]:
+    def _conditions(self, window: Window, wall_ms: int) -> Iterator[tuple[str, str, str, float]]:
         config = self.config
         for member, state in window.last.down.items():
             if state == "dead":
@@ -92,6 +96,8 @@ class Alerts:
             yield "DiskFailure", self.node, "cannot write to its data directory, and acknowledges no writes", 0.0
         if values.get("disk_damaged_files") and values["uptime_s"] < _DAMAGE_SHOWN_S:
             yield "DiskDamage", self.node, "found damaged files in its data directory at startup", 0.0
+        for name, text in _credential_conditions(values, config, wall_ms):
+            yield name, self.node, text, 0.0
         for name, check in _CHECKS.items():
             if summary := check(window, config):
                 yield name, self.node, summary, config.for_s
@@ -111,6 +117,19 @@ def merge_alerts(by_node: Mapping[str, Iterable[Mapping[str, Any]]]) -> list[dic
 def iso_time(wall_ms: int, precision: str = "seconds") -> str:
     """Format a Unix time as in RFC 3339, in UTC."""
     return datetime.fromtimestamp(wall_ms / 1000, UTC).isoformat(timespec=precision).replace("+00:00", "Z")
+
+
+def _credential_conditions(values: Mapping[str, float], config: AlertConfig, wall_ms: int) -> Iterator[tuple[str, str]]:
+    if values.get("secret_guessable"):
+        steps = "(1) add the line `accept NEW`, (2) write `NEW`, then `accept COMMENT`, (3) leave only `NEW`"
+        yield "GuessableSecret", f"accepts a comment as the cluster secret; rotate it in every node's file: {steps}"
+    if files := [what for what in ("secret", "tokens", "certificate") if values.get(f"rejected_{what}")]:
+        effect = "the previous content stays in effect; see credentials.rejected in its log"
+        yield "CredentialsRejected", f"cannot reload its {' and '.join(files)}, so {effect}"
+    expiry_ms = values.get("certificate_expiry_s", 0) * 1000
+    if expiry_ms and (left_ms := expiry_ms - wall_ms) < config.certificate_expiry_s * 1000:
+        when = f"expires in {format_duration(left_ms)}" if left_ms > 0 else "has expired"
+        yield "CertificateExpiring", f"its certificate or an authority in its chain {when} ({iso_time(int(expiry_ms))})"
 
 
 def _memory_pressure(window: Window, config: AlertConfig) -> str | None:

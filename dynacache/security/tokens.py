@@ -4,7 +4,7 @@ A token is the catalogue entry ``T+id``, and its revocation ``T-id``. A revocati
 forever, so it wins whatever the timestamps are and however long a node was away.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, Final
 
 import attrs
@@ -30,6 +30,8 @@ class Tokens:
     catalogue: Catalogue
     valid: dict[str, Grant] = attrs.field(factory=dict, init=False)
     """By id."""
+    on_withdrawal: Callable[[], None] = attrs.field(default=lambda: None, init=False)
+    """Called when a valid token has been revoked, removed or changed."""
     _revoked: dict[str, None] = attrs.field(factory=dict, init=False)
     """The ids of the latest revocations."""
     _from_file: dict[str, Grant] = attrs.field(factory=dict, init=False)
@@ -90,10 +92,12 @@ class Tokens:
 
     def _refresh(self, token_id: str) -> None:
         grant = None if self.is_revoked(token_id) else self._from_file.get(token_id) or self._created(token_id)
-        if grant is None:
-            self.valid.pop(token_id, None)
-        elif self.valid.get(token_id) != grant:
-            self.valid[token_id] = grant
+        if self.valid.get(token_id) != grant:
+            before = self.valid.pop(token_id, None)
+            if grant is not None:
+                self.valid[token_id] = grant
+            if before is not None:
+                self.on_withdrawal()
 
     def _created(self, token_id: str) -> Grant | None:
         """A token with a field that this version does not know may have limits that it cannot enforce."""

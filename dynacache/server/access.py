@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from dynacache.entropy import monotonic_now
-from dynacache.errors import AuthenticationFailed, DynacacheError, NotReady, PermissionDenied
+from dynacache.errors import AuthenticationFailed, DynacacheError, NotReady, PermissionDenied, TlsFailed
 from dynacache.events import Message, Note
 from dynacache.node import Node
 from dynacache.security.grants import Grant, TokenRole
@@ -22,6 +22,7 @@ from dynacache.wire.messages import DENIED, TRACK
 
 if TYPE_CHECKING:
     from dynacache.security.tls.identity import NodeTls
+    from dynacache.security.tls.session import TlsSession
 
 __all__ = ["FAILURES_PER_S", "Access", "secret_grant"]
 
@@ -53,6 +54,12 @@ class Access:
     node: Node | None = None
     changed: list[Callable[[], None]] = attrs.field(factory=list, init=False)
     """Called after the secrets or the certificates have changed."""
+    on_withdrawal: Callable[[], None] = attrs.field(default=lambda: None, init=False)
+    """Called as soon as a token has been revoked or changed."""
+    has_comment_secret: bool = attrs.field(default=False, init=False)
+    """One of the secrets is a comment line."""
+    rejected: set[str] = attrs.field(factory=set, init=False)
+    """The files whose present content is not in effect: ``secret``, ``tokens`` or ``certificate``."""
     counts: dict[str, int] = attrs.field(factory=lambda: {"authentication_failures": 0, "requests_denied": 0})
     _roots: list[Grant] = attrs.field(factory=list, init=False)
     _budgets: dict[str, _Budget] = attrs.field(factory=dict, init=False)
@@ -79,6 +86,7 @@ class Access:
         """Put the current attributes into effect."""
         self._roots = [secret_grant(secret) for secret in self.secrets]
         if self.node is not None:
+            self.node.token_admin.tokens.on_withdrawal = self.on_withdrawal
             self.node.token_admin.tokens.set_file(self.file_tokens)
             self.node.members.swim.set_keyring(
                 [secret.encode() for secret in self.secrets], encrypt=bool(self.outbound)
@@ -87,8 +95,14 @@ class Access:
             listener()
 
     def figures(self) -> dict[str, float]:
-        """Return the counts of failures, and when the certificate expires in Unix seconds (0 without TLS)."""
-        return {**self.counts, "certificate_expiry_s": self.tls.expires_s if self.tls else 0}
+        """Return the counts of failures, the state of the files, and the chain's expiry (0 without TLS)."""
+        return {
+            **self.counts,
+            "certificate_expiry_s": self.tls.expires_s if self.tls else 0,
+            "secret_guessable": int(self.has_comment_secret),
+            "credential_files_rejected": len(self.rejected),
+            **{f"rejected_{what}": int(what in self.rejected) for what in ("secret", "tokens", "certificate")},
+        }
 
     def authenticate(self, credential: str | bytes, address: str, secrets: Sequence[str] | None = None) -> Grant:
         """Return the grant of a token, or of one of ``secrets`` (by default the cluster's).
@@ -132,6 +146,14 @@ class Access:
         if grant.is_root:
             return AuthenticationFailed("the cluster secret of this connection is no longer accepted")
         return AuthenticationFailed(f"token {grant.id} has been revoked or changed")
+
+    def withdrawal(self, grant: Grant | None, session: "TlsSession | None" = None) -> AuthenticationFailed | None:
+        """Return why an open connection has lost its access, if it has."""
+        if grant is not None and not self.is_valid(grant):
+            return self.revocation(grant)
+        if session is not None and self.tls is not None and not self.tls.still_trusts(session):
+            return TlsFailed("TLS: an authority was removed since this connection's certificate was verified")
+        return None
 
     def check(self, grant: Grant, message: Message, address: str) -> None:
         """Raise PermissionDenied or AuthenticationFailed unless a credential may send this message."""

@@ -9,19 +9,36 @@ from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
 from dynacache.server.text_files import read_text
 
-__all__ = ["read_secrets", "read_token_file"]
+__all__ = ["is_comment", "read_secret_file", "read_secrets", "read_token_file"]
 
 _SECRETS_LIMIT_BYTES: Final = 4096
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
+_MARK: Final = r"(?:#|//|;|--|/\*|<!--|\{#|```)"
+_COMMENT: Final = re.compile(rf"(?={_MARK})(?:.*[^\S\n].*|[\W_]+|\W+[a-z]+)")
+
+
+def is_comment(secret: str) -> bool:
+    """Return whether a secret is evidently a comment: a comment mark with words, or only punctuation.
+
+    A generated password may begin with such a mark too, but has no spaces.
+    """
+    return _COMMENT.fullmatch(secret) is not None
 
 
 def read_secrets(path: Path, option: str) -> tuple[str, ...]:
     """Return the first non-blank line of a file, followed by the secrets of its ``accept SECRET`` lines."""
+    return read_secret_file(path, option)[0]
+
+
+def read_secret_file(path: Path, option: str) -> tuple[tuple[str, ...], bool]:
+    """Return a file's secrets, and whether its first line is a comment, such as a former secret behind a ``#``."""
     content = read_text(path, f"{option}: cannot read {path}").encode()[:_SECRETS_LIMIT_BYTES]
     first, *others = (line.strip().decode(errors="ignore") for line in content.strip().split(b"\n"))
     if not first:
         raise InvalidOption(f"{option}: {path} is empty, expected a secret or token on its first line")
-    return first, *(found[1] for line in others if (found := _ACCEPTED.fullmatch(line)))
+    accepted = [found[1] for line in others if (found := _ACCEPTED.fullmatch(line))]
+    has_unused = any(line and not _ACCEPTED.fullmatch(line) and not re.match(_MARK, line) for line in others)
+    return (first, *accepted), is_comment(first) or (has_unused and first.startswith("#"))
 
 
 def read_token_file(path: Path) -> list[Grant]:

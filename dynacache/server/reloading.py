@@ -1,9 +1,10 @@
 """Loads a node's secret, token and certificate files, and loads them again when they change.
 
 A file is read once it has stayed the same between two looks, so that a write in progress is not taken for its content.
-If the new content is unusable, the old stays in effect and the reason is logged.
+If the new content is unusable, the old stays in effect, an alert is raised, and the file is tried again now and then.
 """
 
+import math
 import os
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -13,19 +14,23 @@ import attrs
 import trio
 
 from dynacache.config import Config
-from dynacache.entropy import wall_ms_now
+from dynacache.entropy import monotonic_now, wall_ms_now
 from dynacache.errors import InvalidOption
 from dynacache.events import Note
 from dynacache.server.access import Access
-from dynacache.server.credential_files import read_secrets, read_token_file
+from dynacache.server.credential_files import is_comment, read_secret_file, read_token_file
 from dynacache.wire.credentials import is_token
 
-__all__ = ["ACCEPTED_SECRETS_LIMIT", "EXPIRY_WARNING_S", "LOOK_INTERVAL_S", "Reloader"]
+__all__ = ["ACCEPTED_SECRETS_LIMIT", "LOOK_INTERVAL_S", "RETRY_INTERVAL_S", "Reloader"]
 
 LOOK_INTERVAL_S: Final = 0.5
 ACCEPTED_SECRETS_LIMIT: Final = 3
-EXPIRY_WARNING_S: Final = 14 * 86_400
+RETRY_INTERVAL_S: Final = 10.0
 _WARNING_INTERVAL_S: Final = 3_600
+_COMMENT: Final = (
+    "the cluster secret is a comment, which anyone can guess: the first line of a secret file is the secret, whatever"
+    " it says"
+)
 
 
 def _signature(paths: Sequence[str]) -> list[object]:
@@ -46,6 +51,7 @@ class _Watched:
     load: Callable[[], None]
     loaded: list[object]
     seen: list[object]
+    retry_s: float = math.inf
 
 
 class Reloader:
@@ -55,6 +61,8 @@ class Reloader:
         """Load everything. Raises InvalidOption."""
         self._network, self._tls = network, tls = config.network, config.tls
         self.access = Access(note, _checked((network.secret, *network.accepted_secrets)) if network.secret else ())
+        self.access.has_comment_secret = any(map(is_comment, self.access.secrets))
+        self._expiry_warning_s = config.alerts.certificate_expiry_s
         self._watched: list[_Watched] = []
         self._is_started = False
         self._warned_s = 0.0
@@ -69,8 +77,18 @@ class Reloader:
         self._is_started = True
         self.access.apply()
 
+    @property
+    def founding_refusal(self) -> InvalidOption | None:
+        """Why no new cluster may have these credentials. An existing one keeps them, so that no node is locked out."""
+        if not self.access.has_comment_secret:
+            return None
+        where = self._network.secret_file or "the secret"
+        return InvalidOption(f"cannot found a cluster: {_COMMENT}; remove it from {where} and restart every founder")
+
     async def run(self) -> None:
         """Watch the files until cancelled."""
+        if self.access.has_comment_secret:
+            self.access.note(Note("secret.guessable", {"text": _COMMENT}, "error"))
         while self._watched:
             await trio.sleep(LOOK_INTERVAL_S)
             self.look()
@@ -79,26 +97,38 @@ class Reloader:
         """Load the files that have changed and settled."""
         for watched in self._watched:
             before, watched.seen = watched.seen, _signature(watched.paths)
-            if watched.seen == before != watched.loaded:
-                watched.loaded = before
-                try:
-                    watched.load()
-                except InvalidOption as error:
-                    self.access.note(Note("credentials.rejected", {"what": watched.what, "text": str(error)}, "error"))
-                else:
-                    self.access.apply()
-                    self.access.note(Note("credentials.reloaded", {"what": watched.what}))
+            if watched.seen == before and (before != watched.loaded or monotonic_now() >= watched.retry_s):
+                self._reload(watched)
         self._warn_of_expiry()
+
+    def _reload(self, watched: _Watched) -> None:
+        access, is_retry = self.access, watched.loaded == watched.seen
+        watched.loaded, watched.retry_s = watched.seen, math.inf
+        try:
+            watched.load()
+        except InvalidOption as error:
+            access.rejected.add(watched.what)
+            watched.retry_s = monotonic_now() + RETRY_INTERVAL_S
+            if not is_retry:
+                access.note(Note("credentials.rejected", {"what": watched.what, "text": str(error)}, "error"))
+        else:
+            access.rejected.discard(watched.what)
+            access.apply()
+            access.note(Note("credentials.reloaded", {"what": watched.what}))
 
     def _load_secrets(self) -> None:
         network = self._network
-        secrets = read_secrets(Path(network.secret_file), "network.secret_file") + network.accepted_secrets
+        secrets, has_comment = read_secret_file(Path(network.secret_file), "network.secret_file")
+        secrets += network.accepted_secrets
         if self._is_started and secrets[0] not in self.access.secrets:
+            if has_comment:
+                raise InvalidOption(f"{network.secret_file} begins with a comment; its first line must be the secret")
             raise InvalidOption(
                 "the new cluster secret was not accepted before, so other nodes may not know it; add it to every node's"
                 " file as a line `accept SECRET` first, or restart this node"
             )
         self.access.secrets = _checked(secrets)
+        self.access.has_comment_secret = has_comment or any(map(is_comment, secrets))
 
     def _load_tokens(self) -> None:
         self.access.file_tokens = read_token_file(Path(self._network.tokens_file))
@@ -117,7 +147,7 @@ class Reloader:
 
     def _warn_of_expiry(self) -> None:
         tls, now_s = self.access.tls, wall_ms_now() / 1000
-        if tls and tls.expires_s - now_s < EXPIRY_WARNING_S and now_s - self._warned_s > _WARNING_INTERVAL_S:
+        if tls and tls.expires_s - now_s < self._expiry_warning_s and now_s - self._warned_s > _WARNING_INTERVAL_S:
             self._warned_s = now_s
             self.access.note(
                 Note("certificate.expiring", {"days": round((tls.expires_s - now_s) / 86_400, 1)}, "warning")

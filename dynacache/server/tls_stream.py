@@ -20,13 +20,13 @@ class TlsStream(trio.abc.HalfCloseableStream):
 
     def __init__(self, stream: trio.SocketStream, session: TlsSession) -> None:
         self.socket = stream.socket
-        self._stream, self._session = stream, session
+        self._stream, self.session = stream, session
         self._plain = b""
         self._is_sending = False
 
     async def shake_hands(self) -> None:
         """Complete the handshake. Raises TlsFailed or BrokenResourceError; the caller sets the deadline."""
-        session, received_bytes = self._session, 0
+        session, received_bytes = self.session, 0
         await self._flush()
         while not session.is_established:
             if not (data := await self._stream.receive_some(HANDSHAKE_LIMIT_BYTES)):
@@ -41,13 +41,13 @@ class TlsStream(trio.abc.HalfCloseableStream):
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """Return some plaintext, or nothing at the end. A TLS error is the cause of a BrokenResourceError."""
-        if self._plain or self._session.is_closed:
+        if self._plain or self.session.is_closed:
             await trio.lowlevel.checkpoint()
-        while not self._plain and not self._session.is_closed:
+        while not self._plain and not self.session.is_closed:
             if not (data := await self._stream.receive_some()):
                 break
             try:
-                self._plain = self._session.decrypt(data)
+                self._plain = self.session.decrypt(data)
             except TlsFailed as error:
                 raise trio.BrokenResourceError(str(error)) from error
         end = max_bytes or len(self._plain)
@@ -59,7 +59,7 @@ class TlsStream(trio.abc.HalfCloseableStream):
         if self._is_sending:
             raise trio.BusyResourceError("another task is sending")
         try:
-            encrypted = self._session.encrypt(memoryview(data))
+            encrypted = self.session.encrypt(memoryview(data))
         except TlsFailed as error:
             raise trio.BrokenResourceError(str(error)) from error
         self._is_sending = True
@@ -85,12 +85,12 @@ class TlsStream(trio.abc.HalfCloseableStream):
             await self._stream.aclose()
 
     async def _say_goodbye(self) -> None:
-        if not self._is_sending and (data := self._session.goodbye()):
+        if not self._is_sending and (data := self.session.goodbye()):
             errors = trio.BrokenResourceError, trio.ClosedResourceError, trio.BusyResourceError
             with trio.move_on_after(_GOODBYE_S), contextlib.suppress(*errors):
                 await self._stream.send_all(data)
 
     async def _flush(self) -> None:
-        if data := self._session.outgoing():
+        if data := self.session.outgoing():
             with contextlib.suppress(trio.BrokenResourceError):  # the next read reports it
                 await self._stream.send_all(data)

@@ -353,15 +353,25 @@ class Transport:
         if connection.closing_s is None:
             self._report_end(connection)
 
+    def detach_withdrawn(self) -> None:
+        """Stop pushing to the connections of withdrawn tokens. `sweep` closes them later, so that replies can leave."""
+        access = self.access
+        for connection in self.by_number.values():
+            if access.node is not None and access.withdrawal(connection.grant):
+                access.node.push.disconnected(connection.number)
+
     def sweep(self, now_s: float) -> None:
         """Look at every connection's deadlines; the only timer that connections have."""
         access, has_cut_link = self.access, False
         for connection in list(self.by_number.values()):
-            grant = connection.grant
             # Peers' links go one at a time, so that the node stays reachable while they are made again.
-            if grant and connection.open and not access.is_valid(grant) and (connection.is_client or not has_cut_link):
+            may_cut = connection.open and (connection.is_client or not has_cut_link)
+            if may_cut and (error := access.withdrawal(connection.grant, connection.tls)):
                 has_cut_link = has_cut_link or not connection.is_client
-                self.refuse(connection, access.revocation(grant))
+                if connection.outbound:
+                    self.lose(connection)
+                else:
+                    self.refuse(connection, error)
                 continue
             reason = overdue(connection, now_s, self.network)
             if reason is None:

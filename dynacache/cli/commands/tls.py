@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from cyclopts import App
@@ -51,6 +52,11 @@ def init(
     authority = Authority.create() if is_new else Authority.load(directory)
     if is_new:
         authority.save(directory, "ca")
+    end, now = authority.certificate.not_valid_after_utc, datetime.now(UTC)
+    remedy = "create a new one with another --directory, and follow 'Replacing the authority' in the manual"
+    if end <= now:
+        raise InvalidOption(f"the certificate authority {ca} expired on {end.date()}; {remedy}")
+    warning = f"warning: these certificates end with the authority, on {end.date()}; {remedy}"
     rows = []
     for name, hosts in wanted.items():
         issued = authority.issue(name, hosts, days)
@@ -64,6 +70,7 @@ def init(
         text=f"{'Created' if is_new else 'Used'} the certificate authority {ca}",
         tables=(Table("", ("certificate", "key", "hosts", "expires"), cells),),
         notes=(f"{'Start the node' if rows[0]['hosts'] else 'Connect'} with: {shlex.join(flags)}",),
+        error=warning if not is_new and end < now + timedelta(days) else "",
     )
     return show(result, output)
 

@@ -8,6 +8,7 @@ pointing its own host name at 127.0.0.1 (DNS rebinding). The headers that browse
 
 import ipaddress
 import re
+from typing import Final
 
 import attrs
 from starlette.datastructures import Headers
@@ -18,28 +19,59 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem
 from dynacache.gateway.security import restricted
 from dynacache.parsing import format_address
+from dynacache.server.access import secret_grant
 
-__all__ = ["check_access"]
+__all__ = ["TLS_SESSION", "check_access", "check_access_again"]
+
+TLS_SESSION: Final = "tls_session"
+"""In a connection's state: its `TlsSession`, if it has one."""
+_CHALLENGE: Final = {"www-authenticate": 'Bearer realm="dynacache"'}
 
 
 def check_access(gateway: Gateway, endpoint: Endpoint, request: Request) -> Gateway:
     """Return the gateway as the request's credential may use it. Raises a Problem, PermissionDenied or NotReady."""
+    access, session = gateway.server.access, request.scope.get("state", {}).get(TLS_SESSION)
+    if distrust := access.withdrawal(None, session):
+        raise _withdrawn(distrust)
     if not gateway.secrets:
         _check_origin(request.headers)
         return gateway
-    access, address = gateway.server.access, format_address(*request.client) if request.client else "unknown"
+    address = format_address(*request.client) if request.client else "unknown"
     scheme, _, credential = request.headers.get("authorization", "").partition(" ")
     given = credential.strip(" ").encode("latin-1") if scheme.lower() == "bearer" else b""
     try:
-        grant = access.authenticate(given, address, [secret.strip() for secret in gateway.secrets if secret.strip()])
+        grant = access.authenticate(given, address, _secrets(gateway))
     except AuthenticationFailed as error:
         detail = f"{error}; send a credential in the header Authorization: Bearer TOKEN"
-        challenge = {"www-authenticate": 'Bearer realm="dynacache"'}
-        raise Problem(401, "AuthenticationFailed", detail, headers=challenge) from None
-    if grant.is_root:
-        return gateway
+        raise Problem(401, "AuthenticationFailed", detail, headers=_CHALLENGE) from None
+    accepted = gateway.secrets
+
+    def check_credential() -> None:
+        if grant.is_root and gateway.secrets != accepted and grant not in map(secret_grant, _secrets(gateway)):
+            raise access.revocation(grant)
+        if withdrawal := access.withdrawal(None if grant.is_root else grant, session):
+            raise withdrawal
+
     access.check_rule(grant, endpoint.rule, f"{endpoint.method} {endpoint.path}", address)
-    return attrs.evolve(gateway, client=restricted(gateway.client, access, grant, address))
+    client = restricted(gateway.client, access, grant, address)
+    return attrs.evolve(gateway, client=client, check_credential=check_credential)
+
+
+def check_access_again(gateway: Gateway) -> None:
+    """Raise a Problem if a request's credential has been withdrawn since `check_access`."""
+    try:
+        gateway.check_credential()
+    except AuthenticationFailed as error:
+        raise _withdrawn(error) from None
+
+
+def _withdrawn(error: AuthenticationFailed) -> Problem:
+    return Problem(401, "AuthenticationFailed", str(error), headers={**_CHALLENGE, "connection": "close"})
+
+
+def _secrets(gateway: Gateway) -> list[str]:
+    """A header cannot carry the spaces around a secret."""
+    return [secret.strip() for secret in gateway.secrets if secret.strip()]
 
 
 def _check_origin(headers: Headers) -> None:

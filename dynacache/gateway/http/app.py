@@ -12,7 +12,7 @@ from starlette.types import Receive, Scope, Send
 
 from dynacache.errors import DynacacheError
 from dynacache.events import Note
-from dynacache.gateway.http.access import check_access
+from dynacache.gateway.http.access import check_access, check_access_again
 from dynacache.gateway.http.api.operations import PREFIX
 from dynacache.gateway.http.bodies import BUFFERED_BODIES, BoundedRequest, Buffers
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
@@ -98,6 +98,7 @@ class App:
                 0 if endpoint.public else config.http.body_limit_bytes, config.http.client_timeout_s
             )
             request.check_body()
+            check_access_again(gateway)  # the body may have taken long
             response = await endpoint.handler(gateway, request)
             request.hold(len(getattr(response, "body", b"")), may_refuse=not is_write)
             return response

@@ -42,6 +42,8 @@ class Gateway:
     counts: HttpCounts = attrs.field(factory=HttpCounts)
     stopping: trio.Event = attrs.field(factory=trio.Event)
     """Set when the node begins to stop. A streaming response should end then."""
+    check_credential: Callable[[], None] = lambda: None
+    """Raises AuthenticationFailed once the request's credential has been withdrawn. Call it after a long wait."""
 
     @property
     def secrets(self) -> tuple[str, ...]:

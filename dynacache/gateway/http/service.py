@@ -22,6 +22,7 @@ from hypercorn.typing import ConnectionState
 from dynacache.config import HttpConfig
 from dynacache.errors import TlsFailed
 from dynacache.events import Note
+from dynacache.gateway.http.access import TLS_SESSION
 from dynacache.gateway.http.api.values import CODEC
 from dynacache.gateway.http.app import AUTHENTICATED, App
 from dynacache.gateway.http.endpoints import Gateway
@@ -127,6 +128,7 @@ class HttpService:
                     self._strangers[stream] = scope
                 state = ConnectionState({AUTHENTICATED: lambda: self._strangers.pop(stream, None)})
                 secured = await accept_stream(self.gateway.server, stream, _NEEDS_TLS)
+                state[TLS_SESSION] = secured.session if isinstance(secured, TlsStream) else None
                 watched = cast(Any, _Stream(secured, self.gateway, scope, lambda: stream in self._strangers))
                 await _Http1Server(self._app, self._config, self._context, state, watched).run()
         except* TlsFailed:

@@ -44,6 +44,9 @@ class Host(Protocol):
     def authorize(self, client: "Client", requests: Sequence[Message]) -> None:
         """Raise PermissionDenied unless a connection may send all of these."""
 
+    def authorize_listening(self, client: "Client", channels: Sequence[bytes], patterns: Sequence[bytes]) -> None:
+        """Raise PermissionDenied unless a connection may subscribe to all of these."""
+
     def information(self) -> dict[str, dict[str, object]]:
         """Return the fields of ``INFO`` by section."""
 

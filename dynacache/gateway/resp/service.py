@@ -116,6 +116,11 @@ class RespService:
             for request in requests:
                 self._server.access.check(grant, request, client.address)
 
+    def authorize_listening(self, client: Client, channels: Sequence[bytes], patterns: Sequence[bytes]) -> None:
+        """Raise PermissionDenied unless a connection may subscribe to all of these."""
+        if channels or patterns:
+            self.authorize(client, [[LISTEN, 1, 1, prefix(client.channel_namespace), list(channels), list(patterns)]])
+
     def subscribe(
         self,
         client: Client,
@@ -124,8 +129,7 @@ class RespService:
         done: Callable[[CommandError | None], None],
     ) -> None:
         """Start delivering these channels and patterns, and no others. Call ``done`` once that holds."""
-        if channels or patterns:
-            self.authorize(client, [[LISTEN, 1, 1, prefix(client.channel_namespace), list(channels), list(patterns)]])
+        self.authorize_listening(client, channels, patterns)
         if self._subscriptions is None or self._server.node is None:
             raise NotReady(_STARTING)
         self._subscriptions.change(client, channels, patterns, done)

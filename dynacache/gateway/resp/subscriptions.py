@@ -92,6 +92,8 @@ class Subscriptions:
             self.loop.share()
             if connection is None or connection.blocked or (not isinstance(item, Message) and item.count):
                 raise Overloaded("this subscriber does not keep up with its messages")
+            if error := self.loop.transport.access.withdrawal(connection.grant):
+                raise error
             if isinstance(item, Message):
                 assert isinstance(item.channel, bytes)
                 deliver(client, item.channel, value_bytes(item.flags, item.payload))

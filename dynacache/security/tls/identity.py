@@ -1,7 +1,9 @@
 """A node's certificate and the authorities that it trusts."""
 
 import ssl
+import weakref
 from functools import lru_cache
+from pathlib import Path
 
 import attrs
 from cryptography import x509
@@ -9,6 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from dynacache.config.security import TlsConfig
 from dynacache.errors import InvalidOption, TlsFailed
+from dynacache.security.tls.chain import chain_expiry_s, has_issued, parse_all
 from dynacache.security.tls.contexts import client_context, load_identity, load_trust
 from dynacache.security.tls.session import TlsSession
 
@@ -36,9 +39,13 @@ class NodeTls:
     server: ssl.SSLContext
     client: ssl.SSLContext
     expires_s: float = attrs.field(default=0.0, init=False)
-    """When the certificate expires, in Unix seconds."""
+    """When the certificate or an authority in its chain expires, in Unix seconds."""
     problem: str = attrs.field(default="", init=False)
     """Why other nodes would reject the certificate; empty if they would not."""
+    _has_lost_trust: weakref.WeakKeyDictionary[ssl.SSLContext, bool] = attrs.field(
+        factory=weakref.WeakKeyDictionary, init=False
+    )
+    """Whether a context trusts an authority that has since been removed."""
 
     @classmethod
     def load(cls, settings: TlsConfig, host: str) -> "NodeTls":
@@ -68,6 +75,16 @@ class NodeTls:
         if not is_node_certificate(session.peer_certificate()):
             raise TlsFailed("TLS: a node must present a node certificate, and a client certificate is not one")
 
+    def still_trusts(self, session: TlsSession) -> bool:
+        """Return False if an open connection may have been admitted by an authority that has since been removed."""
+        context = session.context
+        if context not in self._has_lost_trust:
+            self._has_lost_trust[context] = not _authorities(context) <= _authorities(self.server)
+        if not self._has_lost_trust[context] or not session.is_established:
+            return True
+        der = session.peer_certificate()
+        return der is None or _is_signed_in(self.server, der)
+
     def _examine(self, host: str) -> None:
         """Connect to this node in memory, as a peer would."""
         unverified = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -76,13 +93,31 @@ class NodeTls:
             reader = TlsSession(unverified, host)
             reader.decrypt(_reply(self.accept(), reader))
             certificate = x509.load_der_x509_certificate(reader.peer_certificate() or b"")
-            self.expires_s = certificate.not_valid_after_utc.timestamp()
+            trusted = parse_all(_authorities(self.server))
+            self.expires_s = chain_expiry_s([certificate, *_certificates_in(self.settings.cert)], trusted)
             ours, theirs = self.accept(), TlsSession(self.client, host)
             for _ in range(3):
                 theirs.decrypt(_reply(ours, theirs))
             self.check_peer(ours)
         except (TlsFailed, ValueError) as error:
             self.problem = str(error).removeprefix("TLS: ")
+
+
+def _authorities(context: ssl.SSLContext) -> set[bytes]:
+    return set(context.get_ca_certs(binary_form=True))
+
+
+@lru_cache(maxsize=1024)
+def _is_signed_in(context: ssl.SSLContext, der: bytes) -> bool:
+    """A session does not tell its intermediate certificates. A peer that has some must connect again to prove them."""
+    return any(has_issued(issuer, each) for each in parse_all([der]) for issuer in parse_all(_authorities(context)))
+
+
+def _certificates_in(path: str) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(Path(path).read_bytes())
+    except (OSError, ValueError, x509.InvalidVersion):
+        return []
 
 
 def _reply(server: TlsSession, client: TlsSession) -> bytes:

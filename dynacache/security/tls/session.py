@@ -75,6 +75,11 @@ class TlsSession:
         """Whether `outgoing` would return something."""
         return bool(self._outgoing.pending)
 
+    @property
+    def context(self) -> ssl.SSLContext:
+        """The context that verified the other side."""
+        return self._tls.context
+
     def peer_certificate(self) -> bytes | None:
         """Return the other side's verified certificate as DER, if it sent one."""
         return self._tls.getpeercert(binary_form=True)

@@ -31,6 +31,7 @@ __all__ = ["ENDPOINTS", "KEEP_ALIVE_S"]
 KEEP_ALIVE_S: Final = 15.0
 """A quiet stream gets a comment this often, so that proxies keep it open."""
 
+_CREDENTIAL_CHECK_S: Final = 1.0
 _HELD_VALUES: Final = 4
 """All streams together hold events of at most this many times the size of the largest value."""
 _EVENT_BYTES: Final = 400
@@ -130,7 +131,7 @@ class _EventStream(Response):
         await write(b": listening\n\n")
         try:
             while True:
-                item = await self._messages.get(KEEP_ALIVE_S)
+                item = await self._next()
                 if isinstance(item, _Event):
                     for start in range(0, len(item.text), _CHUNK_BYTES):
                         await write(item.text[start : start + _CHUNK_BYTES])
@@ -140,6 +141,14 @@ class _EventStream(Response):
                 await trio.lowlevel.checkpoint()
         except DynacacheError as error:
             await write(_event("failed", {"error": type(error).__name__, "detail": str(error)}))
+
+    async def _next(self) -> _Event | EventsLost | None:
+        """Return the next item, or None when a keep-alive is due. Raises once the credential has been withdrawn."""
+        item, until_s = None, trio.current_time() + KEEP_ALIVE_S
+        while item is None and (left_s := until_s - trio.current_time()) > 0:
+            item = await self._messages.get(min(left_s, _CREDENTIAL_CHECK_S))
+            self._call.gateway.check_credential()
+        return item
 
 
 async def _publish(call: Invocation) -> Response:

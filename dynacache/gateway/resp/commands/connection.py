@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 from typing import Any, Final
 
+from dynacache.errors import PermissionDenied
 from dynacache.gateway.resp.arguments import integer, one_of, syntax_error, wrong_count
 from dynacache.gateway.resp.client import Client
 from dynacache.gateway.resp.mapping import DATABASES, namespace_of_database
@@ -80,9 +81,16 @@ def _reset(client: Client) -> Script[str]:
 
 
 def _log_in(client: Client, password: bytes) -> None:
-    if not client.shared.host.authenticate(client, password):
+    """Like Redis, close a connection that loses the right to a channel. Watched keys are checked by ``EXEC``."""
+    host = client.shared.host
+    if not host.authenticate(client, password):
         raise CommandError("WRONGPASS invalid username-password pair or user is disabled.")
     client.is_authenticated = True
+    try:
+        host.authorize_listening(client, list(client.channels), list(client.patterns))
+    except PermissionDenied:
+        client.channels, client.patterns, client.is_closing = {}, {}, True
+        raise CommandError("NOPERM the new credential does not cover this connection's subscriptions") from None
 
 
 @command(
