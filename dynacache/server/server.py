@@ -170,7 +170,7 @@ class Server:
         listener, gossip = bind(network.host, network.port)
         address = (network.advertise_host or network.host, listener.address[1])
         try:
-            birth = _birth_of(config, address)
+            birth = _birth_of(config, address, reloader.founding_refusal)
             disk = Disk(config, birth, log.write) if config.persistence.data_dir else None
         except (WireValueError, DynacacheError) as error:
             listener.close()
@@ -187,6 +187,7 @@ class Server:
             request_limit(config),
             access,
         )
+        access.on_withdrawal = transport.detach_withdrawn
         core = BirthCore(birth, driver.changed)
         linger_s = LINGER_S if owns_process else 0.0
         loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
@@ -409,7 +410,7 @@ class Server:
                 balloon.deflate()
 
 
-def _birth_of(config: Config, address: Address) -> Birth:
+def _birth_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Birth:
     network, cluster = config.network, config.cluster
     host, port = address
     return Birth(
@@ -425,6 +426,7 @@ def _birth_of(config: Config, address: Address) -> Birth:
         replication_factor=cluster.replication_factor,
         expected_cluster_id=bytes.fromhex(cluster.cluster_id) or None,
         join_timeout_s=cluster.join_timeout_s,
+        founding_refusal=founding_refusal,
         rejoin_wait_s=REJOIN_WAIT_S if network.port else 0.0,  # nobody knows a port that the system chose
     )
 

@@ -111,6 +111,7 @@ class Birth:
     replication_factor: int = 3
     expected_cluster_id: bytes | None = None  # then nothing is founded, and no other cluster joined
     join_timeout_s: float = 10.0
+    founding_refusal: DynacacheError | None = None  # the node may join a cluster, but fails with this before founding
     rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
     outcome: BirthOutcome | None = attrs.field(default=None, init=False)
     former_cluster: Known | None = attrs.field(default=None, init=False)
@@ -366,6 +367,8 @@ class Birth:
             self._fail(
                 StartupError(f"the name {rival.node_id} is taken by a node at {_shown((rival.host, rival.port))}")
             )
+        elif self.founding_refusal is not None and founding.standing().promise is not None:
+            self._fail(self.founding_refusal)  # the promise is never sent, so no other founder can decide
         elif founding.decided is not None:
             numbers = (self.partition_count, self.replication_factor)
             record = BirthRecord.of_candidates(founding.decided, *numbers)
