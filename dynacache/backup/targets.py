@@ -4,8 +4,11 @@ A file appears whole or not at all, and is durable when ``put`` returns. Failure
 """
 
 import contextlib
+import errno
+import fcntl
 import os
 import re
+import sys
 from collections.abc import Iterator
 from datetime import timedelta
 from pathlib import Path
@@ -18,13 +21,19 @@ from dynacache.errors import InvalidOption
 
 __all__ = ["Bucket", "Folder", "Target", "open_target"]
 
-_CREDENTIALS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-_ROLES = (
-    "AWS_WEB_IDENTITY_TOKEN_FILE",
-    "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
-    "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+_CREDENTIALS = (
+    ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),
+    ("AWS_WEB_IDENTITY_TOKEN_FILE", "AWS_ROLE_ARN"),
+    ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",),
+    ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
 )
+"""Each source of credentials, with the variables that it needs. Without one, obstore asks for the instance's role."""
+_RETRIES: Any = {
+    "retry_timeout": timedelta(minutes=1),
+    "max_retries": 1_000,  # more than fit in the timeout
+    "backoff": {"init_backoff": timedelta(milliseconds=100), "max_backoff": timedelta(seconds=5), "base": 2},
+}
 
 
 class Target(Protocol):
@@ -78,15 +87,17 @@ class Folder:
         """Write a file under a temporary name, sync it and rename it."""
         folder = self.path / directory
         if not folder.is_dir():
+            missing = [each for each in (folder, *folder.parents) if not each.exists()]
             folder.mkdir(0o700, parents=True)
-            _sync(self.path)
+            for each in missing:
+                _sync_folder(each.parent)
         temporary = folder / f"{name}.tmp"
         with open(temporary, "wb", opener=lambda path, flags: os.open(path, flags, 0o600)) as file:
             file.write(content)
             file.flush()
-            os.fsync(file.fileno())
+            _sync(file.fileno())
         temporary.replace(folder / name)
-        _sync(folder)
+        _sync_folder(folder)
 
     def delete(self, directory: str, name: str) -> None:
         """Delete a file, and the directory with its last file."""
@@ -95,10 +106,21 @@ class Folder:
             (self.path / directory).rmdir()
 
 
-def _sync(folder: Path) -> None:
+def _sync(descriptor: int) -> None:
+    if sys.platform == "darwin":  # its fsync leaves the data in the drive's cache
+        try:
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno not in (errno.ENOTSUP, errno.ENOTTY, errno.EINVAL):  # network shares may lack it
+                raise
+    os.fsync(descriptor)
+
+
+def _sync_folder(folder: Path) -> None:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        _sync(descriptor)
     finally:
         os.close(descriptor)
 
@@ -182,10 +204,10 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
     if endpoint:
         if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
             raise InvalidOption("--endpoint: expected a URL such as https://s3.example.com:9000")
-        # Without credentials, obstore would ask the cloud's instance metadata service and pass them to this server.
-        if not all(map(os.environ.get, _CREDENTIALS)) and not any(map(os.environ.get, _ROLES)):
-            raise InvalidOption(f"no credentials for {endpoint}: set {' and '.join(_CREDENTIALS)}")
         settings["endpoint"] = endpoint.rstrip("/")
+        if "AWS_ENDPOINT_URL_S3" in os.environ:  # obstore prefers it to `endpoint`
+            settings["aws_endpoint_url_s3"] = settings["endpoint"]
+    _check_credentials(endpoint)
     try:
         from obstore.exceptions import BaseError
         from obstore.store import S3Store
@@ -196,10 +218,23 @@ def _open_bucket(url: str, endpoint: str | None) -> Bucket:
             bucket,
             prefix=prefix.strip("/") or None,
             client_options={"allow_http": bool(endpoint), "timeout": timedelta(minutes=5)},
-            retry_config={"max_retries": 6, "retry_timeout": timedelta(minutes=1)},
+            retry_config=_RETRIES,
             **settings,
         )
     except (BaseError, ValueError) as error:
         reason = str(error).partition("\n")[0]
         raise InvalidOption(f"target: cannot use {url!r}: {reason}") from error
     return Bucket(url, store)
+
+
+def _check_credentials(endpoint: str | None) -> None:
+    """Allow the instance's role only for Amazon S3, and only if no other source of credentials was meant."""
+    is_set = os.environ.get
+    if any(all(map(is_set, names)) for names in _CREDENTIALS):
+        return
+    for names in _CREDENTIALS:
+        if given := next(filter(is_set, names), None):
+            missing = next(name for name in names if not is_set(name))
+            raise InvalidOption(f"incomplete S3 credentials: {given} is set, but {missing} is not")
+    if endpoint:
+        raise InvalidOption(f"no credentials for {endpoint}: set {' and '.join(_CREDENTIALS[0])}")
