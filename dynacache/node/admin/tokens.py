@@ -47,6 +47,9 @@ class TokenAdmin:
             raise InvalidRequest("token_id: expected 16 hexadecimal digits")
         return Later((self.tokens.revocation(token_id, self.turn.timestamp()),), Level.ALL, lambda: {"id": token_id})
 
-    def report(self) -> dict[str, Any]:
-        """Return the valid tokens, without their hashes."""
-        return {"tokens": self.tokens.listing(), "revoked": self.tokens.latest_revoked()}
+    def report(self, with_hashes: bool = False) -> dict[str, Any]:
+        """Return the valid tokens. Only a backup asks for their hashes."""
+        rows = self.tokens.listing()
+        if with_hashes:
+            rows = [row | self.tokens.valid[row["id"]].to_map() for row in rows]
+        return {"tokens": rows, "revoked": self.tokens.latest_revoked()}
