@@ -6,7 +6,7 @@ the moment it sent the request, so it always considers the lease over before the
 
 import contextlib
 import math
-from collections.abc import Iterator
+from collections.abc import Callable, Generator
 from random import Random
 from typing import Final
 
@@ -15,15 +15,20 @@ import attrs
 from dynacache.client import results
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration, seconds_of, ttl_ms_of
-from dynacache.errors import InvalidRequest, LockLost
+from dynacache.errors import DynacacheError, InvalidRequest, LockLost
 from dynacache.wire.messages import LOCK
 
-__all__ = ["Lease", "lease_ms_of", "wait_s_of"]
+__all__ = ["Lease", "LockSteps", "lease_ms_of", "wait_s_of"]
 
 _TIMEOUT_AT: Final = 5
 _FIRST_PAUSE_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
 _RENEWALS_PER_TTL: Final = 3
+_GIVING_UP_S: Final = 1.0
+"""How long an interrupted acquisition waits for its last request, and then for its release."""
+
+LockSteps = Generator[Call[int] | float, int, bool]
+"""Yields a call and is sent its result, or yields seconds to sleep."""
 
 
 def lease_ms_of(ttl: Duration) -> int:
@@ -57,6 +62,8 @@ class Lease:
     ends_s: float = -math.inf
     sent_s: float = -math.inf
     """When the latest `hold` began."""
+    _asked: Call[int] | None = attrs.field(default=None, init=False)
+    """The latest request of `acquire`."""
 
     @property
     def renewal_s(self) -> float:
@@ -67,12 +74,29 @@ class Lease:
         """Return how long to wait before renewing. Like the TTL, it counts from when the last request began."""
         return max(0.0, self.sent_s + self.renewal_s - now_s)
 
-    def pauses(self) -> Iterator[float]:
-        """Yield the seconds to sleep between attempts to acquire the lock."""
+    def acquire(self, clock: Callable[[], float], deadline_s: float) -> LockSteps:
+        """Ask for the lock until a deadline, and return whether it was granted. After an exception, run `withdraw`."""
         source, pause_s = Random(self.owner), _FIRST_PAUSE_S
         while True:
-            yield source.uniform(pause_s / 4, pause_s)
+            self._asked = self.hold(clock(), None)
+            if self.held((yield self._asked), self.sent_s):
+                return True
+            if (left_s := deadline_s - clock()) <= 0:
+                return False
+            yield min(source.uniform(pause_s / 4, pause_s), left_s)
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
+
+    def withdraw(self, clock: Callable[[], float], error: BaseException) -> LockSteps:
+        """Release the lock if a failed `acquire` may have got it, and return whether it may have."""
+        asked, until_s = self._asked, clock() + _GIVING_UP_S
+        if asked is None or (isinstance(error, DynacacheError) and error.definite):
+            return False
+        while asked.endpoint and asked.reply is None and asked.error is None and clock() < until_s:
+            yield _FIRST_PAUSE_S  # over another connection, the release could overtake the request
+        call = self.release()
+        call.timeout_s = _GIVING_UP_S
+        yield call
+        return True
 
     def hold(self, now_s: float, timeout_s: float | None) -> Call[int]:
         """Return the call that acquires the lock, or renews it once it has been acquired."""

@@ -8,6 +8,7 @@ bounded queue overflow at the node instead of growing one here. The client picks
 subscribing again after a lost reply does not take a second slot.
 """
 
+import math
 from collections.abc import Sequence
 from random import Random
 from typing import Any, Final, Generic, TypeVar
@@ -16,6 +17,7 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint, Misdirected
+from dynacache.client.options import Duration, seconds_of
 from dynacache.client.results import Reply, read_applied, read_pong
 from dynacache.client.routing import Router
 from dynacache.client.scanning import prefix_bytes, qualified_prefix
@@ -47,6 +49,7 @@ __all__ = [
     "Interest",
     "KeyEvent",
     "Watch",
+    "patience_s",
     "rediscovery",
     "resubscribe_pause_s",
     "watch",
@@ -154,6 +157,14 @@ def watch(head: bytes, prefix: Key, changes: Sequence[KeyChange | str] | None) -
     if not wanted:
         raise InvalidRequest(f"changes: got none, expected some of {', '.join(_BY_NAME)}")
     return Watch(head, qualified_prefix(head, plain), wanted)
+
+
+def patience_s(timeout: Duration | None) -> float:
+    """Return how long to wait for an item. A negative timeout is a deadline that has passed. Raises InvalidRequest."""
+    seconds = math.inf if timeout is None else seconds_of(timeout)
+    if not isinstance(seconds, int | float) or math.isnan(seconds):
+        raise InvalidRequest(f"timeout: got {timeout!r:.80}, expected seconds, or None to wait forever")
+    return max(seconds, 0.0)
 
 
 def rediscovery(router: Router, timeout_s: float) -> list[Call[bool]]:

@@ -6,22 +6,21 @@ import os
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final, Self
+from functools import partial
+from typing import Any, Self
 
 import anyio
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.background import Background
-from dynacache.client.locks import Lease, lease_ms_of, wait_s_of
+from dynacache.client.io.asynchronous.cancellation import uninterrupted
+from dynacache.client.locks import Lease, LockSteps, lease_ms_of, wait_s_of
 from dynacache.client.options import Duration, checked_flag
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key, encode_key
 from dynacache.errors import DynacacheError, InvalidRequest, LockTimeout
 
 __all__ = ["AsyncLock", "Lock"]
-
-_GIVING_UP_S: Final = 1.0
-"""How long an interrupted `acquire` tries to release what it may have got."""
 
 
 class _Lock:
@@ -83,15 +82,6 @@ class _Lock:
         self._in_use.release()
         return lease
 
-    def _abandon(self, lease: Lease, error: BaseException) -> Call[int] | None:
-        """End a failed `acquire`. Return the call that releases the lock if it may have been granted."""
-        self._in_use.release()
-        if isinstance(error, DynacacheError) and error.definite:
-            return None
-        call = lease.release()
-        call.timeout_s = _GIVING_UP_S
-        return call
-
     def _timed_out(self) -> LockTimeout:
         return LockTimeout(f"lock {self._name} is held by another client; waited {self._wait_s:g} s")
 
@@ -111,18 +101,18 @@ class Lock(_Lock):
     def acquire(self, timeout: Duration | None = None) -> bool:
         """Wait for the lock, and return whether it was acquired. ``timeout`` overrides the lock's; 0 tries once."""
         lease, deadline_s = self._begin(timeout)
+        is_held = False
         try:
-            pauses = lease.pauses()
-            while not self._hold(lease):
-                if time.monotonic() >= deadline_s:
-                    self._in_use.release()
-                    return False
-                time.sleep(max(0.0, min(next(pauses), deadline_s - time.monotonic())))
+            is_held = self._run(lease.acquire(time.monotonic, deadline_s))
         except BaseException as error:
-            if call := self._abandon(lease, error):
-                with contextlib.suppress(DynacacheError):
-                    self._carry(call)
+            with contextlib.suppress(DynacacheError):
+                self._run(lease.withdraw(time.monotonic, error))
             raise
+        finally:
+            if not is_held:
+                self._in_use.release()
+        if not is_held:
+            return False
         self._leases[os.getpid()], self._released = lease, threading.Event()
         if self._renews:
             threading.Thread(
@@ -154,6 +144,18 @@ class Lock(_Lock):
             with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
                 self.release()
 
+    def _run(self, steps: LockSteps) -> bool:
+        try:
+            step = next(steps)
+            while True:
+                if isinstance(step, Call):
+                    step = steps.send(self._carry(step))
+                else:
+                    time.sleep(step)
+                    step = next(steps)
+        except StopIteration as ended:
+            return bool(ended.value)
+
     def _hold(self, lease: Lease, timeout_s: float | None = None) -> bool:
         sent_s = time.monotonic()
         return lease.held(self._carry(lease.hold(sent_s, timeout_s)), sent_s)
@@ -182,18 +184,18 @@ class AsyncLock(_Lock):
     async def acquire(self, timeout: Duration | None = None) -> bool:
         """Wait for the lock, and return whether it was acquired. ``timeout`` overrides the lock's; 0 tries once."""
         lease, deadline_s = self._begin(timeout)
+        is_held = False
         try:
-            pauses = lease.pauses()
-            while not await self._hold(lease):
-                if time.monotonic() >= deadline_s:
-                    self._in_use.release()
-                    return False
-                await anyio.sleep(max(0.0, min(next(pauses), deadline_s - time.monotonic())))
+            is_held = await self._run(lease.acquire(time.monotonic, deadline_s))
         except (Exception, anyio.get_cancelled_exc_class()) as error:
-            if call := self._abandon(lease, error):
-                with anyio.CancelScope(shield=True), contextlib.suppress(DynacacheError):
-                    await self._carry(call)
+            with contextlib.suppress(DynacacheError):
+                await uninterrupted(partial(self._run, lease.withdraw(time.monotonic, error)))
             raise
+        finally:
+            if not is_held:
+                self._in_use.release()
+        if not is_held:
+            return False
         self._leases[os.getpid()] = lease
         self._renewer = Background(lambda _: self._keep(lease)) if self._renews else None
         return True
@@ -207,12 +209,7 @@ class AsyncLock(_Lock):
         """Release the lock. Raises LockLost if it has expired, and never releases another holder's."""
         if self._is_inherited:
             return
-        lease = self._end()
-        with anyio.CancelScope(shield=True):
-            if self._renewer is not None:
-                await self._renewer.stop()
-            call = lease.release()
-            lease.released(call, await self._carry(call), time.monotonic())
+        await uninterrupted(partial(self._release, self._end(), self._renewer))
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():
@@ -223,6 +220,24 @@ class AsyncLock(_Lock):
         if self._lease is not None:
             with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
                 await self.release()
+
+    async def _run(self, steps: LockSteps) -> bool:
+        try:
+            step = next(steps)
+            while True:
+                if isinstance(step, Call):
+                    step = steps.send(await self._carry(step))
+                else:
+                    await anyio.sleep(step)
+                    step = next(steps)
+        except StopIteration as ended:
+            return bool(ended.value)
+
+    async def _release(self, lease: Lease, renewer: Background | None) -> None:
+        if renewer is not None:
+            await renewer.stop()
+        call = lease.release()
+        lease.released(call, await self._carry(call), time.monotonic())
 
     async def _hold(self, lease: Lease, timeout_s: float | None = None) -> bool:
         sent_s = time.monotonic()

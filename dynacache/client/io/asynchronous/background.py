@@ -14,6 +14,7 @@ import anyio.abc
 import attrs
 import trio
 
+from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.errors import InvalidRequest
 
 __all__ = ["Background"]
@@ -31,7 +32,7 @@ class Background:
     finished: anyio.Event = attrs.field(factory=anyio.Event, init=False)
     _loop: Any = attrs.field(factory=_current_loop, init=False)
     _scope: anyio.CancelScope = attrs.field(factory=anyio.CancelScope, init=False)
-    _task: object = attrs.field(init=False)
+    _task: Any = attrs.field(init=False)
     """Asyncio keeps only weak references to tasks."""
     _error: Exception | None = attrs.field(default=None, init=False)
 
@@ -41,6 +42,7 @@ class Background:
             self._task = trio.lowlevel.spawn_system_task(self._run, name="dynacache")
         else:
             self._task = self._loop.create_task(self._run(), name="dynacache")
+            self._task.add_done_callback(lambda _: self.finished.set())  # it may be cancelled before it starts
 
     def check_loop(self) -> None:
         """Raise InvalidRequest in any other event loop, where waiting for these tasks would hang."""
@@ -55,8 +57,7 @@ class Background:
                 (self._loop.run_sync_soon if is_trio else self._loop.call_soon_threadsafe)(self._scope.cancel)
             return
         self._scope.cancel()
-        with anyio.CancelScope(shield=True):
-            await self.finished.wait()
+        await uninterrupted(self.finished.wait)
         if self._error is not None:
             raise self._error
 

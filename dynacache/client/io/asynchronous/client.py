@@ -13,6 +13,7 @@ from dynacache.client.channels import Message, listening
 from dynacache.client.handles.base import Awaited, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.io.asynchronous.near_feed import AsyncNearFeed
+from dynacache.client.io.asynchronous.scan import AsyncScan
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.io.batches import AsyncBatch
@@ -193,15 +194,15 @@ class AsyncOperations(Typed[Awaited]):
         """
         wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
         walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
-        return self._walk(walk)
+        return AsyncScan(functools.partial(self._next_page, walk))
 
-    async def _walk(self, walk: ScanWalk) -> AsyncIterator[bytes]:
+    async def _next_page(self, walk: ScanWalk) -> list[bytes] | None:
         if walk.level != Level.ONE and self.carrier.router.table is None:
             await self.ping(timeout=walk.timeout)  # a lazy client learns the topology when it connects
-        while calls := walk.calls():
-            await self.run(calls)
-            for key in walk.take(calls, wall_ms_now()):
-                yield key
+        if not (calls := walk.calls()):
+            return None
+        await self.run(calls)
+        return walk.take(calls, wall_ms_now())
 
     def subscribe(
         self,

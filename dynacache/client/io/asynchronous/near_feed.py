@@ -5,6 +5,7 @@ import anyio.abc
 import attrs
 
 from dynacache.client.io.asynchronous.background import Background
+from dynacache.client.io.asynchronous.cancellation import move_on_after
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
 from dynacache.client.near import NearStore, Tracking
@@ -34,7 +35,7 @@ class AsyncNearFeed:
     async def wait_settled(self) -> None:
         """Start, and wait briefly, so that the first reads can be kept."""
         self.start()
-        with anyio.move_on_after(self.settings.options.timeout_s):
+        with move_on_after(self.settings.options.timeout_s):
             await self._settled.wait()
 
     async def stop(self) -> None:

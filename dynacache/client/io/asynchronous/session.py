@@ -5,9 +5,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
-import anyio
-
 from dynacache.client.calls import Call
+from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
 from dynacache.client.io.asynchronous.link import AsyncLink
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.pool import connect_error, requests_for
@@ -81,7 +80,7 @@ class AsyncSession:
         """
         try:
             if self._pool is not None and self._pool.runtime is not None and not self._pool.closed:
-                await self._pool.runtime.finish()
+                await uninterrupted(self._pool.runtime.finish)
         finally:
             pool, self._pool, self._opens_on_use = self._pool, None, False
             if pool is not None:
@@ -131,7 +130,7 @@ class AsyncSession:
                     pool.callers -= 1
                 todo, delay_s = pool.settle(todo)
                 if delay_s:
-                    with anyio.move_on_after(delay_s):
+                    with move_on_after(delay_s):
                         await pool.background.finished.wait()
             if todo:
                 pool.abandon(todo)
@@ -145,10 +144,10 @@ async def _connect(pool: AsyncPool) -> None:
             break
         links.append(pool.link_to(seed))
         while any(link.failure is None for link in links) and time.monotonic() < until_s:
-            with anyio.move_on_after(until_s - time.monotonic()):
+            with move_on_after(until_s - time.monotonic()):
                 await pool.progressed.wait()
             if ready := [link for link in links if link.ready and link.failure is None]:
-                with anyio.move_on_after(pool.settings.policy.attempt_timeout_s):
+                with move_on_after(pool.settings.policy.attempt_timeout_s):
                     while pool.router.table is None and ready[0].failure is None:
                         await pool.progressed.wait()
                 if not isinstance(ready[0].failure, ProtocolError):

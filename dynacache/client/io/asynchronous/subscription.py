@@ -1,10 +1,12 @@
 """Subscriptions for the asynchronous client.
 
-One task per member polls it for events and passes them through an unbuffered channel. A slow caller therefore holds
-back the next polls, and queues overflow at the nodes, which report it. Each task unsubscribes when it is cancelled.
+One task per member polls it for events, offers them to the caller, and waits until they are taken. A slow caller
+therefore holds back the next polls, and queues overflow at the nodes, which report it. Taking involves no await, so a
+cancelled caller loses nothing. Each task unsubscribes when it is cancelled.
 """
 
 import contextlib
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from types import TracebackType
@@ -13,13 +15,13 @@ from typing import Any, Generic, Self, TypeVar
 import anyio
 import anyio.abc
 import attrs
-from anyio.streams.memory import MemoryObjectReceiveStream, MemoryObjectSendStream
 
 from dynacache.client.calls import Call
 from dynacache.client.channels import changed_interest
 from dynacache.client.io.asynchronous.background import Background
+from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.client.options import Duration, seconds_of
+from dynacache.client.options import Duration
 from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
@@ -29,6 +31,7 @@ from dynacache.client.watching import (
     Conversations,
     EventsLost,
     Interest,
+    patience_s,
     rediscovery,
 )
 from dynacache.entropy import draw_random, wall_ms_now
@@ -57,8 +60,9 @@ class AsyncSubscription(Generic[ItemT]):
     _failure: DynacacheError | None = attrs.field(init=False, default=None)
     _moved: anyio.Event = attrs.field(init=False)
     _background: Background | None = attrs.field(init=False, default=None)
-    _sender: MemoryObjectSendStream[list[ItemT | EventsLost]] = attrs.field(init=False)
-    _receiver: MemoryObjectReceiveStream[list[ItemT | EventsLost]] = attrs.field(init=False)
+    _offers: deque[tuple[list[ItemT | EventsLost], anyio.Event]] = attrs.field(init=False, factory=deque)
+    """The items of a poll, with the event that lets its task go on."""
+    _is_running: bool = attrs.field(init=False, default=False)
 
     def __attrs_post_init__(self) -> None:
         """Prepare for the first conversations."""
@@ -72,11 +76,10 @@ class AsyncSubscription(Generic[ItemT]):
         """
         if self._session.pool.router.table is None:
             await self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
-        self._sender, self._receiver = anyio.create_memory_object_stream[list[ItemT | EventsLost]](0)
-        self._moved = anyio.Event()
+        self._moved, self._is_running = anyio.Event(), True
         self._background = Background(self._look)
         try:
-            with anyio.move_on_after(self._timeout_s):
+            with move_on_after(self._timeout_s):
                 while self._failure is None and not self._conversations.are_settled:
                     await self._moved.wait()
             if self._failure is not None:
@@ -99,9 +102,24 @@ class AsyncSubscription(Generic[ItemT]):
 
     async def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
         """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
-        with anyio.move_on_after(None if timeout is None else seconds_of(timeout)):
-            return await anext(self, None)
-        return None
+        until_s, has_waited = time.monotonic() + patience_s(timeout), False
+        while not self._ready and self._background is not None:
+            self._background.check_loop()
+            if self._offers:
+                items, taken = self._offers.popleft()
+                self._ready.extend(items)
+                taken.set()
+            elif self._failure is not None:
+                raise self._failure
+            elif not self._is_running:
+                await self._close()
+            elif has_waited and time.monotonic() >= until_s:
+                break
+            else:  # at least once, so that a loop without a timeout lets the polls run
+                with move_on_after(until_s - time.monotonic()):
+                    await self._moved.wait()
+                has_waited = True
+        return self._ready.popleft() if self._ready else None
 
     async def change(self, *channels: Key, patterns: Iterable[Key] = ()) -> None:
         """Replace the channels and patterns of a subscription from ``listen``. Queued messages are still delivered.
@@ -109,9 +127,14 @@ class AsyncSubscription(Generic[ItemT]):
         Raises InvalidRequest or Overloaded, and then keeps the previous ones.
         """
         before = self._conversations.wanted
-        if refusal := await self._change(changed_interest(before, channels, patterns)):
-            await self._change(before)
-            raise refusal
+        wanted = changed_interest(before, channels, patterns)
+
+        async def change_or_restore() -> None:
+            if refusal := await self._change(wanted):
+                await self._change(before)
+                raise refusal
+
+        await uninterrupted(change_or_restore)
 
     async def _change(self, interest: Interest[ItemT]) -> DynacacheError | None:
         calls = self._conversations.change(interest)
@@ -122,17 +145,10 @@ class AsyncSubscription(Generic[ItemT]):
         return self
 
     async def __anext__(self) -> ItemT | EventsLost:
-        while not self._ready:
-            if self._failure is not None:
-                raise self._failure
-            if self._background is None:
-                raise StopAsyncIteration
-            self._background.check_loop()
-            try:
-                self._ready.extend(await self._receiver.receive())
-            except (anyio.EndOfStream, anyio.ClosedResourceError):
-                await self._close()
-        return self._ready.popleft()
+        item = self._ready.popleft() if self._ready else await self.get()
+        if item is None:
+            raise StopAsyncIteration
+        return item
 
     async def _look(self, tasks: anyio.abc.TaskGroup) -> None:
         """Keep one task for each member."""
@@ -151,7 +167,8 @@ class AsyncSubscription(Generic[ItemT]):
         except DynacacheError as error:
             self._fail(error, tasks)
         finally:
-            self._sender.close()
+            self._is_running = False
+            self._move()
 
     async def _converse(self, one: Conversation[ItemT], scope: anyio.CancelScope, tasks: anyio.abc.TaskGroup) -> None:
         """Poll one member until cancelled, or until an error shows that there will never be events."""
@@ -164,14 +181,13 @@ class AsyncSubscription(Generic[ItemT]):
                     del call  # neither the reply nor the items may stay in memory while this task waits
                     self._move()
                     if items:
-                        await self._sender.send(items)
+                        self._offers.append((items, taken := anyio.Event()))
+                        await taken.wait()
                     del items
                     if one.pause_s:
                         await anyio.sleep(one.pause_s)
             except DynacacheError as error:
                 self._fail(error, tasks)
-            except anyio.ClosedResourceError:
-                pass
             finally:
                 await self._leave(one)
 
@@ -197,5 +213,4 @@ class AsyncSubscription(Generic[ItemT]):
             try:
                 await background.stop()
             finally:
-                self._sender.close()
-                self._receiver.close()
+                self._offers.clear()

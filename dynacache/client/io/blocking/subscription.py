@@ -21,7 +21,7 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.link import Link
 from dynacache.client.io.patterns.blocking import BlockingRuntime
 from dynacache.client.io.pool import CLOSED
-from dynacache.client.options import Duration, seconds_of
+from dynacache.client.options import Duration
 from dynacache.client.results import error_of
 from dynacache.client.values import Key
 from dynacache.client.watching import (
@@ -32,6 +32,7 @@ from dynacache.client.watching import (
     Conversations,
     EventsLost,
     Interest,
+    patience_s,
     rediscovery,
 )
 from dynacache.entropy import draw_random, wall_ms_now
@@ -102,7 +103,7 @@ class Subscription(Generic[ItemT]):
 
     def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
         """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
-        until_s = float("inf") if timeout is None else time.monotonic() + seconds_of(timeout)
+        until_s = time.monotonic() + patience_s(timeout)
         while not self._ready and not self._closed:
             self._turn(until_s)
             if not self._ready and time.monotonic() >= until_s:
