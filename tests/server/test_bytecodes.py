@@ -1,0 +1,76 @@
+"""Guards the cost of common operations by counting bytecodes, which do not depend on the machine.
+
+A count may exceed its figure by 15 %. `pytest -s` prints the counts: update the figures after a gain.
+"""
+
+import sys
+
+import pytest
+
+from tests.server.lockstep import lockstep, prepare
+
+SLACK = 1.15
+VALUE = b"v" * 512
+KEYS = [f"many:{number}" for number in range(100)]
+OPERATIONS = {  # the bytecodes of the client and all three nodes together, on Python 3.11
+    "get": (2_679, lambda cache: cache.get("key")),
+    "get, miss": (6_339, lambda cache: cache.get("absent")),
+    "set": (8_655, lambda cache: cache.set("key", VALUE)),
+    "get_many of 100": (41_285, lambda cache: cache.get_many(KEYS)),
+    "set_many of 100": (185_555, lambda cache: cache.set_many(dict.fromkeys(KEYS, VALUE))),
+    "delete": (13_052, lambda cache: cache.delete("deleted")),
+    "increment": (11_830, lambda cache: cache.increment("count")),
+    "hash set": (18_528, lambda cache: cache.hash("hash").set("field0", VALUE)),
+    "hash get_all": (5_805, lambda cache: cache.hash("hash").get_all()),
+    "sorted set increment": (18_112, lambda cache: cache.sorted_set("scores").increment("member")),
+}
+
+
+@pytest.fixture(scope="module")
+def running():
+    with lockstep() as (cluster, cache):
+        prepare(cluster)
+        cache.set_many(dict.fromkeys(["key", *KEYS], VALUE))
+        for number in range(10):
+            cache.hash("hash").set(f"field{number}", VALUE)
+        yield cluster, cache
+
+
+def count_bytecodes(cluster, operation):
+    """Return the bytecodes of the client and of the nodes."""
+    counts, side = [0, 0], 0
+
+    def switch(is_node):
+        nonlocal side
+        side = int(is_node)
+
+    def count(frame, event, _):
+        counts[side] += event == "opcode"
+        return count
+
+    def enter(frame, *_):
+        # The harness polls a varying number of times.
+        if frame.f_globals.get("__name__") in (__name__, lockstep.__module__) or frame.f_code.co_name == "poll":
+            return None
+        frame.f_trace, frame.f_trace_opcodes = count, True
+        return count
+
+    cluster.on_nodes, before = switch, sys.gettrace()
+    sys.settrace(enter)
+    try:
+        operation()
+        cluster.settle()
+    finally:
+        sys.settrace(before)
+    return counts
+
+
+@pytest.mark.xdist_group("bytecodes")
+@pytest.mark.parametrize("name", OPERATIONS)
+def test_an_operation_stays_within_its_budget(running, name):
+    (cluster, cache), (budget, operation) = running, OPERATIONS[name]
+    # The fewest of several leaves out first uses, sampled requests and background work.
+    client, nodes = map(min, zip(*[count_bytecodes(cluster, lambda: operation(cache)) for _ in range(12)], strict=True))
+    print(f"{name}: {client} + {nodes} = {client + nodes}")  # noqa: T201
+    assert min(client, nodes) > 0
+    assert client + nodes <= budget * SLACK
