@@ -25,6 +25,7 @@ from dynacache.cli.output import (
     plural,
 )
 from dynacache.cli.progress import wait_for
+from dynacache.cli.room import checks_room, room_warnings
 from dynacache.cluster.placement import plan as planner
 from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.plan import Change, ChangeKind, Plan
@@ -159,8 +160,8 @@ def plan(
     changes += [Change(ChangeKind.REMOVE, view.name_of(node)) for node in remove]
     table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])
     found = planner.plan(table, changes)
-    reports = report_from_all(context, "node", members=view.present).reports.values()
-    owners = [report for report in reports if report.get("owned_partitions")]
+    reports = report_from_all(context, "node", members=view.present).reports
+    owners = [report for report in reports.values() if report.get("owned_partitions")]
     replicas = sum(report["owned_partitions"] for report in owners)
     record = _plan_record(found, changes, sum(each["entries_bytes"] for each in owners) / replicas if owners else None)
     rows = tuple(
@@ -172,11 +173,14 @@ def plan(
     )
     title = "plan (dry run): " + ", ".join(f"{change.kind.value} {change.node_id}" for change in changes)
     columns = ("node", "partitions before", "after", "gained", "lost", "data in", "data out")
-    return Result(record, tables=(Table(title, columns, rows),), notes=_plan_notes(found, record["moved_bytes"]))
+    record["warnings"] = room_warnings(found, reports)
+    notes = (*_plan_notes(found, record["moved_bytes"]), *record["warnings"])
+    return Result(record, tables=(Table(title, columns, rows),), notes=notes)
 
 
 @app.command
 @cluster_command
+@checks_room(ChangeKind.JOIN)
 def join(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
     """Add a node to the ring.
 
@@ -197,6 +201,7 @@ def join(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
 
 @app.command
 @cluster_command
+@checks_room(ChangeKind.LEAVE)
 def leave(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
     """Decommission a node: it hands off its data, leaves the ring and exits."""
     member, report = _send(context, "leave", node)
@@ -251,6 +256,7 @@ def drain(context: Context, node: _Node, *, undo: Flag = False, wait: WaitOption
 
 @app.command
 @cluster_command
+@checks_room(ChangeKind.REMOVE)
 def remove(context: Context, node: _Node, *, yes: Flag = False, wait: WaitOption = False) -> Result:
     """Permanently remove a dead or stopped node from the ring.
 

@@ -85,7 +85,7 @@ class Reports:
             "status": self.status,
             "strong": self.namespaces.strong.report,
             "table": self.table,
-            "tokens": self.tokens.report,
+            "tokens": lambda: self.tokens.report(with_hashes="hashes" in message[3:4]),
             **self.server_topics,
         }
         rid, topic = (message[1], message[2]) if len(message) > 2 else (0, None)
