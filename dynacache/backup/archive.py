@@ -87,6 +87,11 @@ class Archive:
         """Return the newest backup that has a manifest, even an unreadable one."""
         return next((each for each in map(self.look, reversed(self.ids())) if each.state != "incomplete"), None)
 
+    def newest_above(self, keys: int, before_id: str) -> Listed | None:
+        """Return the newest backup before another that has more than this many keys."""
+        older = (self.look(each) for each in reversed(self.ids()) if each < before_id)
+        return next((each for each in older if each.manifest and each.manifest.keys > keys), None)
+
     def write(
         self, backup_id: str, items: Iterable[Item], describe: Callable[[tuple[Chunk, ...]], Manifest]
     ) -> Manifest:
@@ -130,12 +135,18 @@ class Archive:
         return problems
 
     def prune(self, keep: int, newest_id: str, now_ms: int) -> list[str]:
-        """Keep a new backup and the ``keep - 1`` newest other complete ones; return the ids that were deleted.
+        """Keep a new backup and the ``keep - 1`` newest others that have keys; return the ids that were deleted.
 
-        Abandoned incomplete backups go too. Unreadable ones stay: a later release may have written them.
+        Empty backups go once they are older than those, and so do abandoned incomplete ones. Unreadable ones stay: a
+        later release may have written them.
         """
         others = [self.look(each) for each in reversed(self.ids()) if each != newest_id]
-        old = [each.id for each in others if each.state == "complete"][keep - 1 :]
+        old, kept = [], 1
+        for each in others:
+            if each.manifest and kept >= keep:
+                old.append(each.id)
+            elif each.manifest and each.manifest.keys:
+                kept += 1
         cutoff = new_id(now_ms - ABANDONED_MS)
         abandoned = [each.id for each in others if each.state == "incomplete" and each.id < cutoff]
         return [each for each in sorted(old + abandoned) if self.delete(each)]

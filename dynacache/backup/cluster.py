@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
+from math import inf
 from typing import Any, Final, TypeVar
 
 import attrs
@@ -10,6 +11,8 @@ from dynacache.client.calls import Call
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.results import Reply
 from dynacache.errors import DynacacheError, OutOfMemory, ReplicasFull, UnavailableError, UncertainError
+from dynacache.types import Level
+from dynacache.wire.messages import FLAG_NO_PAYLOAD, GET, MISS
 
 __all__ = ["PATIENCE_S", "STRONG", "Cluster", "is_transient", "raw_call"]
 
@@ -71,6 +74,15 @@ class Cluster:
                 self.failed(errors[0])
         return [results[index] for index in range(len(subjects))]
 
+    def miss_reasons(self, keys: Sequence[bytes]) -> list[int | None]:
+        """Read qualified keys at strict quorum. Return the ``MissReason`` of each, or None if it exists."""
+        level, reasons = int(Level.STRICT_QUORUM), []
+        for reply in self.run(keys, lambda key: raw_call([GET, 0, key, level, 0, FLAG_NO_PAYLOAD], 4, key)):
+            if isinstance(reply, DynacacheError):
+                raise reply
+            reasons.append(reply[2] if reply[0] == MISS else None)
+        return reasons
+
     def facts(self) -> dict[str, Any]:
         """Return the report ``backup``: the cluster's identity, partitions and clock."""
         report: dict[str, Any] = self.client.report("backup")
@@ -78,18 +90,34 @@ class Cluster:
 
     def namespaces(self) -> dict[str, dict[str, Any]]:
         """Return the settings of each namespace that has any, in the newest version that a member knows."""
-        reports = list(self._reports("namespaces").values()) or [self.client.report("namespaces")]
+        reports = list(self.reports("namespaces").values()) or [self.client.report("namespaces")]
         rows = sorted((row for report in reports for row in report["namespaces"]), key=lambda row: row["version"])
         newest = {row["name"]: row for row in rows}
         return {name: row["settings"] for name, row in sorted(newest.items()) if row["is_set"]}
 
     def failed_disks(self) -> list[str]:
         """Return the addresses of the nodes that cannot write their logs."""
-        return [address for address, report in self._reports("statistics").items() if report.get("disk_failed")]
+        return [address for address, report in self.reports("statistics").items() if report.get("disk_failed")]
 
-    def _reports(self, topic: str) -> dict[str, Any]:
+    def evictions(self) -> dict[str, int]:
+        """Return how many entries each node that answers has evicted for lack of memory, by address."""
+        return {
+            address: report["storage_evicted"] - report["storage_unconfirmed_evicted"]
+            for address, report in self.reports("statistics").items()
+        }
+
+    def strong_forgotten_ms(self) -> float:
+        """Return a time after which every delete of a strong key is remembered by a majority of the acceptors."""
+        reports = {report["node"]: report for report in self.reports("strong").values()}
+        newest = max(reports.values(), key=lambda report: report["epoch"], default={"acceptors": ()})
+        current = {node: report for node, report in reports.items() if report["epoch"] == newest["epoch"]}
+        times = sorted(current.get(each["node"], {}).get("forgotten_ms", inf) for each in newest["acceptors"])
+        return times[len(times) // 2] if times else inf
+
+    def reports(self, topic: str, argument: object = None) -> dict[str, Any]:
         """Return a report of each node that answers, by address."""
-        calls = {each: self.client.requests.report(topic, address=each) for each in map(str, self.client.pool.nodes())}
+        addresses = map(str, self.client.pool.nodes())
+        calls = {each: self.client.requests.report(topic, argument, address=each) for each in addresses}
         for call in calls.values():
             call.once = True
         self.client.run(list(calls.values()))

@@ -16,6 +16,7 @@ from dynacache.backup.cluster import STRONG, Cluster, raw_call
 from dynacache.backup.core.entries import ENTRY_LIMIT_BYTES, PLAIN, Entry, Value
 from dynacache.backup.core.records import entry_of
 from dynacache.backup.format import Chunk, Item, Manifest
+from dynacache.backup.tokens import read_tokens
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
 from dynacache.errors import (
@@ -49,10 +50,11 @@ def create(
     level: Level,
     progress: Callable[[int, int], None],
     exclude: Collection[str] = (),
+    warn: Callable[[str], None] = lambda _: None,
 ) -> tuple[str, Manifest]:
     """Write a backup of all namespaces but ``exclude``, and return its id and manifest.
 
-    ``progress`` is called with the partitions done and in all.
+    ``progress`` is called with the partitions done and in all, and ``warn`` with what else the backup lacks.
     """
     facts = cluster.facts()
     namespaces = {name: each for name, each in cluster.namespaces().items() if name not in exclude}
@@ -66,7 +68,11 @@ def create(
         if after["cluster"] != facts["cluster"]:
             raise NotEnoughReplicas("the cluster was restarted without its data during the backup")
         since = clock - (facts["skew_ms"] << 16)
-        return Manifest(facts["cluster"], started_ms, after["clock"] >> 16, since, namespaces, chunks, sorted(exclude))
+        tokens, unread = read_tokens(cluster)
+        if unread:
+            warn(f"tokens left out: {unread}, because the nodes run a release that cannot export them")
+        finished_ms = after["clock"] >> 16
+        return Manifest(facts["cluster"], started_ms, finished_ms, since, namespaces, chunks, sorted(exclude), tokens)
 
     backup_id = new_id(started_ms)
     return backup_id, archive.write(backup_id, exporter.items(partitions, progress), describe)
@@ -164,10 +170,7 @@ class Exporter:
             yield key, reply
 
     def _item(self, key: bytes, record: bytes) -> Iterator[Item]:
-        try:
-            namespace, name = split(without_factor(key))
-        except InvalidRequest:  # written by a client that does not escape keys; no other client can name it
-            return
+        namespace, name = split(without_factor(key))
         is_skipped = namespace in self.strong or namespace in self.exclude
         entry = None if is_skipped else entry_of(record, self.clock >> 16)
         if entry is not None:

@@ -90,6 +90,10 @@ class Manifest:
         factory=list, validator=deep_iterable(lambda _, __, name: check_name(name), instance_of(list))
     )
     """Namespaces that were left out."""
+    tokens: list[dict[str, Any]] = attrs.field(
+        factory=list, validator=deep_iterable(instance_of(dict), instance_of(list)), repr=False
+    )
+    """The arguments of ``token_create`` for each access token: its name, rights and hash."""
 
     @property
     def keys(self) -> int:

@@ -8,16 +8,17 @@ import attrs
 
 from dynacache.backup.cluster import STRONG, Cluster, raw_call
 from dynacache.backup.core.entries import unpack_entry
-from dynacache.backup.core.restoring import EXPIRED, KEPT, RESTORED, UNSURE
+from dynacache.backup.core.restoring import DELETED, EXPIRED, KEPT, RESTORED, UNSURE
 from dynacache.backup.format import Item
+from dynacache.backup.survival import Survival
 from dynacache.client.calls import Call
 from dynacache.client.results import Reply
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, PermissionDenied, RequestError
 from dynacache.namespaces.names import qualify
 from dynacache.namespaces.settings import NEVER_MS
-from dynacache.types import Level, WriteCondition
-from dynacache.wire.messages import DONE, FLAG_NO_PAYLOAD, GET, RESTORE, SET, VALUE
+from dynacache.types import Level, MissReason, WriteCondition
+from dynacache.wire.messages import DONE, RESTORE, SET
 
 __all__ = ["REFUSED", "Loader"]
 
@@ -42,16 +43,18 @@ class Loader:
     overwrite: bool
     since: int | None = None
     created: frozenset[str] = frozenset()
-    """Namespaces that did not exist before. Only in these is a missing strong key known not to have been deleted."""
+    """Namespaces that did not exist before. None of their keys can have been deleted."""
     outcomes: Counter[str] = attrs.field(factory=Counter, init=False)
     refusals: list[tuple[Item, str]] = attrs.field(factory=list, init=False)
     """The first few refused keys, with the reason."""
+    survival: Survival = attrs.field(init=False)
     _strong: frozenset[str] = attrs.field(init=False)
     _offset_ms: int = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._strong = frozenset(name for name, each in self.cluster.namespaces().items() if each["mode"] == STRONG)
         self._offset_ms = (self.cluster.facts()["clock"] >> 16) - wall_ms_now()
+        self.survival = Survival(self.cluster, self.now_ms)
 
     def now_ms(self) -> int:
         """Return the time on the cluster's clock."""
@@ -61,14 +64,20 @@ class Loader:
         """Write items, calling ``advance`` with the size of each batch. Raises if denied, full or down."""
         for batch in _batches(items):
             sent = [item for item in batch if item.namespace not in self._strong or self._fits_strong(item)]
+            sent = self._without_deleted(sent)
             for item, reply in zip(sent, self.cluster.run(sent, self._call), strict=True):
                 if isinstance(reply, RequestError) and not isinstance(reply, PermissionDenied):
                     self._refuse(item, str(reply))
                 elif isinstance(reply, DynacacheError):
                     raise reply
                 else:
-                    self.outcomes[self._outcome(item, reply)] += 1
+                    self._count(item, (RESTORED if reply[2] else KEPT) if reply[0] == DONE else str(reply[2]))
             advance(len(batch))
+
+    def _count(self, item: Item, outcome: str) -> None:
+        self.outcomes[outcome] += 1
+        if outcome in (RESTORED, KEPT):
+            self.survival.add(item)
 
     def _refuse(self, item: Item, reason: str) -> None:
         self.outcomes[REFUSED] += 1
@@ -86,14 +95,28 @@ class Loader:
             return True
         return False
 
-    def _only_looks(self, item: Item) -> bool:
-        return item.namespace in self._strong and self.since is not None and item.namespace not in self.created
+    def _without_deleted(self, items: list[Item]) -> list[Item]:
+        """Count and leave out the strong keys that exist or may have been deleted. ``RESTORE`` checks the others."""
+        doubtful = self._strong - self.created
+        asked = [item for item in items if item.namespace in doubtful]
+        if self.since is None or not asked:
+            return items
+        reasons = self.cluster.miss_reasons([qualify(item.namespace, item.key) for item in asked])
+        # Asked after the reads, so that it covers a register that was reclaimed just before them.
+        is_sure = MissReason.NEVER_OR_LONG_AGO in reasons and self.cluster.strong_forgotten_ms() < self.since >> 16
+        wanted = [item for item in items if item.namespace not in doubtful]
+        for item, reason in zip(asked, reasons, strict=True):
+            if reason != MissReason.NEVER_OR_LONG_AGO:
+                self._count(item, KEPT if reason is None else DELETED)
+            elif is_sure:
+                wanted.append(item)
+            else:
+                self._count(item, UNSURE)
+        return wanted
 
     def _call(self, item: Item) -> Call[Reply]:
         key, level = qualify(item.namespace, item.key), int(Level.STRICT_QUORUM)
         condition = int(WriteCondition.NONE if self.overwrite else WriteCondition.IF_ABSENT)
-        if self._only_looks(item):
-            return raw_call([GET, 0, key, level, 0, FLAG_NO_PAYLOAD], 4, key)
         if item.namespace in self._strong:
             (value,) = unpack_entry(item.entry).values
             ttl_ms = max(1, value.expire_ms - self.now_ms()) if value.expire_ms else NEVER_MS
@@ -102,13 +125,6 @@ class Loader:
         call = raw_call([RESTORE, 0, key, item.entry, level, 0, condition, self.since], 5, key, changes=True)
         call.timeout_s = self.cluster.client.timeout_s + len(item.entry) // _SLOWEST_BYTES_PER_S
         return call
-
-    def _outcome(self, item: Item, reply: Reply) -> str:
-        if self._only_looks(item):
-            return KEPT if reply[0] == VALUE else UNSURE
-        if reply[0] == DONE:
-            return RESTORED if reply[2] else KEPT
-        return str(reply[2])
 
 
 def _batches(items: Iterable[Item]) -> Iterator[list[Item]]:

@@ -8,7 +8,7 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
-from urllib.parse import parse_qs, urlsplit
+from urllib.parse import urlsplit
 
 import attrs
 
@@ -27,7 +27,8 @@ __all__ = ["GONE", "Destination", "RedisSource"]
 GONE: Final = "expired or changed during the import"
 
 _TOO_LARGE: Final = "too large"
-_SCHEMES: Final = ("redis", "rediss", "unix")
+_IGNORED_OPTIONS: Final = ("decode_responses", "encoding", "encoding_errors", "legacy_responses", "protocol", "timeout")
+"""Options in an application's URL that change the form of replies, or belong to its connection pool."""
 _PAGE_COUNT: Final = 500
 _LONGEST_TTL_MS: Final = 2**46
 _READ_BYTES: Final = 8 * 1024 * 1024
@@ -90,36 +91,33 @@ class RedisSource:
     """The number of keys by reason."""
     examples: dict[str, bytes] = attrs.field(factory=dict, init=False)
     """One key for each reason."""
-    is_cluster_node: bool = attrs.field(default=False, init=False)
+    warnings: list[str] = attrs.field(factory=list, init=False)
+    """What else the import may lack."""
     database: int | None = attrs.field(init=False)
     """The database that the URL names."""
-    _address: str = attrs.field(init=False)
+    _options: dict[str, Any] = attrs.field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        if "://" not in self.url:
-            self.url = f"redis://{self.url}"
-        try:
-            parts = urlsplit(self.url)
-            is_socket = parts.scheme == "unix"
-            self._address = parts.path if is_socket else f"{parts.hostname}:{parts.port or 6379}"
-            number = parse_qs(parts.query).get("db", ["" if is_socket else parts.path.strip("/")])[0]
-            self.database = int(number) if number else None
-            if parts.scheme not in _SCHEMES or not (parts.hostname or is_socket) or (self.database or 0) < 0:
-                raise ValueError
-        except ValueError:  # the text is not shown: it may contain a password
-            raise InvalidOption("source: expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]") from None
+        self._options = _parse_url(self.url)
+        self.database = self._options.get("db")
 
     def sizes(self) -> dict[int, int]:
         """Return the number of keys of each database to import: the URL's, or else all that have keys."""
         with self._connected(self.database or 0) as server:
             from redis import ResponseError
 
+            try:
+                info = server.info()
+            except ResponseError:
+                info = {}
+            if info.get("cluster_enabled"):
+                self.warnings.append("this is one node of a Redis Cluster; import each of its primaries")
+            if self.database is None and info:
+                return {int(name[2:]): info[name]["keys"] for name in info if name[:2] == "db" and name[2:].isdigit()}
             if self.database is None:
-                with contextlib.suppress(ResponseError):  # INFO may be disabled
-                    info = server.info()
-                    self.is_cluster_node = bool(info.get("cluster_enabled"))
-                    databases = (name for name in info if name[:2] == "db" and name[2:].isdigit())
-                    return {int(name[2:]): info[name]["keys"] for name in databases}
+                self.warnings.append(
+                    "Redis refuses INFO, so only database 0 was copied; name each other one in the URL"
+                )
             return {self.database or 0: server.dbsize()}
 
     def items(self, database: int, into: Destination, advance: Callable[[int], None]) -> Iterator[Item]:
@@ -185,24 +183,43 @@ class RedisSource:
 
     @contextlib.contextmanager
     def _connected(self, database: int) -> Iterator[Any]:
+        import redis
+
+        options = {"password": os.environ.get("REDISCLI_AUTH"), "socket_connect_timeout": 5, "socket_timeout": 60}
+        options |= self._options | {"db": database, "protocol": 2}
+        address = options.get("path") or f"{options.get('host', 'localhost')}:{options.get('port', 6379)}"
         try:
-            import redis
-        except ImportError as error:
-            raise InvalidOption("importing needs the package redis: pip install 'dynacache[redis]'") from error
-        defaults = {"password": os.environ.get("REDISCLI_AUTH"), "socket_connect_timeout": 5, "socket_timeout": 60}
-        try:
-            server = redis.Redis.from_url(self.url, db=database, protocol=2, **defaults)
-            server.connection_pool.make_connection()  # rejects unknown options without connecting
-        except (TypeError, ValueError) as error:
+            server = redis.Redis.from_pool(redis.ConnectionPool(**options))  # type: ignore[arg-type]
+            server.connection_pool.connection_class(**server.connection_pool.connection_kwargs)  # checks the options
+        except (TypeError, ValueError, redis.RedisError) as error:
             raise InvalidOption(f"source: {error}") from error
         try:
             with server:
                 yield server
         except redis.AuthenticationError as error:
             hint = "put the password in the URL or in REDISCLI_AUTH"
-            raise AuthenticationFailed(f"Redis at {self._address} refused the login; {hint}") from error
+            raise AuthenticationFailed(f"Redis at {address} refused the login; {hint}") from error
         except redis.RedisError as error:
-            raise UnavailableError(f"Redis at {self._address}: {ascii(str(error))[1:-1][:200]}") from error
+            raise UnavailableError(f"Redis at {address}: {ascii(str(error))[1:-1][:200]}") from error
+
+
+def _parse_url(text: str) -> dict[str, Any]:
+    """Return the connection options of a URL as redis-py reads it, or of ``HOST[:PORT][/DATABASE]``."""
+    try:
+        from redis.connection import parse_url
+    except ImportError as error:
+        raise InvalidOption("importing needs the package redis: pip install 'dynacache[redis]'") from error
+    scheme, separator, rest = text.strip().partition("://")
+    url = f"{scheme.lower()}://{rest}" if separator else f"redis://{scheme}"
+    try:
+        options: dict[str, Any] = parse_url(url)  # type: ignore[no-untyped-call]
+        # redis-py ignores a path that is not a number, which here would select all databases.
+        has_bad_path = "path" not in options and "db" not in options and urlsplit(url).path.strip("/")
+        if not scheme or has_bad_path or options.get("db", 0) < 0:
+            raise ValueError
+    except ValueError:  # the text is not shown: it may contain a password
+        raise InvalidOption("source: expected redis://[[USER]:PASSWORD@]HOST[:PORT][/DATABASE]") from None
+    return {name: value for name, value in options.items() if name not in _IGNORED_OPTIONS}
 
 
 def _is_hyperloglog(value: bytes) -> bool:

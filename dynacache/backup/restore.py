@@ -45,13 +45,13 @@ class Restore:
                 " use --undelete to restore all missing keys anyway, or --overwrite"
             )
 
-    def missing(self) -> set[str]:
-        """Return the namespaces of ``only`` for which the backup has neither settings nor keys."""
-        missing = set(self.only) - self.manifest.namespaces.keys()
+    def without_keys(self) -> set[str]:
+        """Return the namespaces of ``only`` of which the backup has no key."""
+        names = set(self.only)
         for index, chunk in enumerate(self.manifest.chunks):
-            if missing:
-                missing -= {item.namespace for item in self.archive.read(self.backup_id, index, chunk)}
-        return missing
+            if names:
+                names -= {item.namespace for item in self.archive.read(self.backup_id, index, chunk)}
+        return names
 
     def prepare(self) -> Loader:
         """Restore the settings, and return the loader for the keys."""

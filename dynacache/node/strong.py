@@ -72,7 +72,11 @@ class Strong:
         self.members, self.questions, self.engine = members, questions, engine
         self.namespaces: Namespaces = members.namespaces
         settings, cluster = config.coordination, members.cluster
+        stored = len(durable.table("strong").entries)
         acceptor = Acceptor(cluster.node_id, members.table.cluster_id, incarnation, durable)
+        if stored and not acceptor.registers.entries:
+            reason = "strong keys and locks cannot be trusted after damage, or in another cluster"
+            members.turn.note("disk.dropped", "warning", entries=stored, reason=reason)
         limit_bytes = int((config.memory.limit_bytes or config.storage.limit_bytes) * config.memory.strong_share)
         self.group = group = Group(
             members.turn, cluster, forwarder.in_flight, lambda: members.table, acceptor, incarnation,
@@ -82,8 +86,19 @@ class Strong:
         self.reconfiguration = Reconfiguration(group, proposer)
         self.reclamation = Reclamation(group, lambda: self.reconfiguration.is_leading)
         self.service = Service(group, proposer, settings, forwarder, forwarder.key_order)
+        self._epoch = 0
+        group.changed.append(self._follow_configuration)
         if acceptor.configuration is not None:
+            acceptor.forgotten_ms = incarnation >> 16
             group.wake()
+
+    def _follow_configuration(self) -> None:
+        """An acceptor knows what was reclaimed only since its configuration began. Nothing precedes the first."""
+        acceptor, configuration = self.group.acceptor, self.group.configuration
+        if configuration is not None and configuration.epoch != self._epoch:
+            self._epoch = configuration.epoch
+            if configuration.epoch > 1 or configuration.member(acceptor.node_id, acceptor.generation) is None:
+                acceptor.forgotten_ms = max(acceptor.forgotten_ms, self.group.turn.now_ms)
 
     def client_handlers(self, scan: Handler, invalidate: Handler) -> dict[int, Handler]:
         """Return the handlers for requests without a key of their own, given those for other namespaces."""
@@ -192,6 +207,7 @@ class Strong:
             "available": not group.why_unavailable(),
             "pending": self.reconfiguration.pending(),
             "acceptors": acceptors,
+            "forgotten_ms": group.acceptor.forgotten_ms,
             "durable": group.acceptor.durable.is_enabled,
             "used_bytes": group.acceptor.used_bytes,
             "limit_bytes": group.limit_bytes,

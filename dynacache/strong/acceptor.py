@@ -17,7 +17,7 @@ import msgpack
 
 from dynacache.persistence.tables import DurableTable, DurableTables
 from dynacache.strong.configuration import Configuration
-from dynacache.strong.state import summary
+from dynacache.strong.state import State, summary
 from dynacache.types import NodeId
 
 __all__ = [
@@ -70,6 +70,8 @@ class Acceptor:
     values: Counter[bytes] = attrs.field(factory=Counter, init=False)
     sizes: Counter[bytes] = attrs.field(factory=Counter, init=False)
     """Keys with a value, and bytes, by namespace."""
+    forgotten_ms: int = attrs.field(default=0, init=False)
+    """Deletes of keys up to this time may have left no register here. It is not stored."""
     registers: DurableTable = attrs.field(init=False)
     _identity: DurableTable = attrs.field(init=False)
     _floor: bytes = attrs.field(default=NO_BALLOT, init=False)
@@ -152,6 +154,8 @@ class Acceptor:
             held = self.registers.entries.get(name, b"")
             if held[:STATE_AT] == ballot + ballot:
                 self._floor = max(self._floor, ballot)
+                if name[:1] != LOCK_FORM and (state := State.unpack(held[STATE_AT:])).version:
+                    self.forgotten_ms = max(self.forgotten_ms, state.changed_ms)
                 self._remove(name)
         self.save()
         return True

@@ -146,6 +146,16 @@ def test_retention_deletes_only_old_and_abandoned_backups(tmp_path):
     assert {stat.S_IMODE(each.stat().st_mode) & 0o077 for each in tmp_path.rglob("*")} == {0}
 
 
+def test_empty_backups_do_not_push_out_those_with_keys():
+    archive = Archive(Memory())
+    ids = [new_id(number) for number in range(5)]
+    for backup_id, count in zip(ids, (0, 9, 0, 0, 1), strict=True):
+        archive.write(backup_id, [ITEM] * count, describe)
+    assert archive.newest_above(0, ids[3]).id == archive.newest_above(2, ids[4]).id == ids[1]
+    assert archive.newest_above(0, ids[1]) is None
+    assert archive.prune(2, ids[4], 5) == ids[:1]
+
+
 @pytest.mark.parametrize("text", ["~/b ackups", "~/b ackups/", "file://{home}/b%20ackups"])
 def test_a_folder_is_written_as_people_write_it(text):
     assert open_target(text.format(home=Path.home())) == Folder(Path.home() / "b ackups")

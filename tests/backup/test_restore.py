@@ -376,7 +376,7 @@ def test_strong_namespaces_are_included_and_a_deleted_key_stays_deleted(monkeypa
     assert abs(cache.expiry_ms("expiring", "config") - source.expiry_ms("expiring", "config")) < 1_000
     assert restored.increment("counter") == 6
     restored.delete("deleted")
-    assert cache.restore(backup) == {"kept": 3, "unsure": 1, "expired": 1}
+    assert cache.restore(backup) == {"kept": 3, "deleted": 1, "expired": 1}
     assert cache.restore(backup, undelete=True) == {"kept": 3, "restored": 1, "expired": 1}
     assert cache.restore(backup, overwrite=True) == {"restored": 4, "expired": 1}
     assert restored.get("counter") == 5
@@ -399,7 +399,7 @@ def test_an_unreadable_strong_namespace_is_named_with_its_cause_and_can_be_exclu
 
 
 def test_namespaces_that_a_backup_lacks_are_found(source, backup):
-    assert Restore(Cluster(source), *backup, only={"", "plain", "sessions", "typo"}).missing() == {"typo"}
+    assert Restore(Cluster(source), *backup, only={"", "plain", "sessions", "typo"}).without_keys() == {"typo"}
 
 
 def test_a_denial_stops_a_restore(backup):

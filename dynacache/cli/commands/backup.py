@@ -16,6 +16,7 @@ from dynacache.backup.loader import REFUSED, Loader
 from dynacache.backup.redis_source import Destination, RedisSource
 from dynacache.backup.restore import Restore
 from dynacache.backup.targets import open_target
+from dynacache.backup.tokens import restore_tokens
 from dynacache.cli.command import Context, cluster_command
 from dynacache.cli.options import LEVEL, Flag, OutputOption, check_minimum, encode_key
 from dynacache.cli.output import EXIT_NOT_FOUND, Result, Table, format_bytes, format_key, plural, show
@@ -57,12 +58,12 @@ def create(
     exclude: Annotated[tuple[str, ...], Parameter(negative=(), show_default=False)] = (),
     endpoint: _Endpoint = None,
 ) -> Result:
-    """Back up all keys and namespace settings while the cluster serves requests.
+    """Back up all keys, namespace settings and token hashes while the cluster serves requests.
 
     Parameters
     ----------
     keep
-        Afterwards, delete all but this many of the newest backups in the target.
+        Afterwards, delete all but this many of the newest backups that have keys.
     level
         How many replicas of each key must answer. Use one to save what is left of a damaged cluster.
     exclude
@@ -74,8 +75,9 @@ def create(
     archive = Archive(open_target(target, endpoint))
     archive.ids()  # an unreachable target fails before the cluster is read
     cluster = Cluster(context.client)
+    warnings: list[str] = []
     with _interrupted_by_sigterm(), progress_bar("Backing up", "partitions") as bar:
-        backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set, excluded)
+        backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set, excluded, warnings.append)
     notes, deleted = [], []
     try:
         cluster.client.command("backup_done", {"keys": manifest.keys, "size_bytes": manifest.size_bytes})
@@ -87,9 +89,10 @@ def create(
         deleted = archive.prune(keep, backup_id, manifest.finished_ms)
     took = format_duration(manifest.finished_ms - manifest.started_ms)
     return Result(
-        {**_describe(Listed(backup_id, manifest)), "deleted": deleted, "notes": notes},
+        {**_describe(Listed(backup_id, manifest)), "deleted": deleted, "notes": notes, "warnings": warnings},
         text=f"created backup {backup_id}: {_size(manifest)}, in {took}",
         notes=(*notes, *(f"deleted backup {each}" for each in deleted)),
+        error=_lines(warnings),
     )
 
 
@@ -134,12 +137,14 @@ def restore(
     namespace: Annotated[tuple[str, ...], Parameter(name=["--namespace", "-n"], negative=(), show_default=False)] = (),
     undelete: Flag = False,
     overwrite: Flag = False,
+    tokens: Flag = False,
     endpoint: _Endpoint = None,
 ) -> Result:
     """Restore a backup into a running cluster of any size.
 
     By default, keys and settings that exist are kept, and what was deleted or invalidated since the backup stays so.
-    The backup is verified first. It is safe to run a restore again.
+    The backup is verified first. It is safe to run a restore again. Exits with 1 if keys were refused, did not fit in
+    memory, or were skipped because a delete cannot be ruled out.
 
     Parameters
     ----------
@@ -149,6 +154,8 @@ def restore(
         Also restore what was deleted or invalidated since. Keys that exist are still kept.
     overwrite
         Restore everything, replacing current values and settings. Keys that are not in the backup stay.
+    tokens
+        Also restore the access tokens. A new cluster cannot know which of them were revoked since the backup.
     """
     only = frozenset(map(_namespace, namespace))
     archive, chosen = _choose(target, backup_id, endpoint)
@@ -156,30 +163,37 @@ def restore(
         return chosen
     if chosen.manifest is None:
         raise _damaged(chosen, _problems(archive, chosen))
+    is_chosen = backup_id not in (None, "latest") or chosen.id in target
+    warnings = [] if is_chosen else _check_latest(archive, chosen.id, chosen.manifest.keys)
     job = Restore(Cluster(context.client), archive, chosen.id, chosen.manifest, overwrite, undelete, only)
     job.check()
     if problems := _problems(archive, chosen):
         raise _damaged(chosen, problems)
-    if missing := job.missing():
+    if empty := job.without_keys():
+        warnings.append(f"this backup has no keys of {_names(empty)}; an earlier one may, see `backup list` and --id")
+    if missing := empty - chosen.manifest.namespaces.keys():
         error = f"backup {chosen.id} has no namespace {_names(missing)}; nothing was restored"
         return Result({"id": chosen.id, "restored": 0}, error=error, exit_code=EXIT_NOT_FOUND)
+    valid, revoked, failures = restore_tokens(job.cluster, chosen.manifest.tokens if tokens else ())
     loader = job.prepare()
     with _counted_on_failure(loader), progress_bar("Restoring", "keys", chosen.manifest.keys) as bar:
         job.load(loader, bar.advance)
     outcomes, notes = loader.outcomes, [*_skip_notes(loader.outcomes), *job.notes]
-    if outcomes[DELETED] or outcomes[INVALIDATED] or outcomes[UNSURE]:
+    if outcomes[DELETED] or outcomes[INVALIDATED]:
         notes.append("use --undelete to restore deleted and invalidated keys too")
+    if outcomes[UNSURE]:
+        failures.append(
+            f"not restored: {plural(outcomes[UNSURE], 'key')}, because the cluster cannot rule out a delete since the"
+            " backup; use --undelete to restore all missing keys"
+        )
     if chosen.manifest.excluded and not only:
         notes.append(f"this backup was made without {_names(chosen.manifest.excluded)}")
-    skipped = {reason: outcomes[reason] for reason in _SKIPPED}
+    notes += _token_notes(len(chosen.manifest.tokens), tokens, valid, revoked)
+    record = {"id": chosen.id, "restored": outcomes[RESTORED], "skipped": {each: outcomes[each] for each in _SKIPPED}}
+    record |= {"namespaces": job.configured, "notes": job.notes, "tokens": valid}
     settings = f" and the settings of {plural(len(job.configured), 'namespace')}" if job.configured else ""
-    return Result(
-        {"id": chosen.id, "restored": outcomes[RESTORED], "skipped": skipped, "namespaces": job.configured}
-        | {"notes": job.notes},
-        text=f"restored {outcomes[RESTORED]} of {plural(outcomes.total(), 'key')}{settings} from backup {chosen.id}",
-        notes=tuple(notes),
-        **_refusals(loader),
-    )
+    text = f"restored {outcomes[RESTORED]} of {plural(outcomes.total(), 'key')}{settings} from backup {chosen.id}"
+    return _loaded(loader, record, text, notes, warnings, failures)
 
 
 @cluster_command
@@ -194,7 +208,8 @@ def import_redis(
     """Copy the keys of a Redis server into the cluster, with their types and TTLs.
 
     Database 0 goes to the default namespace, and database N to the namespace N. Redis is only read. Streams,
-    HyperLogLogs, module types and oversized keys are skipped and counted.
+    HyperLogLogs, module types and oversized keys are skipped and counted. Exits with 1 if the cluster refused keys or
+    has no room for them.
 
     Parameters
     ----------
@@ -226,14 +241,9 @@ def import_redis(
     notes = _skip_notes(outcomes)
     for reason, count in redis.skipped.most_common():
         notes.append(f"skipped {count}: {reason}, such as '{format_key(redis.examples[reason][:60])}'")
-    if redis.is_cluster_node:
-        notes.append("this is one node of a Redis Cluster; import each of its primaries")
-    return Result(
-        {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(sizes)},
-        text=f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}",
-        notes=tuple(notes),
-        **_refusals(loader),
-    )
+    record = {"imported": outcomes[RESTORED], "skipped": skipped, "databases": sorted(sizes)}
+    text = f"imported {plural(outcomes[RESTORED], 'key')}, skipped {sum(skipped.values())}"
+    return _loaded(loader, record, text, notes, redis.warnings, [])
 
 
 def _namespace(text: str) -> str:
@@ -256,6 +266,17 @@ def _choose(target: str, backup_id: str | None, endpoint: str | None) -> tuple[A
     return archive, chosen or Result({"id": None}, error=f"{missing} in {target}", exit_code=EXIT_NOT_FOUND)
 
 
+def _check_latest(archive: Archive, backup_id: str, keys: int) -> list[str]:
+    """Refuse an empty latest backup, and warn of a much smaller one: it may have been taken after the data was lost."""
+    larger = archive.newest_above(2 * keys, backup_id)
+    if larger is None or larger.manifest is None:
+        return []
+    advice = f"backup {larger.id} has {plural(larger.manifest.keys, 'key')}; to restore it, pass --id {larger.id}"
+    if not keys:
+        raise ValueError(f"nothing was restored, because the latest backup, {backup_id}, is empty; {advice}")
+    return [f"the latest backup has only {plural(keys, 'key')}, and the earlier {advice}"]
+
+
 def _problems(archive: Archive, chosen: Listed) -> list[str]:
     if chosen.manifest is None:
         return [chosen.problem or "it has no manifest: it is still being written, or was interrupted"]
@@ -271,7 +292,7 @@ def _describe(listed: Listed) -> dict[str, Any]:
     record: dict[str, Any] = {"id": listed.id, "state": listed.state}
     for name in ("cluster", "started_ms", "finished_ms", "keys", "size_bytes", "excluded"):
         record[name] = getattr(listed.manifest, name, None)
-    return record
+    return record | {"tokens": listed.manifest and len(listed.manifest.tokens)}
 
 
 def _row(listed: Listed) -> tuple[object, ...]:
@@ -284,7 +305,8 @@ def _row(listed: Listed) -> tuple[object, ...]:
 
 def _size(manifest: Manifest) -> str:
     without = f", without {_names(manifest.excluded)}" if manifest.excluded else ""
-    return f"{plural(manifest.keys, 'key')}, {format_bytes(manifest.size_bytes)}{without}"
+    tokens = f", {plural(len(manifest.tokens), 'token')}" if manifest.tokens else ""
+    return f"{plural(manifest.keys, 'key')}{tokens}, {format_bytes(manifest.size_bytes)}{without}"
 
 
 def _names(namespaces: Iterable[str]) -> str:
@@ -295,9 +317,34 @@ def _skip_notes(outcomes: Mapping[str, int]) -> list[str]:
     return [f"skipped {outcomes[reason]}: {text}" for reason, text in _SKIPPED.items() if outcomes[reason]]
 
 
-def _refusals(loader: Loader) -> dict[str, Any]:
-    lines = [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
-    return {"error": "\n".join(lines), "exit_code": int(bool(lines))}
+def _token_notes(count: int, is_wanted: bool, valid: list[str], revoked: list[str]) -> list[str]:
+    if not is_wanted:
+        return [f"skipped {plural(count, 'token')}; use --tokens to restore them"] if count else []
+    notes = [f"valid tokens from the backup: {', '.join(valid) or 'none'}"]
+    return notes + [f"skipped token {name}: revoked since the backup" for name in revoked]
+
+
+def _loaded(
+    loader: Loader, record: dict[str, Any], text: str, notes: list[str], warnings: list[str], failures: list[str]
+) -> Result:
+    """Return the result of a restore or import. It has failed if keys were refused or did not fit."""
+    with _counted_on_failure(loader):
+        evicted, lost = loader.survival.losses()
+    failures += [f"{item.namespace or '.'}: {format_key(item.key[:60])}: {reason}" for item, reason in loader.refusals]
+    if evicted:
+        counts = ", ".join(f"{count} on {node}" for node, count in evicted.items())
+        warnings.append(f"entries evicted meanwhile for lack of memory: {counts}")
+    if lost:
+        failures.append(
+            f"the data does not fit: about {plural(lost, 'key')} of it had been evicted by the end; raise --memory or"
+            " the namespace's memory share, or add nodes, and run the command again"
+        )
+    record |= {"evicted_entries": sum(evicted.values()), "evicted_keys": lost, "warnings": warnings}
+    return Result(record, text, notes=tuple(notes), error=_lines(warnings, failures), exit_code=int(bool(failures)))
+
+
+def _lines(warnings: Iterable[str], failures: Iterable[str] = ()) -> str:
+    return "\n".join([*(f"warning: {each}" for each in warnings), *failures])
 
 
 @contextlib.contextmanager

@@ -157,6 +157,7 @@ def test_a_damaged_backup_restores_nothing_and_an_empty_one_replaces_nothing(com
     good = command("backup", "create", tmp_path, *clusters[3].options)["id"]
     empty(clusters[1])
     assert command("backup", "create", tmp_path, "--keep", 1, *clusters[1].options)["deleted"] == []
+    assert f"pass --id {good}" in command("backup", "restore", tmp_path, *clusters[1].options, code=1)["stderr"]
     chunk = tmp_path / good / "chunk-000000.gz"
     chunk.write_bytes(chunk.read_bytes()[:-1])
     assert "chunk-000000.gz: expected" in command("backup", "verify", tmp_path, "--id", good, code=1)["problems"][0]
@@ -168,7 +169,7 @@ def test_a_damaged_backup_restores_nothing_and_an_empty_one_replaces_nothing(com
 @pytest.fixture
 def redis_port(redis_server_path, tmp_path):
     (port,) = free_ports(1)
-    options = ["--bind", HOST, "--port", str(port), "--save", "", "--requirepass", "p@ss"]
+    options = ["--bind", HOST, "--port", str(port), "--save", "", "--requirepass", "p@ss", "--unixsocket", "redis.sock"]
     with running([redis_server_path, *options], tmp_path / "redis.log", cwd=tmp_path):
         until(lambda: listens(port), 30, "Redis listens")
         yield port
@@ -223,3 +224,53 @@ def test_import_copies_keys_types_and_ttls_and_counts_the_rest(command, clusters
     assert "name one in the URL" in command("import", url, "-n", "other", *options, code=2)["stderr"]
     for bad, code in ((url.replace("p%40ss", "hunter2"), 14), (f"http://:hunter2@{HOST}", 2), (f"{url}?colour=1", 2)):
         assert "hunter2" not in command("import", bad, *options, code=code)["stderr"]
+
+
+def test_import_treats_every_spelling_of_a_url_alike(command, clusters, redis_port, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)  # the full path may be too long for a socket
+    cache, options, server = clusters[1].cache, clusters[1].options, f"redis://:p%40ss@{HOST}:{redis_port}"
+    with redis.Redis.from_url(f"{server}/3") as source:
+        source.hset(b"\xffhash", "name", b"\xfe")
+        source.zadd("scores", {"a": 1.5})
+        source.sadd("set", "é")
+    for url in (
+        f"{server}/3/",
+        f"{server}/%33",
+        f"{server}/1?db=3",
+        f" REDIS{server[5:]}/3\n",
+        f"redis://default@{HOST}:{redis_port}/3?password=p%40ss",
+        f"redis:///3?host={HOST}&port={redis_port}&password=p%40ss",
+        f"{server}/3?decode_responses=True&encoding=latin-1",
+        f"{server}/3?protocol=3&legacy_responses=false",
+        f"{server}/3?max_connections=1&timeout=5&health_check_interval=1&client_name=app",
+        "unix://?path=redis.sock&password=p%40ss&db=3",
+    ):
+        cache.namespace("3").flush()
+        result = command("import", url, *options)
+        assert (result["imported"], result["skipped"], result["databases"]) == (3, {}, [3]), url
+        assert cache.namespace("3").hash(b"\xffhash").get_all() == {"name": b"\xfe"}
+        assert cache.namespace("3").sorted_set("scores").score("a") == 1.5
+        assert cache.namespace("3").set_of("set").members() == {"é"}
+    for url in ("", f"{server}/three", f"{server}/-1", f"{server}?db=x"):
+        assert "source: expected" in command("import", url, *options, code=2)["stderr"]
+    with redis.Redis.from_url(server) as source:
+        source.execute_command("ACL", "SETUSER", "default", "-info")
+    assert "only database 0 was copied" in command("import", server, *options)["stderr"]
+
+
+def test_a_cluster_that_is_too_small_says_so(command, redis_port, tmp_path):
+    url = f"redis://:p%40ss@{HOST}:{redis_port}"
+    with redis.Redis.from_url(url) as source:
+        source.mset({f"key:{index}": bytes(10_000) for index in range(900)})
+    with nodes_in(tmp_path) as nodes:
+        ports = free_ports(2)
+        nodes.found(ports[:1])
+        nodes.found(ports[1:], "--set", "storage.limit_bytes=6000000")
+        large, small = (("--server", f"{HOST}:{port}", *PATIENT) for port in ports)
+        assert command("import", url, *large)["stderr"] == ""
+        command("backup", "create", tmp_path / "backups", *large)
+        for arguments in (("import", url), ("backup", "restore", tmp_path / "backups", "--overwrite")):
+            result = command(*arguments, *small, code=1)
+            with dynacache.Client(small[1], timeout=30) as cache:
+                assert 0 < result["evicted_keys"] == 900 - sum(1 for _ in cache.scan())
+            assert f"does not fit: about {result['evicted_keys']} keys" in result["stderr"]
