@@ -21,12 +21,12 @@ from dynacache.coordinator.write.group import WriteGroup
 from dynacache.events import Close, Effects, Input, Note, Received, TablesSynced
 from dynacache.node import Node
 from dynacache.persistence.layout import Frame, Kind
-from dynacache.persistence.loading import load
+from dynacache.persistence.loading import count_untrusted, load
 from dynacache.persistence.reader import Stored
 from dynacache.persistence.records import RecordChanges
 from dynacache.persistence.rows import encode_rows
 from dynacache.persistence.snapshot import SLICE_BYTES, snapshot_slices
-from dynacache.persistence.state import StateChanges, StateLoader
+from dynacache.persistence.state import StateChanges, StateLoader, known_cluster
 from dynacache.persistence.writer import Batch, Start
 from dynacache.storage.eviction.ghosts import GHOST_BYTES
 from dynacache.types import Instant
@@ -145,7 +145,15 @@ class PersistentNode:
         """Count what is wrong with a directory, and return the log events."""
         self._figures.damaged_files = len(stored.damaged)
         notes = [Note("disk.damaged", {"file": name, "reason": why}, "error") for name, why in stored.damaged.items()]
-        return [*notes, Note("disk.torn_tail", {"bytes": stored.torn_bytes})] if stored.torn_bytes else notes
+        if stored.damaged:
+            entries = count_untrusted(stored, is_loaded=known_cluster(stored, self.node.node_id) is not None)
+            if entries or stored.unreadable_bytes:
+                reason = "the log is damaged"
+                fields = {"entries": entries, "unreadable_bytes": stored.unreadable_bytes, "reason": reason}
+                notes.append(Note("disk.dropped", fields, "error"))
+        if stored.torn_bytes:
+            notes.append(Note("disk.torn_tail", {"bytes": stored.torn_bytes}, "warning"))
+        return notes
 
     def last_batch(self) -> Batch | None:
         """Return what to write after the last turn and the last batch, so that the next start lacks nothing."""

@@ -2,17 +2,20 @@
 
 import struct
 from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from zlib import crc32
 
 import msgpack
+from pyroaring import BitMap
 
 from dynacache.errors import DataDirectoryRefused, DynacacheError, InvalidRequest, OutOfMemory
 from dynacache.node import Node
 from dynacache.persistence.reader import Stored
 from dynacache.persistence.records import RecordLoader
 from dynacache.persistence.state import StateLoader
+from dynacache.storage.records import is_tombstone
 
-__all__ = ["load", "refusing_malformed"]
+__all__ = ["count_untrusted", "load", "refusing_malformed"]
 
 _MALFORMED = (
     *(ValueError, TypeError, LookupError, ArithmeticError, AttributeError, AssertionError),
@@ -62,5 +65,27 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     for partition in [partition for numbers in engine.partitions for partition in numbers if partition not in kept]:
         cleared += bool(engine.items(partition))
         engine.clear(partition)
-    evicted = engine.evicted + engine.expired + engine.absence.tombstones_evicted
-    return not (stored.damaged or records.left_out or state.left_out or cleared or evicted)
+    dropped = {
+        "the entries do not fit in memory": engine.evicted + records.too_large,
+        "the tombstones do not fit in their share of memory": engine.absence.tombstones_evicted,
+        "their namespaces are not persistent": records.left_out,
+        "the hints do not fit in memory, or their namespaces are not persistent": state.left_out,
+    }
+    for reason, count in dropped.items():
+        if count:
+            node.turn.note("disk.dropped", "warning", entries=count, reason=reason)
+    return not (stored.damaged or cleared or engine.expired or any(dropped.values()))
+
+
+def count_untrusted(stored: Stored, is_loaded: bool) -> int:
+    """Return about how many readable entries of a damaged log are not loaded. Without ``is_loaded``, none is."""
+    keys = BitMap()
+    with suppress(OSError, *_MALFORMED):  # loading reports these
+        for frame, is_trusted in stored.all_frames():
+            records, collections, _ = msgpack.unpackb(frame.records)
+            for key, record in [*records.items(), *(each[:2] for each in collections)]:
+                if (is_trusted and is_loaded) or record is None or is_tombstone(record):
+                    keys.discard(crc32(key))
+                else:
+                    keys.add(crc32(key))
+    return len(keys)

@@ -104,6 +104,8 @@ class Stored:
     segments: dict[int, int] = attrs.field(factory=dict)
     """The size of each segment of the log, without a torn tail."""
     torn_bytes: int = 0
+    unreadable_bytes: int = 0
+    """The size of the damaged parts, and of what is known to be missing."""
     largest_bytes: int = 0
     """The size of the largest frame."""
     damaged: dict[str, str] = attrs.field(factory=dict)
@@ -119,6 +121,13 @@ class Stored:
                 pieces = _Segment(self.directory, number, size).pieces(offset if number == first else 0)
                 yield from (piece.frame for piece in pieces if piece.frame is not None and piece.frame.records)
 
+    def all_frames(self) -> Iterator[tuple[Frame, bool]]:
+        """Yield every intact frame that has records, and whether ``frames`` yields it too."""
+        for number, size in self.segments.items():
+            for piece in _Segment(self.directory, number, size).pieces():
+                if piece.frame is not None and piece.frame.records:
+                    yield piece.frame, (number, piece.start) >= self._trusted_from
+
     def _scan(self, number: int, size: int, synced: int) -> None:
         """Take the rows of one segment, of which at least ``synced`` bytes were synced."""
         self.segments[number] = size
@@ -133,10 +142,12 @@ class Stored:
                 self.segments[number], self.torn_bytes = piece.start, size - piece.start
                 return
             self.damaged.setdefault(segment_name(number), f"unreadable at byte {piece.start}")
+            self.unreadable_bytes += piece.end - piece.start
             if piece.kind is not Kind.SNAPSHOT:
                 self._trusted_from = number, piece.end
         if size < synced:
             self.damaged.setdefault(segment_name(number), f"has {size} bytes, expected at least {synced}")
+            self.unreadable_bytes += synced - size
             self._trusted_from = number, size
 
     def _take(self, piece: _Piece) -> bool:
@@ -171,6 +182,7 @@ def scan(directory: Directory, node: str) -> Stored:
             stored._scan(number, found[number], synced)
         else:
             stored.damaged[segment_name(number)] = "missing"
+            stored.unreadable_bytes += synced
             stored._trusted_from = number, 0
     return stored
 

@@ -121,6 +121,9 @@ class RecordLoader:
     most_bytes: int
     """How far the store's limit may be raised for entries that cannot be evicted."""
     left_out: int = 0
+    """Records of those namespaces."""
+    too_large: int = 0
+    """Records that were evicted at once, because evicting others would not have made room."""
 
     def load(self, content: bytes) -> None:
         """Apply the second section of a frame. Raises ``OutOfMemory`` if ``noeviction`` entries do not fit."""
@@ -154,7 +157,7 @@ class RecordLoader:
     def _store_beyond_limit(self, partition: int, key: bytes, record: bytes) -> None:
         if self.engine.may_evict(partition, key):
             self._evict(key, record)
-            self.left_out += 1
+            self.too_large += 1
         else:
             limit_bytes = self.engine.limit_bytes
             self.engine.set_limit(self.most_bytes)

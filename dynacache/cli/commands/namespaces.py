@@ -33,6 +33,8 @@ __all__ = ["app", "configure", "drop", "list_all", "show"]
 
 _DEFAULT_NAMESPACE = "."
 _DEFAULTS = DEFAULTS.to_map()
+_LOSSY = frozenset(("memory_share", "persistent", "mode", "replication_factor"))
+"""Settings that can cost a namespace entries that it holds."""
 _UNSET_LABELS = {
     "default_read_level": "node default",
     "default_write_level": "node default",
@@ -122,7 +124,7 @@ def configure(
 ) -> Result:
     """Change a namespace's settings.
 
-    Settings that are not given keep their values.
+    Settings that are not given keep their values. Warns if the change evicts or discards entries.
 
     Parameters
     ----------
@@ -170,15 +172,60 @@ def configure(
     options = {key: value for key, value in given.items() if value is not None}
     if not options:
         raise InvalidRequest("namespaces set: expected at least one setting (see --help)")
-    return _change(context, "namespace_set", {"name": _parse_name(name), "options": options}, version, level)
+    return _configure(context, _parse_name(name), options, version, level)
 
 
 @app.command
 @cluster_command
 def drop(context: Context, name: _Name, *, version: _Version = None, level: _Level = "quorum") -> Result:
     """Invalidate all values of a namespace and reset its settings."""
-    result = _change(context, "namespace_drop", {"name": _parse_name(name)}, version, level)
-    return attrs.evolve(result, text=f"{result.text}; all values invalidated")
+    name = _parse_name(name)
+    entries = sum(report["entries"] for report in report_from_all(context, "namespaces", name).reports.values())
+    result = _change(context, "namespace_drop", {"name": name}, version, level)
+    text = f"{result.text}; all values invalidated ({_entries(entries)})"
+    return attrs.evolve(result, record={**result.record, "dropped_entries": entries}, text=text)
+
+
+def _configure(context: Context, name: str, options: dict[str, Any], version: int | None, level: str) -> Result:
+    warnings = _losses(context, name, options) if options.keys() & _LOSSY else []
+    result = _change(context, "namespace_set", {"name": name, "options": options}, version, level)
+    error = "\n".join(f"warning: {each}" for each in warnings)
+    return attrs.evolve(result, record={**result.record, "warnings": warnings}, error=error)
+
+
+def _losses(context: Context, name: str, options: Mapping[str, Any]) -> list[str]:
+    """Return what a change of settings costs the entries that a namespace holds now."""
+    reports = report_from_all(context, "namespaces", name).reports
+    entries = sum(report["entries"] for report in reports.values())
+    if not entries:
+        return []
+    before = max(reports.values(), key=lambda report: report["version"])["settings"]
+    changed = {option: value for option, value in options.items() if value != before.get(option)}
+    held, losses = _entries(entries), []
+    if share := changed.get("memory_share"):
+        nodes = report_from_all(context, "node").reports
+        excess = sum(_above_share(reports[node], nodes[node], share) for node in reports.keys() & nodes.keys())
+        if excess and (before | changed)["eviction"] == "noeviction":
+            losses.append(f"about {excess} of {held} exceed the new memory share, so writes will be refused")
+        elif excess:
+            losses.append(f"about {excess} of {held} exceed the new memory share and will be evicted")
+    if changed.get("persistent") is False:
+        losses.append(f"{held} will be removed from the data directories, and lost if all their nodes stop")
+    if changed.get("mode") == "last_write_wins":
+        losses.append(f"any of {held} that has concurrent values will keep only the newest")
+    if changed.get("replication_factor"):
+        losses.append(f"{held} may move to other nodes: each misses until it has, and a full node evicts for it")
+    return losses
+
+
+def _above_share(namespace: Report, node: Report, share: float) -> int:
+    """Estimate how many of a node's entries of a namespace exceed a share of its memory for entries."""
+    allowed_bytes = share * (node["limit_bytes"] - node["used_bytes"] + node["entries_bytes"])
+    return max(0, round(namespace["entries"] * (1 - allowed_bytes / namespace["bytes"]))) if namespace["bytes"] else 0
+
+
+def _entries(count: int) -> str:
+    return f"{count} {'entry' if count == 1 else 'entries'} on all replicas"
 
 
 def _parse_name(text: str) -> str:

@@ -98,6 +98,7 @@ class Transfer:
     _not_before_s: float = attrs.field(init=False, default=float("-inf"))
     _memory_ms: int = attrs.field(init=False, default=0)  # what was born before, an earlier process may have held
     _bytes_before: int = attrs.field(init=False, default=0)
+    _no_room_told: int = attrs.field(init=False, default=0)
     _begun: list[tuple[int, str]] = attrs.field(init=False, factory=list)
     """What began to be filled and was not noted yet: the node has no effects before its first turn."""
     _waiting_noted_s: float = attrs.field(init=False, default=float("-inf"))
@@ -168,6 +169,7 @@ class Transfer:
             "limit_bytes_per_s": int(self._bucket.rate_per_s),
             "sources": {name: source.bytes_in for name, source in self.sources.items() if source.bytes_in},
             "waiting_for": plan.waiting_for(),
+            "no_room": self.merger.no_room,
             "pullers": self.server.open_count,
         }
 
@@ -425,6 +427,9 @@ class Transfer:
             bytes=self.bytes_in - self._bytes_before,
             memory_lost=plan.lost,
         )
+        if entries := self.merger.no_room - self._no_room_told:
+            self._no_room_told += entries
+            self.port.note("transfer.no_room", "warning", entries=entries)
 
     def _pause_s(self) -> float:
         """Return how long nothing will be due. While a page is out there may be tokens or another source to ask before

@@ -30,8 +30,10 @@ class Merger:
     fresh: Fresh
     did_not_fit: int = 0
     left_out: int = 0
+    no_room: int = 0
+    """Values of each partition's first source that were not stored for lack of memory."""
     refused: int = 0
-    """Values for which there was no room, not even for their ghosts."""
+    """Those of them for whose ghosts there was no room either."""
 
     def merge(self, part: Part, begun: Begun, *, is_first: bool = True) -> bool:
         """Merge a part; False when memory is too full even for the memory of a delete: then it must come again."""
@@ -47,8 +49,9 @@ class Merger:
                 continue
             try:
                 record = fresh(partition, key, records[place + 1])
-                if record is not None and merge(partition, key, record, now_ms) == REFUSED:
-                    self.refused += 1
+                if record is not None and (outcome := merge(partition, key, record, now_ms)):
+                    self.no_room += is_first
+                    self.refused += outcome == REFUSED
             except OutOfMemory:
                 self.did_not_fit += 1
                 return False

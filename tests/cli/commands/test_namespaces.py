@@ -29,10 +29,33 @@ def test_settings_become_one_order(command, fake_client):
     assert fake_client.calls == [("command", "namespace_set", arguments, None)]
 
 
-def test_a_drop(command, fake_client):
-    fake_client.reports["namespace_drop"] = {**TOLD, "name": "", "settings": {}}
-    assert command("namespaces", "drop", ".") == Ran(0, ".: defaults (version 7); all values invalidated\n", "")
-    assert fake_client.calls == [("command", "namespace_drop", {"name": "", "write_level": 2}, None)]
+def test_a_drop_says_how_much_it_dropped(command, cores):
+    cores.cluster.ask("n2", [SET, b"plain", 1, b"value", 4])
+    dropped = command("namespaces drop .")
+    assert (dropped.code, dropped.err) == (0, "")
+    assert dropped.out.endswith("; all values invalidated (3 entries on all replicas)\n")
+
+
+@pytest.mark.parametrize(
+    ("flags", "expected"),
+    [
+        ("--no-persistent", "30 entries on all replicas will be removed from the data directories"),
+        ("--mode last_write_wins", "will keep only the newest"),
+        ("--replication-factor 1", "30 entries on all replicas may move"),
+        (
+            "--memory-share 0.000000001",
+            "about 30 of 30 entries on all replicas exceed the new memory share and will be",
+        ),
+        ("--memory-share 0.000000001 --eviction noeviction", "writes will be refused"),
+        ("--memory-share 0.5 --persistent --mode causal", ""),
+    ],
+)
+def test_a_setting_that_costs_entries_warns(command, cores, flags, expected):
+    cores.cluster.ask_many("n2", [[SET, qualify("shop", b"%d" % each), 1, b"value", 4] for each in range(10)])
+    changed = command(f"namespaces set shop {flags}")
+    assert (changed.code, changed.err.count("warning: ")) == (0, int(bool(expected)))
+    assert expected in changed.err
+    assert command(f"namespaces set empty {flags}").err == ""
 
 
 @pytest.mark.parametrize(
