@@ -12,6 +12,7 @@ within a few percent of that, and a plan that does not (other zones, other weigh
 """
 
 import enum
+from collections import Counter
 from collections.abc import Sequence
 
 import attrs
@@ -54,6 +55,9 @@ class NodeShare:
     after: int
     gained: int
     lost: int
+    before_by_factor: Counter[int]
+    """By the replication factor that a namespace has of its own; 0 for the cluster's."""
+    gained_by_factor: Counter[int]
 
 
 @attrs.frozen
@@ -150,7 +154,8 @@ def _both(before: Placement, after: Placement) -> tuple[tuple[NodeId, ...], ...]
 
 def _share(before: Placement, after: Placement, node_id: NodeId) -> NodeShare:
     had, has = before.owned_by(node_id), after.owned_by(node_id)
-    return NodeShare(node_id, len(had), len(has), gained=len(has - had), lost=len(had - has))
+    by_factor = (Counter(partition // before.partition_count for partition in each) for each in (had, has - had))
+    return NodeShare(node_id, len(had), len(has), len(has - had), len(had - has), *by_factor)
 
 
 def _ideal(before: Placement, after: Placement, now: MemberTable, then: MemberTable) -> float:
