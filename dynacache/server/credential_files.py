@@ -1,17 +1,17 @@
 """Reads secret files and token files. Errors never quote their content."""
 
 import re
-import tomllib
 from pathlib import Path
 from typing import Final
 
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
-from dynacache.server.text_files import read_text
+from dynacache.server.text_files import read_text, read_toml
 
 __all__ = ["is_comment", "read_secret_file", "read_secrets", "read_token_file"]
 
-_SECRETS_LIMIT_BYTES: Final = 4096
+_SECRET_LIMIT_BYTES: Final = 4096
+"""A longer first line is cut, in every release alike."""
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
 _MARK: Final = r"(?:#|//|;|--|/\*|<!--|\{#|```)"
 _COMMENT: Final = re.compile(rf"(?={_MARK})(?:.*[^\S\n].*|[\W_]+|\W+[a-z]+)")
@@ -32,8 +32,9 @@ def read_secrets(path: Path, option: str) -> tuple[str, ...]:
 
 def read_secret_file(path: Path, option: str) -> tuple[tuple[str, ...], bool]:
     """Return a file's secrets, and whether its first line is a comment, such as a former secret behind a ``#``."""
-    content = read_text(path, f"{option}: cannot read {path}").encode()[:_SECRETS_LIMIT_BYTES]
-    first, *others = (line.strip().decode(errors="ignore") for line in content.strip().split(b"\n"))
+    content = read_text(path, f"{option}: cannot read {path}").encode()
+    first = content[:_SECRET_LIMIT_BYTES].strip().partition(b"\n")[0].strip().decode(errors="ignore")
+    others = [line.strip().decode() for line in content.strip().split(b"\n")[1:]]
     if not first:
         raise InvalidOption(f"{option}: {path} is empty, expected a secret or token on its first line")
     accepted = [found[1] for line in others if (found := _ACCEPTED.fullmatch(line))]
@@ -44,10 +45,7 @@ def read_secret_file(path: Path, option: str) -> tuple[tuple[str, ...], bool]:
 def read_token_file(path: Path) -> list[Grant]:
     """Return the tokens of a TOML file with one ``[[token]]`` table for each. Raises InvalidOption."""
     context = f"token file {path}"
-    try:
-        document = tomllib.loads(read_text(path, context))
-    except tomllib.TOMLDecodeError as error:
-        raise InvalidOption(f"{context}: expected TOML: {error}") from None
+    document = read_toml(path, f"{context}: expected a readable TOML file")
     tables = document.pop("token", [])
     if document or not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
         raise InvalidOption(f"{context}: expected only [[token]] tables, as `dynacache tokens create --file` writes")

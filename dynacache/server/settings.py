@@ -10,7 +10,6 @@ Errors never show the value of an unknown option, because it may be a misplaced 
 import contextlib
 import difflib
 import os
-import tomllib
 import typing
 from collections.abc import Mapping
 from pathlib import Path
@@ -22,14 +21,12 @@ from dynacache.config import Config
 from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, parse_level, parse_size, redact
 from dynacache.server.memory_limits import parse_memory
-from dynacache.server.text_files import read_text
+from dynacache.server.text_files import read_toml
 
 __all__ = ["ENVIRONMENT_PREFIX", "load_config"]
 
 ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
-_PASTED: Final = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
-"""What copying from a web page leaves behind. The parser's own message does not name these."""
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
 
 
@@ -68,13 +65,7 @@ def _section_types() -> dict[str, Any]:
 
 
 def _of_file(path: Path) -> dict[str, object]:
-    context = f"configuration file {path}: expected a readable TOML file"
-    text = read_text(path, context)
-    try:
-        document = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
-        hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
-        raise InvalidOption(f"{context}: {error}{hints}") from None
+    document = read_toml(path, f"configuration file {path}: expected a readable TOML file")
     found: dict[str, object] = {}
     for section, options in document.items():
         if not isinstance(options, dict):

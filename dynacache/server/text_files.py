@@ -6,14 +6,17 @@ and CR line endings become LF.
 
 import codecs
 import io
+import tomllib
 from pathlib import Path
 from typing import Any, TextIO
 
 from dynacache.errors import DynacacheError, InvalidOption
 
-__all__ = ["as_text", "read_text"]
+__all__ = ["as_text", "read_text", "read_toml"]
 
 _LIMIT_CHARACTERS = 64 * 1024 * 1024
+_PASTED = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
+"""What copying from a web page leaves behind. The TOML parser's own message does not name these."""
 
 
 def as_text(stream: Any, errors: str = "strict") -> TextIO:
@@ -34,3 +37,13 @@ def read_text(path: Path, context: str, error: type[DynacacheError] = InvalidOpt
     if len(text) > _LIMIT_CHARACTERS:
         raise error(f"{context}: the file is larger than {_LIMIT_CHARACTERS >> 20} MiB")
     return text
+
+
+def read_toml(path: Path, context: str) -> dict[str, Any]:
+    """Return a TOML file's document. Raises InvalidOption, whose text begins with `context`."""
+    text = read_text(path, context)
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        hints = "".join(f"; the file contains {name}" for mark, name in _PASTED.items() if mark in text)
+        raise InvalidOption(f"{context}: {error}{hints}") from None

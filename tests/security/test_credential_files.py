@@ -43,6 +43,18 @@ def test_a_comment_is_told_from_a_generated_secret(text, is_comment, tmp_path):
     assert read_secret_file(tmp_path / "secret", "option")[1] == is_comment
 
 
+def test_an_accepted_secret_behind_long_comments_is_not_cut_short(tmp_path):
+    (tmp_path / "secret").write_text("old\n" + "#" * 4_082 + "\naccept the-next-secret\n")
+    assert read_secret_file(tmp_path / "secret", "option") == (("old", "the-next-secret"), False)
+
+
+@pytest.mark.parametrize(("text", "cause"), [("```toml\n", "code fence"), ("[[token]]\nname =\u00a0'a'", "no-break")])
+def test_what_pasting_left_in_a_token_file_is_named(text, cause, tmp_path):
+    (tmp_path / "tokens.toml").write_bytes(text.encode())
+    with pytest.raises(InvalidOption, match=cause):
+        read_token_file(tmp_path / "tokens.toml")
+
+
 def test_founders_that_refuse_never_let_another_decide_and_still_rejoin_a_cluster():
     refusal = InvalidOption("a comment")
     refusing, other = birth("a", 2, "b", founding_refusal=refusal), birth("b", 2, "a")
