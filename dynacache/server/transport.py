@@ -353,6 +353,16 @@ class Transport:
         if connection.closing_s is None:
             self._report_end(connection)
 
+    def _withdraw(self, connection: Connection, error: DynacacheError) -> None:
+        """A peer is not sent the error, which it would log as a malformed message."""
+        if connection.is_client:
+            self.refuse(connection, error)
+        elif connection.outbound:
+            self.lose(connection)
+        else:
+            self.access.refused(error, format_address(*connection.address))
+            self.close(connection, error)
+
     def detach_withdrawn(self) -> None:
         """Stop pushing to the connections of withdrawn tokens. `sweep` closes them later, so that replies can leave."""
         access = self.access
@@ -368,10 +378,7 @@ class Transport:
             may_cut = connection.open and (connection.is_client or not has_cut_link)
             if may_cut and (error := access.withdrawal(connection.grant, connection.tls)):
                 has_cut_link = has_cut_link or not connection.is_client
-                if connection.outbound:
-                    self.lose(connection)
-                else:
-                    self.refuse(connection, error)
+                self._withdraw(connection, error)
                 continue
             reason = overdue(connection, now_s, self.network)
             if reason is None:

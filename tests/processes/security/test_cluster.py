@@ -225,6 +225,29 @@ def test_certificates_and_the_secret_rotate_under_load_halfway_to_tls(unstarted)
     assert token.encode() not in captured
 
 
+@pytest.mark.slow
+def test_the_authority_is_replaced_under_load(unstarted):
+    def renewed_links(process):
+        return [line for line in process.log("connection.refused") if "authority was removed" in line["text"]]
+
+    cluster, ca = unstarted, unstarted.folder / "ca.pem"
+    cluster.start(0, 1, 2)
+    cluster.authority = Authority.create()
+    new = cluster.authority.save(cluster.folder, "new-ca")[0].read_bytes()
+    cluster.reloading(lambda: ca.write_bytes(ca.read_bytes() + new))
+    with cluster.client() as cache:
+        writer = Writer(cache)
+        with traffic([writer.step]):
+            cluster.reloading(cluster.renew)
+            cluster.reloading(lambda: ca.write_bytes(new))
+            until(lambda: any(map(renewed_links, cluster.running.values())), 60, "a link is renewed")
+            sent = len(cluster.datagrams)
+            until(lambda: len(cluster.datagrams) > sent + 30, 60, "some rounds of gossip have passed")
+        writer.check()
+    assert [line for process in cluster.running.values() for line in process.log("message.malformed")] == []
+    until(lambda: https(cluster, "GET", "/cache/app:0?consistency_level=all", SECRET)[0] == 200, 60, "HTTP follows")
+
+
 def test_connections_that_never_authenticate_cannot_lock_clients_out(tmp_path):
     port, http_port = free_ports(2)
     limits = ("network.handshake_limit=4", "http.connection_limit=4", "network.hello_timeout_s=1h")
