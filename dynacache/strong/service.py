@@ -3,8 +3,8 @@
 A request goes to its key's first reachable owner in the ring, as clients route anyway. Any node could propose, but a
 single proposer per key avoids conflicts and can skip the prepare. Consistency levels have no effect here.
 
-A request for a lock is never forwarded. A client that asks another node has given up on the first owner, and its lease
-could run out before this node does the same.
+A retried write is never forwarded, and neither is a request for a lock: its client has given up on the first owner,
+and this node may not have noticed yet. Reads carry no such mark, so a forwarded read is taken back if it is slow.
 """
 
 from collections.abc import Callable
@@ -33,6 +33,7 @@ from dynacache.wire.messages import (
     CALL,
     FLAG_ONE_PARTITION,
     FLAG_RECORD,
+    FLAG_RETRY,
     GET,
     PAYLOAD_SLIDING,
     SCANNED,
@@ -81,9 +82,11 @@ class Service:
         check_request(request)
         key = request.key
         partition = partition_of_key(key, self.group.cluster.partition_shift)
-        is_elsewhere = follows or self.forwarder.earlier_owners(partition, hops)
+        is_retry = not is_read and request.flags & FLAG_RETRY
+        is_elsewhere = follows or (not is_retry and self.forwarder.earlier_owners(partition, hops))
         if is_elsewhere and not self.key_order.is_proposing(connection, key):
-            self.forwarder.forward(connection, message, request.timeout_ms, hops)
+            slow_ms = self.settings.replica_timeout_ms // 2 if is_read else None
+            self.forwarder.forward(connection, message, request.timeout_ms, hops, slow_ms)
             self.key_order.begin(connection, request.rid, (key,), FORWARDED)
             return
         self.key_order.begin(connection, request.rid, (key,), PROPOSED)

@@ -58,6 +58,7 @@ class _Forwarded(Pending):
     message: list[Any]
     hops: int
     timeout_ms: int
+    slow_ms: int | None = None
     connection: ConnectionId = 0
     tried: list[ConnectionId] = attrs.field(factory=list)
     uncertain: bool = False
@@ -85,6 +86,12 @@ class _Forwarded(Pending):
             return False
         self.forwarder.again(self)
         return True
+
+    def slow(self) -> None:
+        """Ask the next node instead. Only a read that any node may serve has this timer."""
+        forwarder, request_id = self.forwarder, self.request_id
+        if forwarder.key_order.runs_alone(self.client, self.rid) and forwarder.elsewhere(self):
+            del forwarder.in_flight.pending[request_id]
 
     def overdue(self) -> None:
         links = self.forwarder.cluster.links
@@ -115,11 +122,16 @@ class Forwarder:
     """Requests sent on ``LOOPBACK``, for the gate to serve."""
     batches: dict[tuple[ConnectionId, int], list[Message]] = attrs.field(factory=dict)
 
-    def forward(self, client: ConnectionId, message: Message, timeout_ms: int, hops: int) -> None:
-        """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``."""
+    def forward(
+        self, client: ConnectionId, message: Message, timeout_ms: int, hops: int, slow_ms: int | None = None
+    ) -> None:
+        """Send a request on to a node that holds its key. Raises ``NotEnoughReplicas`` or ``NotReady``.
+
+        A read that has no answer after ``slow_ms`` goes to the next node.
+        """
         if hops >= self.settings.forward_hops and self._choices(message, hops) != [LOOPBACK]:
             raise NotReady(f"forwarded {hops} times without reaching an owner; the cluster topology is changing")
-        self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms))
+        self._send(_Forwarded(self, client, message[1], list(message), hops, timeout_ms, slow_ms))
 
     def earlier_owners(self, partition: int, hops: int, has_lease: bool = False) -> list[ConnectionId]:
         """Return the connections to the responsive owners that precede this node for a partition.
@@ -211,7 +223,7 @@ class Forwarder:
         self.turn.counters.forwarded += 1
         forwarded.connection = choices[0]
         forwarded.tried.append(choices[0])
-        forwarded.request_id = self.in_flight.add(forwarded, forwarded.timeout_ms + _GRACE_MS)
+        forwarded.request_id = self.in_flight.add(forwarded, forwarded.timeout_ms + _GRACE_MS, forwarded.slow_ms)
         self._queue(forwarded)
 
     def _queue(self, forwarded: _Forwarded) -> None:
