@@ -11,7 +11,7 @@ from dynacache.config.observability import ObservabilityConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import InvalidRequest
+from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.namespaces.names import DEFAULT, namespace_of, without_factor
 from dynacache.observability.busy_keys import BusyKeys
@@ -108,7 +108,7 @@ class Observed:
     def _may_spread(self, key: bytes) -> bool:
         try:
             return bool(key) and not self.namespaces.of(key).is_strong
-        except InvalidRequest:
+        except DynacacheError:  # a malformed key, or the settings are not known yet
             return False
 
     def _listen(self, tell: Callable[[int, bytes, int], None] | None) -> None:
