@@ -23,5 +23,7 @@ class ClusterView:
     """The highest protocol version that every member supports."""
     is_lagging: bool = False
     """This node may have missed recent writes, so its replica must not answer alone."""
+    is_evicting: bool = False
+    """Some member has evicted an entry, so keys in use may lack copies."""
     is_stopping: bool = False
     """This node is drained or shutting down, and sends clients to other nodes."""

@@ -4,7 +4,7 @@ Records from other nodes enter through ``merge``. It discards versions that this
 late hint, repair or transfer cannot resurrect a value whose successor was evicted or whose tombstone was reaped.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 
@@ -17,6 +17,7 @@ from dynacache.errors import JustInvalidated, NeedsWhole, OutOfMemory
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
+from dynacache.versioning.extension import marked, missed_mark
 from dynacache.versioning.layout import decode
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 
@@ -37,6 +38,8 @@ class LocalStore:
     """Sorted views of recently used collections."""
     long_clocks: dict[bytes, int] = attrs.field(factory=dict)
     """Keys whose vector clocks need pruning, with their partitions."""
+    spread: Callable[[int, bytes, bytes], None] = lambda partition, key, record: None
+    """Sends a record to the key's other owners in the background."""
 
     def load(self, route: Route, partition: int, key: bytes) -> bytes | None:
         """Return this node's record of a key, and count that as a use."""
@@ -88,7 +91,9 @@ class LocalStore:
                 if self.lacks_base(partition, key, record):
                     raise NeedsWhole("this replica lacks the collection that the delta applies to")
                 return valid
-        fresh = record if held is not None else self.not_superseded(partition, key, record)
+        fresh = self.not_superseded(partition, key, record) if held is None else record
+        if held is not None and (held[2] ^ record[2] or held[1] != record[1]):
+            fresh = self._pass_mark_on(partition, key, held, record)
         if fresh is None:
             return None
         merged = self.store.merge(partition, key, fresh, self.turn.now_ms)
@@ -98,6 +103,33 @@ class LocalStore:
             if merged[3] > PRUNE_ABOVE_ACTORS:
                 self.long_clocks[key] = partition
         return merged
+
+    def _pass_mark_on(self, partition: int, key: bytes, held: bytes, record: bytes) -> bytes:
+        """Return what to merge, so that a write which crossed the extension of a TTL leaves a tombstone everywhere."""
+        if missed_mark(record, held):
+            record = newer = marked(record)
+        elif missed_mark(held, record):
+            newer = marked(packed.strip_local(held))
+            self.store.merge(partition, key, newer, self.turn.now_ms)
+        else:
+            return record
+        self.spread(partition, key, newer)
+        return record
+
+    def restore(self, partition: int, key: bytes, record: bytes, confirmed_at: int) -> bool:
+        """Merge a record that a majority confirmed in a read which began at ``confirmed_at``. Raises as ``merge``.
+
+        Returns False if this replica may have forgotten a write that the read did not see.
+        """
+        store = self.store
+        if store.doubts(partition, key, record):
+            if store.watermark_of(partition, key) >= confirmed_at - (self.turn.clock.max_skew_ms << 16):
+                return False
+        elif store.peek(partition, key) is None and store.missing(partition, key) == packed.time_of(record):
+            store.merge(partition, key, record, self.turn.now_ms)  # the very version that was evicted, even a fill
+            return True
+        self.merge(partition, key, record)
+        return True
 
     def not_superseded(self, partition: int, key: bytes, record: bytes) -> bytes | None:
         """Return a record without the versions that this replica remembers as overwritten, deleted or expired."""

@@ -17,7 +17,7 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.turn import Turn
-from dynacache.coordinator.watermarks import absence, refusal
+from dynacache.coordinator.watermarks import BELOW_WATERMARK, absence, refusal
 from dynacache.coordinator.write.rivals import find_rival
 from dynacache.errors import ClockUnsafe, DiskFailed, DynacacheError, InvalidRequest, NeedsWhole, Overloaded
 from dynacache.events import ConnectionId, Message
@@ -67,6 +67,8 @@ class Replica:
             exceptions = self._take_whole(hint_for, payload)
         elif hint_for is not None:
             exceptions = self._keep_hints(hint_for, payload)
+        elif len(message) > 9 and message[9]:
+            exceptions = self._restore(payload, message[9])
         else:
             exceptions = self._merge(payload, rivals)
             if self.local.store.stale:
@@ -125,6 +127,17 @@ class Replica:
         if local.hints.total_bytes:
             self._refresh_hints(payload, refused)
         return refused
+
+    def _restore(self, payload: list[Any], confirmed_at: int) -> list[list[int]] | None:
+        """Store the one record of a confirmed read repair, and return the exceptions."""
+        key, record = payload
+        try:
+            if type(key) is not bytes or not 0 < len(key) <= KEY_LIMIT_BYTES or not packed.is_well_formed(record):
+                raise InvalidRequest("malformed record of a read repair")
+            is_taken = self.local.restore(self._numbered(key), key, record, confirmed_at)
+        except DynacacheError as error:
+            return [[0, error.code]]
+        return None if is_taken else [[0, BELOW_WATERMARK]]
 
     def _take_whole(self, hint_for: NodeId | None, payload: list[Any]) -> list[list[int]] | None:
         """Merge all records of an atomic batch or none of them, and return the exceptions."""

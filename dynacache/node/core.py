@@ -35,6 +35,7 @@ from dynacache.coordinator.quorum.routes import Routes
 from dynacache.coordinator.read.batch import Asker
 from dynacache.coordinator.read.collection_calls import Caller
 from dynacache.coordinator.read.hits import Hits
+from dynacache.coordinator.read.keys_in_use import KeysInUse
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reconcile import Reconciler
 from dynacache.coordinator.read.scan import Scanner
@@ -191,6 +192,7 @@ class Node:
         self.reader = Reader(turn, cluster, local, in_flight, settings, self.asker)
         self.operations = OperationIds(settings.operation_id_limit, settings.operation_id_lifetime_s)
         self.writer = Writer(turn, cluster, local, in_flight, key_events, self.operations)
+        local.spread = self.writer.spread
         self.fill_limits = FillLimits(min(settings.fill_lifetime_ms, self.config.storage.gc_grace_min_ms), founded_ms)
         operations = Operations(turn, cluster, local, self.namespaces, self.random, self.fill_limits)
         self.updater = Updater(
@@ -236,6 +238,9 @@ class Node:
         )  # fmt: skip
         touches = TouchDigests(turn, cluster, engine)
         cores: dict[str, Core] = {"transfer": self.transfer, "exchange": exchange, "ring": self.ring, "touch": touches}
+        cores["in_use"] = KeysInUse(
+            turn, cluster, self.reader, engine.sampled_keys, lambda: bool(engine.evicted or engine.watermarks.highest)
+        )
         self.upkeep = Upkeep(turn, cluster, self.questions, self.members.refuse_stale, cores)
 
     def _build_housekeeping(self, now: Instant) -> None:

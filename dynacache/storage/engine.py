@@ -7,6 +7,7 @@ of a whole read.
 
 import struct
 from array import array
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
 
@@ -42,7 +43,9 @@ TAKEN, WITNESSED, REFUSED = range(3)
 _TRIM_LOOKS = 64
 """Old tombstones that one delete may examine for eviction."""
 
-_VALUE, _MANY = packed.VALUE, packed.MANY
+_SAMPLED_KEYS_LIMIT = 256
+
+_VALUE, _MANY, _MAY_BE_OUTLIVED = packed.VALUE, packed.MANY, packed.MAY_BE_OUTLIVED
 _WRITE, _MERGE = Cause.WRITE, Cause.MERGE
 _SINGLE_BYTES = packed.HEADER_BYTES + 16
 _VALUE_FLAGS = packed.RAW | packed.MAY_BE_OUTLIVED | packed.FILL | packed.COMPRESSED
@@ -69,10 +72,10 @@ class Engine:
         "epochs_dropped", "epochs_risen", "evict", "evict_one", "evict_unlisted", "evictor", "expirer",
         "has_just_ended", "has_swept", "hits", "inherit_watermark", "invalidation", "items", "keeps_newest",
         "leaf_digests", "leaf_entries", "make_reserve", "may_evict", "may_have_held_until", "misses",
-        "next_deadline_ms", "partition_count", "recount", "remembers", "remove", "replica", "room", "root", "settings",
-        "snapshot", "stale", "store", "superseded_before", "sweep", "take_changed", "take_ghosts", "take_touched",
-        "take_turnovers", "tombstones", "touch", "tree_level", "usage", "warming", "watermark", "watermark_of",
-        "watermarks", "why_gone", "witness_many",
+        "next_deadline_ms", "partition_count", "recount", "remembers", "remove", "replica", "room", "root",
+        "sampled_keys", "settings", "snapshot", "stale", "store", "superseded_before", "sweep", "take_changed",
+        "take_ghosts", "take_touched", "take_turnovers", "tombstones", "touch", "tree_level", "usage", "warming",
+        "watermark", "watermark_of", "watermarks", "why_gone", "witness_many",
     )  # fmt: skip
 
     def __init__(self, settings: StorageSettings, partition_count: int, random: Random) -> None:
@@ -90,6 +93,8 @@ class Engine:
         self._groups, self._ghosts = store.groups, store.ghosts
         self._listeners: dict[str, Listener] = {}
         self._next_sample = self.hits = self.misses = self.discarded = 0
+        self.sampled_keys: deque[tuple[int, bytes]] = deque(maxlen=_SAMPLED_KEYS_LIMIT)
+        """The partitions and keys of the latest sampled hits."""
         self.keeps_newest: Callable[[bytes], bool] | None = None
         """Returns whether a key's namespace is last-write-wins. None if no namespace is."""
 
@@ -157,6 +162,7 @@ class Engine:
         cells[slot] = policy.steps[cell]
         if hits >= self._next_sample:
             policy.reads.append(partition << 32 | hashed)
+            self.sampled_keys.append((partition, key))
             self._next_sample = hits + 1 + int(self.store.random.random() * READ_SAMPLE_SPAN)
         elif policy.news[cell]:
             policy.reads.append(partition << 32 | hashed)
@@ -321,7 +327,7 @@ class Engine:
         if held[1] == _MANY:
             return incoming[1] == _MANY and self._merge_successor(partition, key, held, incoming, now_ms)
         head, flags, count, index, expire_ms, actor, n = _read_single(incoming)
-        held_head, _, held_count, _, held_expire_ms, held_actor, held_n = _read_single(held)
+        held_head, held_flags, held_count, _, held_expire_ms, held_actor, held_n = _read_single(held)
         if (
             head != _VALUE
             or held_head != _VALUE
@@ -331,6 +337,7 @@ class Engine:
             or held_actor != actor
             or held_n >= n
             or flags & ~_VALUE_FLAGS
+            or (expire_ms and held_flags & ~flags & _MAY_BE_OUTLIVED)
             or (expire_ms and expire_ms <= now_ms)
             or (held_expire_ms and held_expire_ms <= now_ms)
             or (self.invalidation.active and self.invalidation.epochs.left(key, incoming) is not incoming)

@@ -90,7 +90,8 @@ TIME                  0, the node's monotonic clock (ms); answers a STAMP that a
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
                       whether they are of one batch, to be taken whole or not at all=false, whether to report
-                      rivals (``coordinator.write.rivals``)=false
+                      rivals (``coordinator.write.rivals``)=false, the start of the read that confirmed the only
+                      record (protocol 3)=0
 WRITE_ACK             request_id, clock, exceptions (nil, or [[position or ``WHOLE_GROUP``, error code], ...]), rivals
                       ([[position, context], ...])=[]
 READ                  request_id, clock, digest, remaining_ms, [key, version_prefix or nil, ...]
@@ -137,7 +138,8 @@ CATALOGUE_PAGE        request_id, clock, incarnation, number up to which the ask
                       digest of the answerer's catalogue, [name, stamp, value, ...], whether the answerer knows of
                       all namespaces itself (it may have begun without memory a moment ago), the answerer's progress
                       (version 2), its watermarks ([[name, stamp], ...]) if the asker has missed retired epochs
-TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...]; never answered
+TOUCHED               0, clock, digest, [prefix of a group of keys, hashes of keys read (u32s), ...], whether some
+                      member has evicted an entry=false; never answered
 LAG                   number; asks whether the sender has missed writes that the receiver coordinated (version 2)
 LAG_REPLY             number, whether it has, number of the answerer's newest change of its catalogue; the first two
                       are also sent unasked, with number 0, at the next missed write

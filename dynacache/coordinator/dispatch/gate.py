@@ -33,7 +33,7 @@ from dynacache.coordinator.dispatch.requests import (
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.collection_calls import Caller
-from dynacache.coordinator.read.operation import Then
+from dynacache.coordinator.read.operation import FLAG_UPDATE, Then
 from dynacache.coordinator.read.ranges import reply_with_part
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.reply import reply_to_read
@@ -478,9 +478,9 @@ class Gate:
         if request.context is not None:
             minimum = parse_context(request.context, fingerprint(request.key))
         then: Then = partial(reply_with_part, request) if request.wants_part else reply_to_read
-        if request.lease is not None:
-            then = self.updater.leases.begin_read(request)
         level, flags = request.level, request.flags
+        if request.lease is not None:  # a fill follows a miss
+            then, flags = self.updater.leases.begin_read(request), flags | FLAG_UPDATE
         if request.seen is not None:
             digest = follow(self.turn, request.seen)
             level, flags = level_for(self.local, route, partition, request.key, digest, level), flags | FLAG_MARK

@@ -54,6 +54,7 @@ class ReadBatch(Pending):
     payload: list[bytes | None] = attrs.field(factory=list)
     request_id: int = 0
     _sent_at_s: float = 0.0
+    _sent_at: int = 0
     _slow_calls: int = 0
     _resends: int = 0
     _digest: int = 0
@@ -61,7 +62,7 @@ class ReadBatch(Pending):
 
     def start(self) -> None:
         """Send the message."""
-        self._sent_at_s = self.turn.now_s
+        self._sent_at_s, self._sent_at = self.turn.now_s, self.turn.clock.last
         link = self.cluster.links.link(self.target.node_id)
         hedge_ms = timeout_class_ms(max(self.asker.settings.hedge_floor_ms, int(link.latency_ms * 4)))
         self.request_id = self.in_flight.add(
@@ -226,6 +227,7 @@ class ReadBatch(Pending):
             level,
             self._sent_at_s + timeout_ms / 1000,
             reply_to_read,
+            began=self._sent_at,
         )
         # The peer owns this key, even if the batch reached it as a fallback node for another one.
         owner = Target(self.target.node_id, self.target.connection, self.target.node_id)

@@ -6,13 +6,14 @@ replica contributes data but does not count. Once a complete replica has answere
 versions too recent to have been deleted and reaped.
 
 A replica that holds nothing abstains on a record below its watermark. The read then asks all owners, and is a miss
-unless a majority of them remains.
+unless a majority of them remains. A hit that a majority confirms is stored again on the owners that lack it.
 
 Above level ``one`` the reply waits until a write quorum holds the merged version, which makes reads monotonic. If
 that fails, ``quorum`` marks the reply as unrepaired and the strict levels return an error.
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Protocol
 
 import attrs
@@ -23,17 +24,42 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route, Target
 from dynacache.coordinator.quorum.tally import Tally, required_answers
 from dynacache.coordinator.read.repair import RepairGroup
-from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.coordinator.watermarks import absence
+from dynacache.datatypes.reading import read
 from dynacache.errors import DynacacheError, NotEnoughReplicas, Overloaded
 from dynacache.events import ConnectionId
 from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.context import Context, reaches
+from dynacache.versioning.extension import marked
 from dynacache.versioning.sketches import is_large, sketch, told_by_difference
-from dynacache.wire.messages import FLAG_MAY_MISS
+from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
-__all__ = ["RESTARTS_LIMIT", "STRICT_LEVELS", "Concluded", "Questioner", "ReadOperation", "Then"]
+__all__ = [
+    "CONFIRMED_REPAIR_VERSION",
+    "FLAG_EXTEND",
+    "FLAG_IN_USE",
+    "FLAG_UPDATE",
+    "RESTARTS_LIMIT",
+    "STRICT_LEVELS",
+    "Concluded",
+    "Questioner",
+    "ReadOperation",
+    "Then",
+]
+
+CONFIRMED_REPAIR_VERSION = 3
+"""The protocol version from which a confirmed hit is stored on owners that have evicted the key."""
+
+FLAG_UPDATE = 512
+"""A write follows the read, and must not build on a local record that the read could not confirm."""
+
+FLAG_EXTEND = 1024
+"""The TTL of what is found may be extended, so a quorum must mark it first (``versioning.extension``)."""
+
+FLAG_IN_USE = 2048
+"""A background read of a key that clients use."""
 
 RESTARTS_LIMIT = 3
 """How often a read restarts because its owners changed."""
@@ -85,7 +111,10 @@ class ReadOperation:
     then: Then
     flags: int = 0
     minimum_context: Context | None = None
+    began: int = attrs.field(default=attrs.Factory(lambda self: self.turn.clock.last, takes_self=True))
+    """The hybrid time before the first answer."""
     merged: bytes | None = None
+    restored: bool = False  # it was sent to an owner that may have evicted it
     done: bool = False
     widened: bool = False
     ended: bytes | None = None  # what was found and has been invalidated
@@ -104,7 +133,6 @@ class ReadOperation:
     asked: dict[NodeId, Target] = attrs.field(factory=dict)
     outstanding: dict[NodeId, Target] = attrs.field(factory=dict)
     _restarts: int = 0
-    _began: int = attrs.field(init=False, default=attrs.Factory(lambda self: self.turn.clock.last, takes_self=True))
     _stale: dict[NodeId, tuple[bytes, int]] = attrs.field(factory=dict)
 
     def begin(self) -> None:
@@ -289,12 +317,16 @@ class ReadOperation:
         """Return whether a replica abstains on what was found, and the other owners that answered are no majority."""
         if not self.watermarks or self.merged is None:
             return False
-        time, readers = packed.time_of(self.merged), self.route.readers
-        if max(self.watermarks.values()) <= time:
-            return False
-        answered = (*self.records, *self.absent, *self.evicted)
-        votes = sum(node_id in readers and self.watermarks.get(node_id, 0) <= time for node_id in answered)
-        return votes < required_answers(Level.QUORUM, len(readers))
+        time = packed.time_of(self.merged)
+        return max(self.watermarks.values()) > time and not self._has_majority(time)
+
+    def _has_majority(self, time: int) -> bool:
+        """Return whether a majority of the owners has answered without abstaining on a record with this timestamp."""
+        votes = sum(self.watermarks.get(node_id, 0) <= time for node_id in self._owners_heard())
+        return votes >= required_answers(Level.QUORUM, len(self.route.readers))
+
+    def _owners_heard(self) -> list[NodeId]:
+        return [node_id for node_id in (*self.records, *self.absent, *self.evicted) if node_id in self.route.readers]
 
     def _behind_session(self) -> bool:
         context = self.minimum_context
@@ -330,9 +362,12 @@ class ReadOperation:
         if self.merged is None or not self.trusted:
             self._finish(unrepaired=False)
             return
+        found = self.merged
+        if self.flags & FLAG_EXTEND and not self.route.is_alone:
+            self.merged = marked(found)
         self._repair_self()
         older, unfilled = self._repair_targets()
-        self._fill(unfilled)
+        self._fill(self._restore(unfilled))
         if not older and len(self.route.owner_sets) == 1:
             self._finish(unrepaired=False)
             return
@@ -343,7 +378,8 @@ class ReadOperation:
         if not older:
             self._finish(unrepaired=False)
             return
-        self.turn.counters.read_repairs += len(older)
+        if self.merged is found:
+            self.turn.counters.read_repairs += len(older)
         group = self._repair(self.merged, older)
         group.held = self.records
         if self.level == Level.ONE or tally.won():
@@ -353,6 +389,30 @@ class ReadOperation:
         self.repairing = True
         group.then, group.tally = self.repaired, tally
         group.start()
+
+    def _restore(self, unfilled: list[Target]) -> list[Target]:
+        """Store a confirmed hit on the owners that may have evicted it. Return the ``unfilled`` that did not get it."""
+        merged, own = self.merged, self.cluster.node_id
+        if merged is None or not (self.evicted or unfilled) or not self._is_confirmed_hit(merged):
+            return unfilled
+        evicted = [node_id for node_id in self.evicted if node_id in self.route.owners]
+        if own in evicted and self.cluster.routes.route(self.partition).is_owner:
+            with suppress(DynacacheError):
+                self.local.restore(self.partition, self.key, merged, self.began)
+        if targets := [*unfilled, *(self.asked[node_id] for node_id in evicted if node_id != own)]:
+            group = self._repair(merged, targets)
+            group.confirmed_at = self.began
+            group.start()
+        self.restored = bool(evicted)
+        self.turn.counters.read_repairs += len(evicted)
+        return []
+
+    def _is_confirmed_hit(self, record: bytes) -> bool:
+        """Exports and anti-entropy read keys that nobody uses, and must not undo their eviction."""
+        is_used = self.flags & FLAG_IN_USE or (self.connection != NOBODY and not self.flags & FLAG_RECORD)
+        if not is_used or self.cluster.version < CONFIRMED_REPAIR_VERSION or packed.is_partial(record):
+            return False
+        return self._has_majority(packed.time_of(record)) and read(record, self.turn.now_ms).found
 
     def _fill(self, unfilled: list[Target]) -> None:
         """Send the merged record to owners without waiting for them."""
@@ -380,7 +440,9 @@ class ReadOperation:
         tally = Tally.at_level(Level.QUORUM, route.owner_sets if self.level in STRICT_LEVELS else (route.readers,))
         time = packed.time_of(merged)
         holding = [node for node, record in self.records.items() if packed.same(record, merged)]
-        for node in (*holding, *(node for node, evicted in self.evicted.items() if evicted >= time)):
+        if not self.flags & FLAG_EXTEND or len(holding) == len(self.records):  # a ghost has no mark
+            holding += [node for node, evicted in self.evicted.items() if evicted >= time]
+        for node in holding:
             target = self.asked.get(node)
             tally.add(node, route.self_stands_for if target is None else target.stands_for)
         return tally
@@ -400,8 +462,11 @@ class ReadOperation:
         if self.merged is None:
             return
         own, time = self.cluster.node_id, packed.time_of(self.merged)
-        if time < max(self.evicted.values(), default=0) or self._is_unconfirmed() or self._is_overtaken():
-            self._reject(time)
+        if time < max(self.evicted.values(), default=0) or self._is_overtaken():
+            self._reject(time, evicts=True)
+        elif self._is_unconfirmed():  # an owner that has not answered may confirm it later
+            is_final = len(self._owners_heard()) == len(self.route.readers)
+            self._reject(time, evicts=is_final or bool(self.flags & FLAG_UPDATE))
         elif own in self.absent:
             self.merged = self.local.not_superseded(self.partition, self.key, self.merged)
         for node_id in [node_id for node_id in self.absent if self.watermarks.get(node_id, 0) >= time]:
@@ -416,13 +481,13 @@ class ReadOperation:
         store, merged = self.local.store, self.merged
         if merged is None or not store.doubts(self.partition, self.key, merged):
             return False
-        return store.watermark_of(self.partition, self.key) > self._began
+        return store.watermark_of(self.partition, self.key) > self.began
 
-    def _reject(self, time: int) -> None:
-        """Turn the read into a miss. This node's own value goes too, so that no write builds on it."""
+    def _reject(self, time: int, *, evicts: bool) -> None:
+        """Turn the read into a miss, and optionally evict this node's own value."""
         self.merged, self.rejected = None, True
         held = self.local.store.peek(self.partition, self.key)
-        if held is not None and packed.time_of(held) <= time:
+        if evicts and held is not None and packed.time_of(held) <= time:
             self.local.store.evict(self.partition, self.key)
 
     def _repair_self(self) -> None:
@@ -463,7 +528,7 @@ class ReadOperation:
             return
         self._repair_self()
         older, unfilled = self._repair_targets()
-        self._fill(older + unfilled)
+        self._fill(older + self._restore(unfilled))
 
     def _error(self, error: NotEnoughReplicas) -> None:
         self.done = True

@@ -1,7 +1,4 @@
-"""Read repair: sends the merged record to the replicas that lack it.
-
-A replica that evicted the key is never repaired, because that would undo the eviction.
-"""
+"""Read repair: sends the merged record to the replicas that lack it."""
 
 from collections.abc import Callable, Mapping
 
@@ -39,6 +36,8 @@ class RepairGroup(Pending):
     then: Callable[[bool], None] | None = None
     tally: Tally | None = None
     held: Mapping[NodeId, bytes] = attrs.field(factory=dict)
+    confirmed_at: int = 0
+    """The start of the read, if a majority has confirmed the record (``LocalStore.restore``)."""
     waiting: dict[ConnectionId, Target] = attrs.field(factory=dict)
     _request_id: int = 0
 
@@ -83,7 +82,10 @@ class RepairGroup(Pending):
         tells_all = held is None or hint_for is not None or not (is_large(held) and is_large(self.record))
         payload = [self.key, packed.wire(self.record) if tells_all or held is None else gain(held, self.record)]
         clock, digest = self.turn.clock.last, self.cluster.digest
-        self.turn.effects.send(connection, (WRITE, self._request_id, clock, digest, self.timeout_ms, hint_for, payload))
+        message: Message = (WRITE, self._request_id, clock, digest, self.timeout_ms, hint_for, payload)
+        if self.confirmed_at:
+            message = (*message, False, False, self.confirmed_at)
+        self.turn.effects.send(connection, message)
 
     def _tell(self, reached: bool) -> None:
         then, self.then = self.then, None

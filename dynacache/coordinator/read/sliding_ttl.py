@@ -17,7 +17,7 @@ from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.local_store import LocalStore
-from dynacache.coordinator.read.operation import Concluded, ReadOperation
+from dynacache.coordinator.read.operation import FLAG_EXTEND, FLAG_IN_USE, Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.coordinator.write.writer import Writer
@@ -118,8 +118,9 @@ class Slider:
             if not route.is_owner:
                 continue
             under_way[key] = self.turn.now_s + PATIENCE_S
+            level, flags = Level.STRICT_QUORUM, FLAG_EXTEND | FLAG_IN_USE
             try:
-                self.reader.start(NOBODY, 0, key, partition, route, Level.STRICT_QUORUM, _TIMEOUT_MS, self._read_done)
+                self.reader.start(NOBODY, 0, key, partition, route, level, _TIMEOUT_MS, self._read_done, flags)
             except DynacacheError:
                 continue
 

@@ -103,7 +103,8 @@ class TouchDigests:
         for node_id, fields in self._by_owner(self._take_slice()).items():
             link = self.cluster.links.link(node_id)
             if link.usable():
-                self.turn.effects.send(link.connection, (TOUCHED, 0, self.turn.clock.last, self.cluster.digest, fields))
+                message = (TOUCHED, 0, self.turn.clock.last, self.cluster.digest, fields)
+                self.turn.effects.send(link.connection, (*message, True) if self.cluster.is_evicting else message)
                 self.sent += 1
                 self.sent_keys += _count_of(fields)
 
@@ -174,6 +175,7 @@ class TouchDigests:
             raise ValueError(f"touch digest: got {count} hashes, expected at most {DIGEST_LIMIT_COUNT} whole ones")
         for prefix, packed in zip(fields[::2], fields[1::2], strict=True):
             self.engine.touch(prefix, struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
+        self.cluster.is_evicting |= len(message) > 5 and message[5] is True
         self.received += 1
         self.received_keys += count
 

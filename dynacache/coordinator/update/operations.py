@@ -80,6 +80,8 @@ class Update:
     record: bytes | None = None
     """The result of the quorum read, if any. ``Operations.holds`` merges ``held`` into it."""
     view: View | None = None
+    reads: int = 0
+    """Quorum reads begun for this update."""
     is_read: bool = False
     """Other replicas were asked."""
     blind: bool = False

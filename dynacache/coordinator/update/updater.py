@@ -24,7 +24,7 @@ from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.leases import Leases
-from dynacache.coordinator.read.operation import Concluded, ReadOperation
+from dynacache.coordinator.read.operation import FLAG_EXTEND, FLAG_UPDATE, Concluded, ReadOperation
 from dynacache.coordinator.read.reader import Reader
 from dynacache.coordinator.read.sessions import mark_of
 from dynacache.coordinator.turn import Turn
@@ -39,9 +39,13 @@ from dynacache.events import ConnectionId, Message
 from dynacache.types import KeyChange
 from dynacache.versioning import packed
 from dynacache.versioning.collected import is_emptied
+from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, CALL, DELETE, SET, TOUCH
 
 __all__ = ["Job", "Updater"]
+
+_READS_LIMIT = 3
+"""Quorum reads for one touch. It reads again if the key was written while it waited."""
 
 
 @attrs.define(eq=False)
@@ -126,8 +130,10 @@ class Updater:
         job.reads_left = len(updates)
         for update in updates:
             request, then = update.request, partial(self._read_done, job, update)
-            level, timeout_ms = level_of_read(request), request.timeout_ms
-            self.reader.start(job.connection, job.rid, request.key, update.partition, route, level, timeout_ms, then)
+            flags = FLAG_UPDATE | FLAG_EXTEND if request.operation == TOUCH else FLAG_UPDATE
+            terms = level_of_read(request), request.timeout_ms, then, flags
+            update.reads += 1
+            self.reader.start(job.connection, job.rid, request.key, update.partition, route, *terms)
 
     def _read_done(self, job: Job, update: Update, operation: ReadOperation, outcome: Concluded) -> None:
         job.reads[update] = operation, outcome
@@ -182,6 +188,11 @@ class Updater:
             self.leases.release(updates[0].request)
             reply = self._batch_reply(job, refused, []) if job.is_batch else operations.refusal(updates[0], route)
             self.turn.effects.send(job.connection, reply)
+            return
+        if unmarked := [update for update in updates if _extends_unmarked(update, route)]:
+            if any(update.reads >= _READS_LIMIT for update in unmarked):
+                raise NotEnoughReplicas("touch: the replicas have not agreed on the key's version yet")
+            self._read(job, unmarked, route)
             return
         if job.is_batch:
             self._stamp(updates)
@@ -284,3 +295,10 @@ class Updater:
             self.key_events.happened(KeyChange.SET, key)
         elif update.found or update.blind:
             self.key_events.happened(KeyChange.DELETE, key)
+
+
+def _extends_unmarked(update: Update, route: Route) -> bool:
+    """Return whether a touch has found a version that its read did not mark (``versioning.extension``)."""
+    if update.request.operation != TOUCH or route.is_alone:
+        return False
+    return update.record is not None and lacks_mark(update.record)

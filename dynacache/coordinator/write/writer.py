@@ -14,7 +14,7 @@ from dynacache.coordinator.local_store import LocalStore
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.read.reply import metadata_of
 from dynacache.coordinator.read.sessions import mark_of
-from dynacache.coordinator.turn import Turn
+from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.coordinator.write.batch_group import BatchGroup
 from dynacache.coordinator.write.group import BULK_BYTES, WriteGroup
 from dynacache.coordinator.write.operation_ids import OperationIds
@@ -30,6 +30,7 @@ from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
 __all__ = ["Writer"]
 
 _QUORUM = int(Level.QUORUM)
+_SPREAD_TIMEOUT_MS = 1_000
 _GROUP_LIMIT_BYTES = 4 * 1024 * 1024
 
 
@@ -105,6 +106,12 @@ class Writer:
         self.turn.counters.retried_operations += 1
         self.replicate(route, partition, key, packed.wire(held), level, timeout_ms, (connection, (DONE, rid, True)))
         return True
+
+    def spread(self, partition: int, key: bytes, record: bytes) -> None:
+        """Replicate a record that no client waits for."""
+        route = self.cluster.routes.route(partition)
+        if route.is_owner and route.write_needed[Level.ONE] >= 0:
+            self.replicate(route, partition, key, record, Level.ONE, _SPREAD_TIMEOUT_MS, (NOBODY, (DONE, 0, True)))
 
     def again(self, group: WriteGroup) -> None:
         """Restart the unanswered writes of a group, because its owners have changed."""

@@ -120,12 +120,12 @@ def test_an_expired_value_is_gone_at_the_same_instant_everywhere() -> None:
     assert all(cluster.ask(name, [GET, b"key", Level.QUORUM])[0] == MISS for name in cluster.nodes)
 
 
-def test_what_one_owner_evicted_is_read_from_the_others_and_not_poured_back() -> None:
+def test_what_one_owner_evicted_is_read_from_the_others_and_stored_again() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     _evict(cluster, "n1", b"key")
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM])[3] == b"value"
-    assert "n1" not in cluster.holders(b"key")
+    assert "n1" in cluster.holders(b"key")
 
 
 def test_a_version_older_than_an_evicted_one_is_not_returned() -> None:

@@ -234,6 +234,7 @@ def test_a_touch_of_what_was_overwritten_and_evicted_during_its_read_renews_noth
     cluster = FakeCluster(3)
     first = cluster.owners(b"key")[0]
     cluster.ask(first, [SET, b"key", RAW, b"old", Level.ALL, 500, 3_000])
+    cluster.ask(first, [TOUCH, b"key", 4_000])  # marks the version, so that the next touch reads only once
     cluster.ask(first, [TOUCH, b"key", 60_000], 0.0)
     cluster._turn(first, [(CLIENT + 1, [[SET, 1, b"key", RAW, b"new", int(Level.ONE), 500, 3_000]])], [])
     assert cluster.nodes[first].engine.evict_one()

@@ -1,0 +1,99 @@
+"""Brings keys in use back to the owners that have evicted them, where no client read would.
+
+A hit at level ``one`` asks no other owner, so a popular key can lose its other copies unnoticed, most often when a node
+restarts in a full cluster. Once any member has evicted something, a sample of the hits is therefore read from all
+owners in the background, and read repair does the rest. Few such reads run, unless they find missing copies.
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+import attrs
+
+from dynacache.cluster.placement.placement import Placement
+from dynacache.coordinator.cluster_view import ClusterView
+from dynacache.coordinator.read.operation import CONFIRMED_REPAIR_VERSION, FLAG_IN_USE, Concluded, ReadOperation
+from dynacache.coordinator.read.reader import Reader
+from dynacache.coordinator.turn import NOBODY, Turn
+from dynacache.errors import DynacacheError
+from dynacache.events import ConnectionId, Message
+from dynacache.types import Level, NodeId
+from dynacache.versioning import packed
+
+__all__ = ["CHECKS_LIMIT", "CHECKS_PER_S", "REST_S", "KeysInUse"]
+
+CHECKS_PER_S: Final = 40
+"""Reads per second while they find nothing missing."""
+
+CHECKS_LIMIT: Final = 32
+"""Reads in one tick, and the most that can be saved up."""
+
+REST_S: Final = 5.0
+"""A key is checked at most once in each such period, and not this soon after a write, which went to all owners."""
+
+_EARNED: Final = 8
+"""Further reads for each one that found a missing copy."""
+
+_TIMEOUT_MS: Final = 1_000
+
+
+@attrs.define(eq=False)
+class KeysInUse:
+    """One of the cores that ``node.upkeep`` drives."""
+
+    turn: Turn
+    cluster: ClusterView
+    reader: Reader
+    sampled: deque[tuple[int, bytes]]
+    """The latest (partition, key) pairs that the store has sampled from its hits."""
+    has_evicted: Callable[[], bool]
+    handlers: Mapping[int, Callable[[ConnectionId, NodeId, Message], None]] = attrs.field(factory=dict)
+    checked: int = 0
+    _budget: float = 0.0
+    _ticked_s: float = 0.0
+    _rest_until_s: float = 0.0
+    _resting: set[bytes] = attrs.field(factory=set)
+
+    def tick(self) -> None:
+        """Check as many sampled keys as the budget allows."""
+        cluster, now_s = self.cluster, self.turn.now_s
+        cluster.is_evicting = cluster.is_evicting or self.has_evicted()
+        if not cluster.is_evicting or cluster.version < CONFIRMED_REPAIR_VERSION:
+            self.sampled.clear()
+            return
+        self._budget = min(CHECKS_LIMIT, self._budget + (now_s - self._ticked_s) * CHECKS_PER_S)
+        self._ticked_s = now_s
+        if now_s >= self._rest_until_s:
+            self._rest_until_s, self._resting = now_s + REST_S, set()
+        while self.sampled and self._budget >= 1:
+            self._check(*self.sampled.popleft())
+
+    def next_due_s(self) -> float:
+        """Ask for the next tick at once while there is work and budget for it."""
+        return self.turn.now_s if self.sampled and self._budget >= 1 else inf
+
+    def table_changed(self, before: Placement, after: Placement) -> None:
+        """Do nothing: each read looks up its owners."""
+
+    def statistics(self) -> dict[str, object]:
+        """Return counters."""
+        return {"checked": self.checked}
+
+    def _check(self, partition: int, key: bytes) -> None:
+        route, held = self.cluster.routes.route(partition), self.reader.local.store.peek(partition, key)
+        if held is None or key in self._resting or not (route.complete and route.sources):
+            return
+        if self.turn.now_ms - (packed.time_of(held) >> 16) < REST_S * 1000:
+            return
+        self._resting.add(key)
+        self._budget -= 1
+        self.checked += 1
+        with suppress(DynacacheError):
+            self.reader.start(NOBODY, 0, key, partition, route, Level.ALL, _TIMEOUT_MS, self._read_done, FLAG_IN_USE)
+
+    def _read_done(self, operation: ReadOperation, outcome: Concluded) -> None:
+        if operation.restored:
+            self._budget += _EARNED

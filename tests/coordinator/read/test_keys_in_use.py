@@ -1,0 +1,134 @@
+"""Keys in use regain the copies that their owners have evicted, and a read keeps a copy that it could not confirm."""
+
+import pytest
+
+from dynacache.coordinator.read.keys_in_use import CHECKS_LIMIT, CHECKS_PER_S, REST_S
+from dynacache.coordinator.watermarks import BELOW_WATERMARK
+from dynacache.errors import InvalidRequest
+from dynacache.types import Level
+from dynacache.versioning.packed import RAW, strip_local
+from dynacache.wire.messages import DONE, FLAG_RECORD, GET, INCREMENT, MISS, READ, RESULT, SET, VALUE, WRITE
+from tests.fake_cluster import FakeCluster
+
+KEY = b"hot"
+TRACE_S = 13.0
+
+
+def without_copies(*evicting, keys=(KEY,), **options):
+    """Return a cluster in which some nodes have evicted keys behind their watermarks, and anti-entropy is off."""
+    cluster = FakeCluster(3, **options)
+    for node in cluster.nodes.values():
+        del node.upkeep.cores["exchange"]
+    assert {reply[0] for reply in cluster.ask_many("n1", [[SET, key, 0, b"\x07", Level.ALL] for key in keys])} == {DONE}
+    cluster.run(0.01)
+    for name in evicting:
+        engine = cluster.nodes[name].engine
+        for key in keys:
+            engine.evict(cluster.partition(key), key)
+            engine.inherit_watermark(cluster.partition(key), cluster.instant(name).wall_ms << 16)
+    cluster.run(TRACE_S)
+    return cluster
+
+
+def read_at_one(cluster, keys, seconds):
+    for _ in range(int(seconds * 10)):
+        replies = cluster.ask_many("n1", [[GET, key, Level.ONE] for key in keys], 0.1)
+        assert {reply[0] for reply in replies} == {VALUE}
+
+
+@pytest.mark.parametrize(("asked", "level"), [("n3", Level.ONE), ("n3", Level.QUORUM), ("n1", Level.ALL)])
+def test_a_confirmed_hit_is_stored_on_the_replica_that_abstained(asked, level):
+    cluster = without_copies("n3")
+    assert cluster.ask(asked, [GET, KEY, level])[0] == VALUE
+    cluster.kill("n2")
+    assert [cluster.ask(name, [GET, KEY, Level.QUORUM])[0] for name in ("n1", "n3")] == [VALUE] * 2
+
+
+def test_hits_at_level_one_bring_many_keys_back_to_an_owner_that_is_never_asked():
+    keys = [b"hot:%d" % number for number in range(300)]
+    cluster = without_copies("n3", keys=keys)
+    cluster.ask("n3", [SET, b"other", RAW, b""])
+    cluster.ask("n3", [GET, b"other", Level.ONE], 11.0)  # its digest of reads tells the others that it evicts
+    read_at_one(cluster, keys, 7.0)
+    assert sum("n3" in cluster.holders(key) for key in keys) >= 285
+
+
+@pytest.mark.parametrize("is_evicting", [False, True])
+def test_background_reads_are_few_while_nothing_is_missing_and_none_before_any_eviction(is_evicting):
+    keys = [b"hot:%d" % number for number in range(300)]
+    cluster = without_copies(keys=keys)
+    cluster.nodes["n1"].cluster.is_evicting = is_evicting
+    cluster.seen.clear()
+    read_at_one(cluster, keys, 2.0)
+    asked = sum(len(message[5]) // 2 for _, target, _, message in cluster.seen if (message[0], target) == (READ, "n2"))
+    assert (asked > 0) == is_evicting
+    assert asked <= CHECKS_LIMIT + 2 * CHECKS_PER_S
+
+
+def test_one_key_is_checked_once_in_a_while():
+    cluster = without_copies()
+    cluster.nodes["n1"].cluster.is_evicting = True
+    read_at_one(cluster, [KEY] * 20, REST_S - 1)
+    assert 1 <= cluster.nodes["n1"].statistics()["in_use_checked"] <= 2
+
+
+def test_an_export_restores_nothing():
+    cluster = without_copies("n3")
+    assert cluster.ask("n1", [GET, KEY, Level.ALL, 0, FLAG_RECORD])[0] == RESULT
+    assert cluster.holders(KEY) == ["n1", "n2"]
+
+
+def test_nothing_is_restored_while_a_member_has_an_older_protocol():
+    cluster = without_copies("n3")
+    for node in cluster.nodes.values():
+        node.cluster.version, node.cluster.is_evicting = 2, True
+    assert [cluster.ask(name, [GET, KEY, Level.ALL])[0] for name in cluster.nodes] == [VALUE] * 3
+    read_at_one(cluster, [KEY] * 20, 1.0)
+    assert cluster.holders(KEY) == ["n1", "n2"]
+    assert cluster.nodes["n1"].statistics()["in_use_checked"] == 0
+
+
+def repair(cluster, record, began_ms):
+    node, inbound = cluster.nodes["n3"], cluster.inbound("n3", "n1")
+    head = [WRITE, 999_999, cluster.instant("n1").wall_ms << 16, node.cluster.digest, 1_000, None]
+    effects = node.handle(cluster.instant("n3"), [(inbound, [[*head, [KEY, record], False, False, began_ms << 16]])])
+    return effects.sends[inbound][0][3]
+
+
+def test_a_replica_refuses_a_repair_whose_read_began_before_its_watermark():
+    cluster = without_copies("n3")
+    record = strip_local(cluster.record("n1", KEY))
+    watermark_ms = cluster.nodes["n3"].engine.watermark(cluster.partition(KEY)) >> 16
+    assert repair(cluster, record, watermark_ms - 1) == [[0, BELOW_WATERMARK]]
+    assert repair(cluster, record, watermark_ms + 400) == [[0, BELOW_WATERMARK]], "clocks may differ by this much"
+    assert repair(cluster, b"junk", watermark_ms + 600) == [[0, InvalidRequest.code]]
+    assert cluster.holders(KEY) == ["n1", "n2"]
+    assert repair(cluster, record, watermark_ms + 600) is None
+    assert cluster.holders(KEY) == ["n1", "n2", "n3"]
+
+
+def with_an_owner_away():
+    cluster = without_copies("n3", pinned=True)
+    cluster.cut_link("n2", "n1")
+    cluster.cut_link("n2", "n3")
+    return cluster
+
+
+def test_a_read_keeps_a_copy_that_an_absent_owner_may_confirm_later():
+    cluster = with_an_owner_away()
+    assert [cluster.ask(name, [GET, KEY, Level.QUORUM])[0] for name in ("n1", "n3")] == [MISS] * 2
+    assert cluster.holders(KEY) == ["n1", "n2"]
+    cluster.heal()
+    cluster.run(0.1)
+    assert cluster.ask("n3", [GET, KEY, Level.QUORUM])[0] == VALUE
+
+
+def test_an_update_does_not_build_on_a_copy_that_its_read_could_not_confirm():
+    cluster = with_an_owner_away()
+    assert cluster.ask("n1", [INCREMENT, KEY, 1, Level.STRICT_QUORUM])[2] == 1
+
+
+def test_a_copy_that_all_other_owners_abstain_on_is_evicted():
+    cluster = without_copies("n2", "n3")
+    assert cluster.ask("n1", [GET, KEY, Level.QUORUM])[0] == MISS
+    assert cluster.holders(KEY) == []

@@ -1,0 +1,107 @@
+"""A version whose TTL a disconnected node has extended does not outlive the write that replaces it."""
+
+import pytest
+
+from dynacache.datatypes.operations import OPERATIONS
+from dynacache.types import Level
+from dynacache.versioning.layout import decode
+from dynacache.versioning.packed import RAW, SLIDING
+from dynacache.wire.messages import CALL, DONE, GET, INCREMENT, MISS, SET, TOUCH, VALUE, WRITE
+from tests.fake_cluster import FakeCluster
+
+KEY = b"key"
+ADD = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
+OLD = {
+    "value": [SET, KEY, RAW, b"old", Level.ALL, 0, 2_500],
+    "counter": [INCREMENT, KEY, 7, Level.ALL, 0, 2_500],
+    "set": [CALL, KEY, ADD, [[b"\x01old"]], Level.ALL, 0, 2_500],
+}
+
+
+def expiry(cluster, name):
+    record = cluster.record(name, KEY)
+    return record and max(version.expire_ms or 1 << 62 for version in decode(record).dots.values())
+
+
+def isolate_once_extended(cluster, name, before):
+    """Cut a node off at the moment when it alone has the longer TTL."""
+    for _ in range(100):
+        if expiry(cluster, name) != before:
+            break
+        cluster.run(0.0005)
+    for other in cluster.nodes.keys() - {name}:
+        cluster.cut_link(name, other)
+        assert expiry(cluster, other) == before < expiry(cluster, name)
+
+
+def assert_stays_gone(cluster, name):
+    cluster.run(8.0)
+    cluster.heal()
+    cluster.run(0.01)
+    assert [cluster.ask(name, [GET, KEY, Level.STRICT_QUORUM], 0.02)[0] for _ in range(2)] == [MISS] * 2
+    cluster.run(3.0)
+    assert [cluster.ask(each, [GET, KEY, Level.ALL])[0] for each in cluster.nodes] == [MISS] * 3
+
+
+@pytest.mark.parametrize("kind", OLD)
+@pytest.mark.parametrize("ttl_ms", [600_000, 0])
+@pytest.mark.parametrize(("writer", "level"), [(1, Level.QUORUM), (2, Level.QUORUM), (2, Level.STRICT_QUORUM)])
+def test_a_touch_on_a_node_that_is_cut_off(kind, ttl_ms, writer, level):
+    cluster = FakeCluster(3)
+    owners = cluster.owners(KEY)
+    cluster.ask(owners[0], list(OLD[kind]))
+    before = expiry(cluster, owners[0])
+    cluster.ask(owners[0], [TOUCH, KEY, ttl_ms], 0.0)
+    isolate_once_extended(cluster, owners[0], before)
+    assert cluster.ask(owners[writer], [SET, KEY, RAW, b"new", level, 0, 3_000])[0] == DONE
+    assert_stays_gone(cluster, owners[0])
+
+
+@pytest.mark.parametrize("writer", ["n2", "n3"])
+def test_a_sliding_ttl_renewed_on_a_node_that_is_cut_off(writer):
+    cluster = FakeCluster(3)
+    cluster.ask("n1", [SET, KEY, RAW | SLIDING, b"old", Level.ALL, 0, 12_000], 11.0)
+    before = expiry(cluster, "n1")
+    assert cluster.ask("n1", [GET, KEY, Level.ONE], 0.0)[0] == VALUE
+    isolate_once_extended(cluster, "n1", before)
+    assert cluster.ask(writer, [SET, KEY, RAW, b"new", Level.QUORUM, 0, 1_500])[0] == DONE
+    assert_stays_gone(cluster, "n1")
+
+
+@pytest.mark.parametrize("writer", [1, 2])
+@pytest.mark.parametrize("delay_s", [0.0, 0.0005, 0.0015, 0.0025])
+def test_a_write_that_crosses_the_touch(writer, delay_s):
+    cluster = FakeCluster(3)
+    owners = cluster.owners(KEY)
+    cluster.ask(owners[0], list(OLD["value"]))
+    cluster.cut_link(owners[0], owners[writer])
+    cluster.ask(owners[0], [TOUCH, KEY, 600_000], delay_s)
+    cluster.ask(owners[writer], [SET, KEY, RAW, b"new", Level.QUORUM, 0, 3_000], 0.0042 - delay_s)
+    cluster.cut_link(owners[0], owners[3 - writer])
+    cluster.run(8.0)
+    cluster.heal()
+    cluster.run(0.01)
+    assert not [reply for name in owners if (reply := cluster.ask(name, [GET, KEY, Level.QUORUM], 0.02))[-1] == b"old"]
+
+
+def test_only_the_first_extension_of_a_version_needs_the_extra_write():
+    cluster = FakeCluster(3)
+    first = cluster.owners(KEY)[0]
+    cluster.ask(first, list(OLD["value"]))
+    writes = []
+    for ttl_ms in (10_000, 20_000):
+        cluster.seen.clear()
+        assert cluster.ask(first, [TOUCH, KEY, ttl_ms])[2] is True
+        writes.append(sum(message[0] == WRITE for *_, message in cluster.seen))
+    assert writes == [3, 2]
+    assert cluster.nodes[first].counters.read_repairs == 0
+
+
+def test_keys_that_were_never_extended_or_have_one_replica_expire_without_a_tombstone():
+    for size, touches in ((3, False), (1, True)):
+        cluster = FakeCluster(size)
+        cluster.ask("n1", list(OLD["value"]))
+        if touches:
+            assert cluster.ask("n1", [TOUCH, KEY, 2_800])[2] is True
+        cluster.ask("n1", [SET, KEY, RAW, b"new", Level.ALL, 0, 3_000], 6.0)
+        assert cluster.holders(KEY) == []
