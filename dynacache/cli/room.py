@@ -7,13 +7,14 @@ goes ahead. The command prints an estimate before it, and with ``--wait`` what t
 import contextlib
 import functools
 import sys
+from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any
 
 import attrs
 
 from dynacache.cli.command import Context
-from dynacache.cli.members import Report, cluster_view, report_from_all
+from dynacache.cli.members import cluster_view, report_from_all
 from dynacache.cli.output import Result
 from dynacache.cluster.placement.plan import Change, ChangeKind, Plan, plan
 from dynacache.cluster.placement.table import MemberTable
@@ -23,21 +24,26 @@ from dynacache.storage.memory.admission import ADMIT_SHARE
 __all__ = ["checks_room", "room_warnings"]
 
 _Command = Callable[..., Result]
+_ENTRY_BYTES = 50
+"""About what an entry takes in tables and eviction queues."""
 
 
-def room_warnings(found: Plan, reports: Mapping[str, Report]) -> list[str]:
-    """Return a warning if nodes lack room for the partitions that they gain. ``reports`` are their ``node`` reports."""
-    owners = [report for report in reports.values() if report.get("owned_partitions") and report.get("entries")]
-    if not owners:
-        return []
-    entries = sum(report["entries"] for report in owners)
-    entry_bytes = sum(report["used_bytes"] for report in owners) / entries
-    partition_entries = entries / sum(report["owned_partitions"] for report in owners)
+def room_warnings(context: Context, found: Plan) -> list[str]:
+    """Return a warning if nodes lack room for the partitions that they gain."""
+    nodes, held = (report_from_all(context, topic).reports for topic in ("node", "namespaces"))
+    partitions = sum((share.before_by_factor for share in found.shares if share.node_id in held), Counter[int]())
+    entries, sizes = Counter[int](), Counter[int]()
+    for row in (row for report in held.values() for row in report["namespaces"] if row["settings"]["mode"] != "strong"):
+        factor = row["settings"]["replication_factor"] if row["settings"]["replication_factor"] in partitions else 0
+        entries[factor] += row["entries"]
+        sizes[factor] += row["bytes"] + _ENTRY_BYTES * row["entries"]
     lacking = {}
     for share in found.shares:
-        if own := reports.get(share.node_id):
-            room = max(0, ADMIT_SHARE * own["limit_bytes"] - own["used_bytes"]) / entry_bytes
-            lacking[share.node_id] = round(share.gained * partition_entries - room)
+        parts = {factor: share.gained_by_factor[factor] / count for factor, count in partitions.items()}
+        count, size_bytes = (sum(total[factor] * part for factor, part in parts.items()) for total in (entries, sizes))
+        if size_bytes and (own := nodes.get(share.node_id)):
+            room_bytes = max(0, ADMIT_SHARE * own["limit_bytes"] - own["used_bytes"])
+            lacking[share.node_id] = round(count * (1 - room_bytes / size_bytes))
     return _warning("nodes lack memory for the entries that they gain, and will leave out about", lacking)
 
 
@@ -51,7 +57,7 @@ def checks_room(kind: ChangeKind) -> Callable[[_Command], _Command]:
             with contextlib.suppress(DynacacheError):  # the command itself says what is wrong
                 table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])
                 found = plan(table, [Change(kind, cluster_view(context).name_of(node))])
-                warnings = _printed(room_warnings(found, report_from_all(context, "node").reports))
+                warnings = _printed(room_warnings(context, found))
                 before = _left_out(context) if options.get("wait") else {}
             result = function(context, node, **options)
             with contextlib.suppress(DynacacheError):

@@ -173,7 +173,7 @@ def plan(
     )
     title = "plan (dry run): " + ", ".join(f"{change.kind.value} {change.node_id}" for change in changes)
     columns = ("node", "partitions before", "after", "gained", "lost", "data in", "data out")
-    record["warnings"] = room_warnings(found, reports)
+    record["warnings"] = room_warnings(context, found)
     notes = (*_plan_notes(found, record["moved_bytes"]), *record["warnings"])
     return Result(record, tables=(Table(title, columns, rows),), notes=notes)
 
