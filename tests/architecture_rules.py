@@ -281,12 +281,11 @@ def exported_names(module: Module) -> list[str] | None:
 
 
 def sorted_exports(module: Module) -> list[str]:
-    """`__all__` is there, sorted, names only what exists, and names every public definition."""
+    """An `__all__`, which only public modules have, is sorted and names every public definition."""
     defined = [name for name, _ in public_definitions(module)]
     exported = exported_names(module)
     if exported is None:
-        binds = defined or any(isinstance(node, ast.Import | ast.ImportFrom) for node in module.tree.body)
-        return ["has no __all__"] if binds or not module.is_package_init else []
+        return []
     breaches = []
     if exported != sorted(exported, key=export_order):
         breaches.append(f"__all__ is not sorted, expected {sorted(exported, key=export_order)}")

@@ -14,6 +14,7 @@ from dynacache.config.storage import EVICTION_POLICIES
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.types import Level, MissReason
 from dynacache.wire import messages
+from dynacache.wire.requests import REQUESTS
 from sim.faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -141,7 +142,9 @@ def test_every_collection_method_is_listed() -> None:
 
 
 def test_every_message_kind_is_described_once() -> None:
-    others = ("FLAG_", "PAYLOAD_", "PROTOCOL_", "CLIENT_REQUESTS", "PEER_MESSAGES", "WHOLE_GROUP", "TAKEN_")
-    kinds = {name for name in messages.__all__ if not name.startswith(others) and "_LIMIT_" not in name}
+    others = ("FLAG_", "PAYLOAD_", "PROTOCOL_", "PEER_MESSAGES", "WHOLE_GROUP", "TAKEN_")
+    kinds = {
+        name for name in vars(messages) if name.isupper() and not name.startswith(others) and "_LIMIT_" not in name
+    }
     described = re.findall(r"^([A-Z_]+)  ", messages.__doc__ or "", re.MULTILINE)
-    assert sorted(described) == sorted(kinds)
+    assert sorted(described + [row.name.upper() for row in REQUESTS.values()]) == sorted(kinds)

@@ -13,6 +13,7 @@ from dynacache.client.results import Reply
 from dynacache.errors import DynacacheError, OutOfMemory, ReplicasFull, UnavailableError, UncertainError
 from dynacache.types import Level
 from dynacache.wire.messages import FLAG_NO_PAYLOAD, GET, MISS
+from dynacache.wire.requests import TIMEOUT_AT
 
 __all__ = ["PATIENCE_S", "STRONG", "Cluster", "is_transient", "raw_call"]
 
@@ -26,9 +27,9 @@ STRONG: Final = "strong"
 _PAUSE_S: Final = 0.25
 
 
-def raw_call(message: list[Any], timeout_position: int, key: bytes | None, *, changes: bool = False) -> Call[Reply]:
+def raw_call(message: list[Any], key: bytes | None, *, changes: bool = False) -> Call[Reply]:
     """Return a call whose result is its reply. Each attempt gets the whole timeout; `Cluster` repeats it."""
-    return Call(message, timeout_position, key, lambda reply, _, __: reply, False, changes, once=True)
+    return Call(message, TIMEOUT_AT[message[0]], key, lambda reply, _, __: reply, False, changes, once=True)
 
 
 def is_transient(error: DynacacheError) -> bool:
@@ -77,7 +78,7 @@ class Cluster:
     def miss_reasons(self, keys: Sequence[bytes]) -> list[int | None]:
         """Read qualified keys at strict quorum. Return the ``MissReason`` of each, or None if it exists."""
         level, reasons = int(Level.STRICT_QUORUM), []
-        for reply in self.run(keys, lambda key: raw_call([GET, 0, key, level, 0, FLAG_NO_PAYLOAD], 4, key)):
+        for reply in self.run(keys, lambda key: raw_call([GET, 0, key, level, 0, FLAG_NO_PAYLOAD], key)):
             if isinstance(reply, DynacacheError):
                 raise reply
             reasons.append(reply[2] if reply[0] == MISS else None)

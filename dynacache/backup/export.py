@@ -138,7 +138,7 @@ class Exporter:
         usable = [endpoint for endpoint, is_usable in owners if is_usable]
         calls = []
         for endpoint in usable if len(usable) >= needed else [endpoint for endpoint, _ in owners]:
-            calls.append(raw_call([SCAN, 0, cursor, b"", None, 0, 0, FLAG_EXPORT], 6, None))
+            calls.append(raw_call([SCAN, 0, cursor, b"", None, 0, 0, FLAG_EXPORT], None))
             calls[-1].address = endpoint.address
         return calls, needed
 
@@ -162,7 +162,7 @@ class Exporter:
 
     def _read(self, keys: Sequence[bytes], flags: int) -> Iterator[tuple[bytes, Reply]]:
         def build(key: bytes) -> Call[Reply]:
-            return raw_call([GET, 0, without_factor(key), int(self.level), 0, flags], 4, without_factor(key))
+            return raw_call([GET, 0, without_factor(key), int(self.level), 0, flags], without_factor(key))
 
         for key, reply in zip(keys, self.cluster.run(keys, build), strict=True):
             if isinstance(reply, DynacacheError):

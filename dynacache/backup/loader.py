@@ -121,8 +121,8 @@ class Loader:
             (value,) = unpack_entry(item.entry).values
             ttl_ms = max(1, value.expire_ms - self.now_ms()) if value.expire_ms else NEVER_MS
             message = [SET, 0, key, value.flags, value.payload, level, 0, ttl_ms, 0, condition]
-            return raw_call(message, 6, key, changes=True)
-        call = raw_call([RESTORE, 0, key, item.entry, level, 0, condition, self.since], 5, key, changes=True)
+            return raw_call(message, key, changes=True)
+        call = raw_call([RESTORE, 0, key, item.entry, level, 0, condition, self.since], key, changes=True)
         call.timeout_s = self.cluster.client.timeout_s + len(item.entry) // _SLOWEST_BYTES_PER_S
         return call
 

@@ -7,7 +7,7 @@ never retried, because an increment in it might count twice.
 from collections.abc import Sequence
 from typing import Any, Final
 
-from dynacache.client.calls import OPERATION_ID_AT, Call
+from dynacache.client.calls import PAYLOAD_AT, Call, call_of
 from dynacache.client.options import Duration, Options, optional_timeout_s
 from dynacache.client.results import Reply
 from dynacache.errors import ConditionFailed, InvalidRequest, ProtocolError
@@ -18,17 +18,12 @@ from dynacache.wire.messages import (
     BATCH_LIMIT_BYTES,
     BATCH_LIMIT_COUNT,
     BATCHED,
-    CALL,
-    DELETE,
-    INCREMENT,
     SET,
-    TOUCH,
 )
+from dynacache.wire.requests import IN_BATCH, LEVEL_AT, OPERATION_ID_AT, build
 
 __all__ = ["batch_call"]
 
-_KINDS: Final = frozenset({SET, DELETE, TOUCH, INCREMENT, CALL})
-_TIMEOUT: Final = 4
 _SHOWN_COUNT: Final = 3
 _SHOWN_CHARACTERS: Final = 60
 
@@ -39,7 +34,7 @@ def batch_call(
     """Return one call for several. Raises InvalidRequest if there are too many, or one is not a write to a key."""
     if not 0 < len(calls) <= BATCH_LIMIT_COUNT:
         raise InvalidRequest(f"a batch must have 1 to {BATCH_LIMIT_COUNT} operations, got {len(calls)}")
-    size = sum(len(call.message[4]) for call in calls if call.message[0] == SET)
+    size = sum(len(call.message[PAYLOAD_AT]) for call in calls if call.message[0] == SET)
     if size > BATCH_LIMIT_BYTES:
         raise InvalidRequest(f"a batch's values can total at most {BATCH_LIMIT_BYTES} bytes, got {size}")
 
@@ -54,9 +49,8 @@ def batch_call(
             for call, answer in zip(calls, answers, strict=True)
         ]
 
-    message = [BATCH, 0, [_item(call) for call in calls], options.write(level), 0]
-    timeout_s = optional_timeout_s(timeout)
-    return Call(message, _TIMEOUT, calls[0].key, decode, False, True, timeout_s)
+    message = build(BATCH, requests=[_item(call) for call in calls], level=options.write(level), timeout_ms=0)
+    return call_of(message, calls[0].key, decode, optional_timeout_s(timeout))
 
 
 def _refusal(calls: Sequence[Call[Any]], refused: Sequence[int]) -> ConditionFailed:
@@ -71,9 +65,9 @@ def _refusal(calls: Sequence[Call[Any]], refused: Sequence[int]) -> ConditionFai
 def _item(call: Call[Any]) -> list[Any]:
     """Return a call's message without the fields that the batch shares, and without empty trailing fields."""
     item = list(call.message)
-    if item[0] not in _KINDS:
+    if item[0] not in IN_BATCH:
         raise InvalidRequest("a batch can only contain writes to single keys")
-    level_at = call.timeout_position - 1
+    level_at = LEVEL_AT[item[0]]
     item[level_at] = item[call.timeout_position] = 0
     if len(item) > (place := OPERATION_ID_AT.get(item[0], len(item))):
         item[place] = None

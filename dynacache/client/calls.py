@@ -14,9 +14,10 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.results import Decoder, Reply
 from dynacache.errors import DynacacheError, ProtocolError, UncertainError
 from dynacache.parsing import Address
-from dynacache.wire.messages import CALL, DELETE, DONE, ERROR, GET, INVALIDATE, SET
+from dynacache.wire.messages import CALL, DONE, ERROR, GET, INVALIDATE, SET
+from dynacache.wire.requests import OPERATION_ID_AT, REQUESTS, TIMEOUT_AT, Retry, field_of, only_reads, position
 
-__all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "OPERATION_ID_AT", "Call", "chunks"]
+__all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "PAYLOAD_AT", "Call", "call_of", "chunks"]
 
 ResultT = TypeVar("ResultT", covariant=True)
 
@@ -24,8 +25,8 @@ BATCH_LIMIT_CALLS: Final = 1024
 """The most calls that one caller has in flight. A longer pipeline is sent in several batches."""
 BATCH_LIMIT_BYTES: Final = 4 * 1024 * 1024
 """The most payload bytes in one batch. A single larger value is a batch of its own."""
-OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
-"""The position of the operation id, by message kind."""
+PAYLOAD_AT: Final = position(SET, "payload")
+_ARGUMENTS_AT: Final = position(CALL, "arguments")
 _NUMBER: Final = struct.Struct(">I")
 
 
@@ -82,10 +83,10 @@ class Call(Generic[ResultT]):
 
     def for_keys(self, keys: list[bytes]) -> "list[Call[ResultT]]":
         """Return a copy of this new read for each of some keys. Copying costs half as much as building."""
-        (kind, _, _, *fields), position, decode = self.message, self.timeout_position, self.decode
+        (kind, _, _, *fields), timeout_at, decode = self.message, self.timeout_position, self.decode
         timeout_s, staleness_s, default = self.timeout_s, self.staleness_s, self.default
         return [
-            Call([kind, 0, key, *fields], position, key, decode, True, False, timeout_s, staleness_s, default)
+            Call([kind, 0, key, *fields], timeout_at, key, decode, True, False, timeout_s, staleness_s, default)
             for key in keys
         ]
 
@@ -94,11 +95,11 @@ class Call(Generic[ResultT]):
 
         Each copy's operation id is this call's, followed by a number.
         """
-        at, position, decode, timeout_s = OPERATION_ID_AT[SET], self.timeout_position, self.decode, self.timeout_s
-        before, after = self.message[5:at], self.message[at + 1 :]
+        at, timeout_at, decode, timeout_s = OPERATION_ID_AT[SET], self.timeout_position, self.decode, self.timeout_s
+        before, after = self.message[PAYLOAD_AT + 1 : at], self.message[at + 1 :]
         ids = map(self.message[at].__add__, map(_NUMBER.pack, range(len(keys))))
         return [
-            Call([SET, 0, key, *payload, *before, own_id, *after], position, key, decode, True, True, timeout_s)
+            Call([SET, 0, key, *payload, *before, own_id, *after], timeout_at, key, decode, True, True, timeout_s)
             for key, payload, own_id in zip(keys, payloads, ids, strict=True)
         ]
 
@@ -127,6 +128,14 @@ class Call(Generic[ResultT]):
         return result
 
 
+def call_of(message: list[Any], key: bytes | None, decode: Decoder, timeout_s: float | None = None) -> Call[Any]:
+    """Return the call of a message, with the retry rule of its row in the request table."""
+    kind, row = message[0], REQUESTS[message[0]]
+    repeatable = row.retry is Retry.ALWAYS or (row.retry is Retry.WITH_ID and bool(field_of(message, "operation_id")))
+    reads = only_reads(message)
+    return Call(message, TIMEOUT_AT.get(kind, 0), key, decode, repeatable or reads, row.writes and not reads, timeout_s)
+
+
 def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
     """Split calls into consecutive batches within the limits.
 
@@ -134,7 +143,9 @@ def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
     """
     if 0 < len(calls) <= BATCH_LIMIT_CALLS:
         kinds = {call.message[0] for call in calls}
-        if kinds == {GET} or (kinds == {SET} and sum([len(call.message[4]) for call in calls]) <= BATCH_LIMIT_BYTES):
+        if kinds == {GET} or (
+            kinds == {SET} and sum([len(call.message[PAYLOAD_AT]) for call in calls]) <= BATCH_LIMIT_BYTES
+        ):
             yield calls
             return
     batch: list[Call[Any]] = []
@@ -156,5 +167,6 @@ def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
 def _payload_bytes(call: Call[Any]) -> int:
     message = call.message
     if message[0] == CALL:
-        return sum([len(part) for given in message[4] if type(given) is list for part in given if type(part) is bytes])
-    return len(message[4]) if message[0] == SET else 0
+        given = message[_ARGUMENTS_AT]
+        return sum([len(part) for each in given if type(each) is list for part in each if type(part) is bytes])
+    return len(message[PAYLOAD_AT]) if message[0] == SET else 0

@@ -11,7 +11,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.calls import Call
+from dynacache.client.calls import Call, call_of
 from dynacache.client.results import Decode, read_number
 from dynacache.client.serializers import Codec
 from dynacache.client.values import Key, decode_value, listed
@@ -97,7 +97,7 @@ def publication(
         raise InvalidRequest(f"a message can be at most {PUBLISH_LIMIT_BYTES} bytes, got {len(encoded[1])}")
     name = _name("channel", channel)
     message = [PUBLISH, 0, head + name if head else qualify(DEFAULT, name), *encoded, identity]
-    return Call(message, 0, identity[:8].hex().encode(), read_number, False, True, timeout_s)
+    return call_of(message, identity[:8].hex().encode(), read_number, timeout_s)
 
 
 def listening(head: bytes, codec: Codec, channels: Iterable[Key], patterns: Iterable[Key]) -> Listening:

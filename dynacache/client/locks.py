@@ -13,14 +13,14 @@ from typing import Final
 import attrs
 
 from dynacache.client import results
-from dynacache.client.calls import Call
+from dynacache.client.calls import Call, call_of
 from dynacache.client.options import Duration, seconds_of, ttl_ms_of
 from dynacache.errors import DynacacheError, InvalidRequest, LockLost
 from dynacache.wire.messages import LOCK
+from dynacache.wire.requests import build
 
 __all__ = ["Lease", "LockSteps", "lease_ms_of", "wait_s_of"]
 
-_TIMEOUT_AT: Final = 5
 _FIRST_PAUSE_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
 _RENEWALS_PER_TTL: Final = 3
@@ -132,5 +132,5 @@ class Lease:
         return LockLost(f"lock {self.name} expired while it was held; another client may have acquired it")
 
     def _call(self, ttl_ms: int) -> Call[int]:
-        message = [LOCK, 0, self.key, self.owner, ttl_ms, 0, bool(self.token)]
-        return Call(message, _TIMEOUT_AT, self.key, results.read_number, True, True)
+        message = build(LOCK, key=self.key, owner=self.owner, ttl_ms=ttl_ms, only_renews=bool(self.token))
+        return call_of(message, self.key, results.read_number)

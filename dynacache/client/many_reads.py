@@ -10,7 +10,8 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import ProtocolError
 from dynacache.types import Level
-from dynacache.wire.messages import GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW
+from dynacache.wire.messages import GET, GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW
+from dynacache.wire.requests import LEVEL_AT, TIMEOUT_AT
 
 __all__ = ["Grouping", "ManyReads", "get_many"]
 
@@ -19,7 +20,7 @@ Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
 
 _LEAST_KEYS: Final = 8
 """With fewer, the risk of a second round trip outweighs the gain."""
-_TIMEOUT_AT: Final = 4
+_TIMEOUT_AT, _LEVEL_AT = TIMEOUT_AT[GET_HITS], LEVEL_AT[GET]
 _LEAST_TIMEOUT_S: Final = 0.001
 
 
@@ -56,7 +57,7 @@ class ManyReads:
         if len(self._keys) < _LEAST_KEYS or requests.near is not None or requests.is_of_session:
             return []
         (model,) = get_calls(requests, self._keys[:1], *self._options)
-        level = model.message[3]
+        level = model.message[_LEVEL_AT]
         if level > Level.ONE or requests.namespace in requests.strong:
             return []
         self._encoded = encode_keys(self._keys, requests.head)

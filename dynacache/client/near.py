@@ -29,6 +29,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import namespace_of
 from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_code, prefix_length, tag_code, unpack
 from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
+from dynacache.wire.requests import FLAGS_AT
 
 __all__ = ["Changes", "Fill", "Heartbeat", "NearCache", "NearCacheStatistics", "NearStore", "NearView", "Tracking"]
 
@@ -37,7 +38,7 @@ _ENTRY_BYTES: Final = 800
 _TAG_BYTES: Final = 320
 _UNDECODED: Final = object()
 _IMMUTABLE: Final = frozenset({bytes, str, int, float, bool, type(None)})
-_FLAGS_AT: Final = 5
+_FLAGS_AT: Final = FLAGS_AT[GET]
 
 
 def _staleness_s(given: Duration) -> float:

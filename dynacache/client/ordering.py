@@ -9,18 +9,17 @@ failure, `keep_order` applies two rules:
 """
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any
 
-from dynacache.client.calls import OPERATION_ID_AT, Call
+from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.routing import Router
 from dynacache.client.strong import is_strong
 from dynacache.errors import UncertainError
 from dynacache.wire.messages import DELETE, SET
+from dynacache.wire.requests import OPERATION_ID_AT, field_of
 
 __all__ = ["keep_order", "route"]
-
-_DELETE_VERSION_AT: Final = 7
 
 
 def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endpoint, list[Call[Any]]]:
@@ -87,7 +86,7 @@ def _overwrites(call: Call[Any]) -> bool:
     kind = call.message[0]
     if is_strong(call):  # repeating the calls behind it would apply them twice
         return False
-    return call.repeatable and (kind == SET or (kind == DELETE and call.message[_DELETE_VERSION_AT] is None))
+    return call.repeatable and (kind == SET or (kind == DELETE and field_of(call.message, "context") is None))
 
 
 def _repeat_as_new(call: Call[Any]) -> None:

@@ -1,4 +1,4 @@
-"""Every operation, defined once: its arguments, wire message, retry rule and decoder.
+"""Every operation of the clients, defined once: its arguments, its row of `dynacache.wire.requests` and its decoder.
 
 `Requests` builds a `Call` from the caller's arguments and the client's defaults, or raises InvalidRequest. Clients,
 pipelines and batches take their methods, signatures and docstrings from here, so the docstrings address the
@@ -20,7 +20,7 @@ import attrs
 import msgpack
 
 from dynacache.client import results
-from dynacache.client.calls import Call
+from dynacache.client.calls import Call, call_of
 from dynacache.client.channels import publication
 from dynacache.client.compression import compress
 from dynacache.client.near import NearStore, NearView
@@ -64,6 +64,7 @@ from dynacache.wire.messages import (
     SET,
     TOUCH,
 )
+from dynacache.wire.requests import FLAGS_AT, TIMEOUT_AT, build
 
 __all__ = ["CLIENT_ID_BYTES", "DELTA_LIMIT", "LevelName", "Requests"]
 
@@ -74,14 +75,11 @@ LevelName = Level | str
 """A `Level`, or its name: one, quorum, strict_quorum, all, strong. ``eventual`` names the namespace's default."""
 
 _STRONG: Final = int(Level.STRONG)
-_NO_TIMEOUT: Final = 0
 _TAIL_FIELDS: Final = 5
-_GET_TIMEOUT: Final = 4
-_SET_TIMEOUT: Final = 6
-_DELETE_TIMEOUT: Final = 4
-_TOUCH_TIMEOUT: Final = 5
-_INCREMENT_TIMEOUT: Final = 5
-_INVALIDATE_TIMEOUT: Final = 6
+_GET_TIMEOUT, _SET_TIMEOUT, _DELETE_TIMEOUT, _INCREMENT_TIMEOUT = map(
+    TIMEOUT_AT.__getitem__, (GET, SET, DELETE, INCREMENT)
+)
+"""The most frequent calls are built directly. The others use `build` and `call_of`, which cost a few microseconds."""
 
 
 def _checked_delta(delta: object) -> int:
@@ -99,6 +97,12 @@ def _setting(name: object, value: object) -> object:
     except (OverflowError, TypeError, ValueError) as error:
         raise InvalidRequest(f"{name}: got {value!r:.80}, expected a string, a 64-bit number or a bool") from error
     return value
+
+
+def _to_node(message: list[Any], address: str | None, timeout: Duration | None) -> Call[Any]:
+    call = call_of(message, None, results.read_report, optional_timeout_s(timeout))
+    call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
+    return call
 
 
 def _id_source(source: bytes | Callable[[], bytes]) -> Callable[[], bytes]:
@@ -141,6 +145,14 @@ class Requests:
 
     def _write(self, call: Call[Any]) -> Call[Any]:
         return exactly_once(call, self.next_id) if self.namespace in self.strong else call
+
+    def _keyed(
+        self, kind: int, key: Key, decode: Decoder, level: LevelName | None, timeout: Duration | None, **fields: Any
+    ) -> Call[Any]:
+        """Return the call of a write to one key."""
+        encoded = self._key(key)
+        message = build(kind, key=encoded, level=self.options.write(level), timeout_ms=0, **fields)
+        return self._write(call_of(message, encoded, decode, optional_timeout_s(timeout)))
 
     def _read(
         self,
@@ -325,11 +337,7 @@ class Requests:
         None means the namespace's default TTL, as in `set`, and removes the TTL if there is no default. `persist`
         removes it in either case.
         """
-        encoded = self._key(key)
-        message = [TOUCH, 0, encoded, ttl_ms_of(ttl), self.options.write(level), 0]
-        return self._write(
-            Call(message, _TOUCH_TIMEOUT, encoded, results.read_applied, True, True, optional_timeout_s(timeout))
-        )
+        return self._keyed(TOUCH, key, results.read_applied, level, timeout, ttl_ms=ttl_ms_of(ttl))
 
     def persist(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[bool]:
         """Remove the TTL of a key; return False if the key does not exist. A namespace's maximum TTL still applies."""
@@ -463,13 +471,9 @@ class Requests:
         """
         if not isinstance(value, str | bytes):
             raise InvalidRequest(f"append: got {type(value).__name__}, expected str or bytes")
-        encoded = self._key(key)
-        flags, payload = encode_value(value)
-        ttl_ms = 0 if ttl is None else ttl_ms_of(ttl)
-        message: list[Any] = [SET, 0, encoded, flags, payload, self.options.write(level), 0, ttl_ms, FLAG_APPEND]
-        return self._write(
-            Call(message, _SET_TIMEOUT, encoded, results.read_number, False, True, optional_timeout_s(timeout))
-        )
+        payload_flags, payload = encode_value(value)
+        fields = {"payload_flags": payload_flags, "payload": payload, "ttl_ms": ttl_ms_of(ttl), "flags": FLAG_APPEND}
+        return self._keyed(SET, key, results.read_number, level, timeout, **fields)
 
     def length(
         self,
@@ -484,7 +488,7 @@ class Requests:
         Raises WrongType for other values.
         """
         call: Call[Any] = self.get(key, level=level, timeout=timeout, max_staleness=max_staleness)
-        call.message[5], call.decode = FLAG_LENGTH, results.read_length
+        call.message[FLAGS_AT[GET]], call.decode = FLAG_LENGTH, results.read_length
         return call
 
     def range(
@@ -514,9 +518,9 @@ class Requests:
     def _invalidation(
         self, kind: int, argument: bytes, strict: bool, level: LevelName | None, timeout: Duration | None
     ) -> Call[bool]:
-        write_level = self.options.write(level)
-        message: list[Any] = [INVALIDATE, 0, kind, self.namespace.encode(), argument, write_level, 0, bool(strict)]
-        return Call(message, _INVALIDATE_TIMEOUT, None, results.read_applied, True, True, optional_timeout_s(timeout))
+        fields = {"scope": kind, "namespace": self.namespace.encode(), "argument": argument, "strict": bool(strict)}
+        message = build(INVALIDATE, level=self.options.write(level), **fields)
+        return call_of(message, None, results.read_applied, optional_timeout_s(timeout))
 
     def invalidate(self, key: Key, *, level: LevelName | None = None, timeout: Duration | None = None) -> Call[Written]:
         """Delete a key. The same as `delete` without options."""
@@ -532,10 +536,8 @@ class Requests:
         """
         if not isinstance(version, bytes):
             raise InvalidRequest(f"version: got {type(version).__name__}, expected the bytes from an earlier result")
-        encoded = self._key(key)
-        message = [DELETE, 0, encoded, self.options.write(level), 0, 0, 0, version, self.next_id()]
-        return self._write(
-            Call(message, _DELETE_TIMEOUT, encoded, results.read_written, True, True, optional_timeout_s(timeout))
+        return self._keyed(
+            DELETE, key, results.read_written, level, timeout, context=version, operation_id=self.next_id()
         )
 
     def invalidate_tag(
@@ -592,8 +594,8 @@ class Requests:
     def owners(self, key: Key, *, timeout: Duration | None = None) -> Call[Any]:
         """Return a dict that describes the nodes that own a key."""
         encoded = self._key(key)
-        message = [REPORT, 0, "owners", encoded]
-        return Call(message, _NO_TIMEOUT, encoded, results.read_report, True, False, optional_timeout_s(timeout))
+        message = build(REPORT, topic="owners", argument=encoded)
+        return call_of(message, encoded, results.read_report, optional_timeout_s(timeout))
 
     def report(
         self, topic: str, argument: Any = None, *, address: str | None = None, timeout: Duration | None = None
@@ -602,10 +604,7 @@ class Requests:
 
         ``address`` (``host:port``) selects the node. By default, any node answers.
         """
-        call: Call[Any] = Call([REPORT, 0, topic, argument], _NO_TIMEOUT, None, results.read_report, True, False)
-        call.timeout_s = optional_timeout_s(timeout)
-        call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
-        return call
+        return _to_node(build(REPORT, topic=topic, argument=argument), address, timeout)
 
     def command(
         self,
@@ -620,10 +619,8 @@ class Requests:
         Returns a dict that describes what was started. ``address`` (``host:port``) selects the node; by default, any
         node runs it. Commands are idempotent and are retried. Raises InvalidRequest if the command cannot be run.
         """
-        message = [COMMAND, 0, name, None if arguments is None else dict(arguments)]
-        call: Call[Any] = Call(message, _NO_TIMEOUT, None, results.read_report, True, True, optional_timeout_s(timeout))
-        call.address = None if address is None else parse_addresses(address, "address", InvalidRequest)[0]
-        return call
+        message = build(COMMAND, name=name, arguments=None if arguments is None else dict(arguments))
+        return _to_node(message, address, timeout)
 
     def settings(self, *, timeout: Duration | None = None) -> Call[Any]:
         """Return a dict with the namespace's ``settings`` and their ``version``, and one node's ``entries`` and
@@ -659,4 +656,4 @@ class Requests:
 
     def ping(self, *, timeout: Duration | None = None) -> Call[bool]:
         """Return True once any node answers; raises a DynacacheError if none does."""
-        return Call([PING, 0], _NO_TIMEOUT, None, results.read_pong, True, False, optional_timeout_s(timeout))
+        return call_of(build(PING), None, results.read_pong, optional_timeout_s(timeout))

@@ -14,7 +14,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.client.calls import Call
+from dynacache.client.calls import PAYLOAD_AT, Call
 from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Misdirected
 from dynacache.client.options import seconds_of
 from dynacache.client.ordering import keep_order
@@ -35,7 +35,7 @@ from dynacache.errors import (
     UncertainError,
 )
 from dynacache.wire.messages import SET
-from dynacache.wire.retries import mark_retry
+from dynacache.wire.requests import mark_retry
 
 __all__ = ["RetryPolicy", "attempt_deadline_s", "give_up", "settle", "settle_all"]
 
@@ -62,7 +62,7 @@ def attempt_deadline_s(call: Call[Any], policy: RetryPolicy, now_s: float) -> fl
     """Return when an attempt that starts now times out, in monotonic seconds."""
     if not call.repeatable or call.patient or call.attempts + 1 >= policy.attempts_limit:
         return call.deadline_s
-    mebibytes = len(call.message[4]) >> 20 if call.message[0] == SET else 0
+    mebibytes = len(call.message[PAYLOAD_AT]) >> 20 if call.message[0] == SET else 0
     return now_s + min(policy.attempt_timeout_s * (1 + mebibytes), (call.deadline_s - now_s) / 2)
 
 

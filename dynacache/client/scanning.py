@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.client.calls import Call
+from dynacache.client.calls import Call, call_of
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.options import Duration, level_of, optional_timeout_s
 from dynacache.client.results import Reply
@@ -21,6 +21,7 @@ from dynacache.types import Level
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_ONE_PARTITION, SCAN, SCANNED, USER_KEY_LIMIT_BYTES
 from dynacache.wire.patterns import compile_pattern, literal_prefix
+from dynacache.wire.requests import build
 
 __all__ = [
     "AHEAD_COUNT",
@@ -38,7 +39,6 @@ AHEAD_COUNT: Final = 32
 """Partitions asked for at once above level one, at most."""
 
 _PAGE_COUNT: Final = 1_000
-_SCAN_TIMEOUT: Final = 6
 _Page = tuple[bytes, Sequence[bytes]]
 _LEVELS: Final = (Level.ONE, Level.QUORUM, Level.ALL)
 
@@ -100,14 +100,15 @@ def page_call(wanted: Selection, cursor: bytes | None, timeout: Duration | None,
     """Return the call for the page after a cursor; None means the first page. Raises InvalidRequest."""
     place = cursor or b""
     partition, _ = unpack_cursor(place)
-    message = [SCAN, 0, place, wanted.prefix, wanted.pattern, wanted.count, 0, flags]
+    message = build(SCAN, cursor=place, prefix=wanted.prefix, pattern=wanted.pattern, count=wanted.count, flags=flags)
 
     def decode(reply: Reply, _: Any, __: int) -> ScanPage:
         following, keys = read_scanned(reply)
         return ScanPage(tuple(map(wanted.plain, keys)), following or None)
 
-    timeout_s = optional_timeout_s(timeout)
-    return Call(message, _SCAN_TIMEOUT, None, decode, True, False, timeout_s, partition=partition)
+    call = call_of(message, None, decode, optional_timeout_s(timeout))
+    call.partition = partition
+    return call
 
 
 def read_scanned(reply: Reply) -> tuple[bytes, Sequence[bytes]]:

@@ -23,7 +23,8 @@ from dynacache.cluster.placement.partitions import fingerprint
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
-from dynacache.wire.messages import BATCH, CALL, DELETE, GET, INCREMENT, INVALIDATE, SET, TOUCH
+from dynacache.wire.messages import BATCH, GET, INVALIDATE
+from dynacache.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT
 
 __all__ = ["KEYS_LIMIT", "TOKEN_LIMIT", "Opened", "SessionMemory", "parse_token", "requests_of_session"]
 
@@ -41,17 +42,7 @@ _LONGEST_BYTES: Final = _HEAD.size + KEYS_LIMIT * _ENTRY.size + _CHECKSUM.size
 TOKEN_LIMIT: Final = -(-_LONGEST_BYTES * 4 // 3)
 """Characters of the longest token."""
 
-_PLACES: Final = {
-    GET: (3, 7),
-    SET: (5, 14),
-    DELETE: (3, 9),
-    TOUCH: (4, 6),
-    INCREMENT: (4, 8),
-    BATCH: (3, 5),
-    CALL: (5, 9),
-}
-"""Where a request has its level, and where its mark."""
-_INVALIDATE_LEVEL: Final = 5
+_BUILD_ON_VERSION: Final = ACCUMULATING | {GET}
 _EVERY_KEY: Final = -1
 
 
@@ -88,12 +79,12 @@ class SessionMemory:
         opened: list[Opened] = []
         for call in calls:
             message = call.message
+            level_at, mark_at = LEVEL_AT.get(message[0], 0), SEEN_AT.get(message[0], 0)
             if message[0] == INVALIDATE:
-                message[_INVALIDATE_LEVEL] = message[_INVALIDATE_LEVEL] or Level.STRICT_QUORUM.value
+                message[level_at] = message[level_at] or Level.STRICT_QUORUM.value
                 self._forget_all()
                 opened.append((call, _EVERY_KEY, False))
                 continue
-            level_at, mark_at = _PLACES.get(message[0], (0, 0))
             if not mark_at or call.key is None:
                 continue
             message += [None] * (mark_at + 1 - len(message))
@@ -108,7 +99,7 @@ class SessionMemory:
                     opened.append((call, key, False))
                 continue
             key = _short(call.key)
-            digest = self._enter(key, reads=message[0] in (GET, CALL, INCREMENT))
+            digest = self._enter(key, reads=message[0] in _BUILD_ON_VERSION)
             if message[level_at]:
                 digest = 0  # an explicit level disables the single-replica shortcut
             else:

@@ -21,6 +21,7 @@ from dynacache.client.results import Reply
 from dynacache.cluster.placement.partitions import fingerprint, key_hash
 from dynacache.types import Level
 from dynacache.wire.messages import CALL, FLAG_NEAR, GET
+from dynacache.wire.requests import LEASE_AT, LEVEL_AT, field_of
 
 __all__ = ["KEYS_LIMIT", "READS_LIMIT", "Spreader", "Trial"]
 
@@ -29,11 +30,8 @@ KEYS_LIMIT: Final = 4_096
 READS_LIMIT: Final = 16
 """Different reads of one key, such as the fields of a hash."""
 
-_LEVEL_AT: Final = {GET: 3, CALL: 5}
-"""The timeout follows the level."""
-_MARK_AT: Final = {GET: 7, CALL: 9}
-"""Where a session puts its mark."""
-_LEASE_AT: Final = 9
+_READS: Final = (GET, CALL)
+_LEASE_AT: Final = LEASE_AT[GET]
 """A loader's lease differs from call to call, and does not change a hit."""
 _RUN, _RUNS_AFTER = 32, 96
 """A key that one client reads often changes replica in runs, because a node that has just answered is faster."""
@@ -73,7 +71,7 @@ class Spreader:
             key, message = call.key, call.message
             if key is None or not (call.staleness_s or key_hash(key) in self.hot) or not _may_spread(message):
                 continue
-            at = _LEVEL_AT[message[0]]
+            at = LEVEL_AT[message[0]]  # the timeout follows it
             answer = self._answer(key, fingerprint(msgpack.packb((message[3 : at + 1], message[at + 2 : _LEASE_AT]))))
             trial = Trial(call, answer, now_s, message[at])
             trials.append(trial)
@@ -98,7 +96,7 @@ class Spreader:
                     answer.is_steady = digest is not None and answer.digest in (None, digest)
                     answer.digest, answer.asked_s = digest, trial.asked_s
             elif digest != trial.expected:
-                call.message[_LEVEL_AT[call.message[0]]] = trial.level
+                call.message[LEVEL_AT[call.message[0]]] = trial.level
                 call.reply = call.error = None
                 call.spread, call.attempts, call.tried = 0, 0, ()
                 again.append(Trial(call, answer, now_s, trial.level))
@@ -124,13 +122,9 @@ class Spreader:
 
 
 def _may_spread(message: list[Any]) -> bool:
-    at = _LEVEL_AT.get(message[0])
-    if at is None or message[at] == _STRONG:
+    if message[0] not in _READS or field_of(message, "level") == _STRONG or field_of(message, "seen") is not None:
         return False
-    mark_at = _MARK_AT[message[0]]
-    if len(message) > mark_at and message[mark_at] is not None:
-        return False
-    return message[0] != GET or not message[5] & FLAG_NEAR
+    return message[0] != GET or not field_of(message, "flags") & FLAG_NEAR
 
 
 def _digest(reply: Reply) -> int:

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from dynacache.client.calls import Call
 from dynacache.types import Level
 from dynacache.wire.messages import FLAG_PREVIOUS
-from dynacache.wire.retries import WRITE_FIELDS
+from dynacache.wire.requests import FLAGS_AT, LEVEL_AT, STRONG_WRITES, position
 
 __all__ = ["exactly_once", "is_strong"]
 
@@ -21,7 +21,8 @@ _STRONG = int(Level.STRONG)
 def exactly_once(call: _CallT, next_id: Callable[[], bytes]) -> _CallT:
     """Give a write an operation id, unless it returns the previous value, which nodes do not remember."""
     message = call.message
-    level, operation_id, flags = WRITE_FIELDS[message[0]]
+    kind = message[0]
+    level, operation_id, flags = LEVEL_AT[kind], position(kind, "operation_id"), FLAGS_AT[kind]
     message += [None] * (max(operation_id, flags) + 1 - len(message))
     message[level] = _STRONG
     if not (message[flags] or 0) & FLAG_PREVIOUS:
@@ -31,5 +32,5 @@ def exactly_once(call: _CallT, next_id: Callable[[], bytes]) -> _CallT:
 
 def is_strong(call: Call[Any]) -> bool:
     """Return whether a call is a write at level ``strong``."""
-    fields = WRITE_FIELDS.get(call.message[0])
-    return fields is not None and call.message[fields.level] == _STRONG
+    kind = call.message[0]
+    return kind in STRONG_WRITES and call.message[LEVEL_AT[kind]] == _STRONG

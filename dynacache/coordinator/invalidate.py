@@ -33,13 +33,13 @@ from dynacache.versioning.attachments import TAG_LIMIT_BYTES
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
 from dynacache.wire.messages import DONE
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
+from dynacache.wire.requests import fields_of
 
 __all__ = ["PACED_PER_S", "EpochsPort", "Finished", "Invalidation", "Invalidator", "PeersPort", "parse_invalidation"]
 
 PACED_PER_S = 5_000
 """Invalidations per second that a node starts while it holds more epochs than its limits allow."""
 
-_FIELDS_LIMIT = 8
 
 Finished = Callable[[DynacacheError | None], None]
 
@@ -192,10 +192,7 @@ class Invalidator:
 
 def parse_invalidation(message: Message, settings: CoordinationConfig) -> Invalidation:
     """Validate an INVALIDATE message. Raises ``InvalidRequest``."""
-    if len(message) > _FIELDS_LIMIT:
-        raise InvalidRequest(f"invalidate: got {len(message)} fields, expected at most {_FIELDS_LIMIT}")
-    given = [*message[2:], *(None,) * (_FIELDS_LIMIT - len(message))]
-    kind, namespace, argument, level, timeout_ms, strict = given
+    kind, namespace, argument, level, timeout_ms, strict = fields_of(message)
     if kind not in (FLUSH, TAG, PATTERN):
         raise InvalidRequest(f"invalidate: kind: got {kind!r:.80}, expected {TAG}, {PATTERN} or {FLUSH}")
     longest = {FLUSH: 0, TAG: TAG_LIMIT_BYTES, PATTERN: PATTERN_LIMIT_BYTES}[kind]

@@ -17,6 +17,7 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_prefix, without_factor
 from dynacache.types import KeyChange
 from dynacache.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
+from dynacache.wire.requests import fields_of
 
 __all__ = [
     "BATCH_LIMIT_COUNT",
@@ -78,9 +79,7 @@ class KeyEvents(Subscriptions[Subscription]):
 
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
-        prefix = message[2] if len(message) > 2 else None
-        changes = message[3] if len(message) > 3 else _ALL
-        number = message[4] if len(message) > 4 else None
+        prefix, changes, number = fields_of(message, allows_more=True)
         if type(prefix) is not bytes or len(prefix) > KEY_LIMIT_BYTES or hops:
             raise InvalidRequest(f"subscribe: prefix: got {prefix!r:.80}, expected at most {KEY_LIMIT_BYTES} bytes")
         check_prefix(prefix)

@@ -4,6 +4,7 @@ A read is as large as the local record. Where that says little (the key is on ot
 asked for) the caller's guess is used. Nothing is changed or validated here: a malformed request costs an error message.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 import attrs
@@ -16,22 +17,15 @@ from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.wire.messages import (
-    BATCH,
     CALL,
-    DELETE,
     FLAG_LENGTH,
     FLAG_NO_PAYLOAD,
     FLAG_PREVIOUS,
     GET,
-    GET_HITS,
     HIT_LIMIT_BYTES,
-    INCREMENT,
-    REPORT,
-    RESTORE,
-    SCAN,
     SET,
-    STAMP,
 )
+from dynacache.wire.requests import FLAGS_AT, REQUESTS, ReplySize, position
 
 __all__ = ["MESSAGE_BYTES", "Estimate", "ReplySizes"]
 
@@ -46,8 +40,9 @@ _WHOLE: Final = frozenset(number for number, each in OPERATIONS.items() if each.
 _RETURN_MEMBERS: Final = frozenset(
     number for number, each in OPERATIONS.items() if is_read(number) or ".pop" in each.name
 )
-_SHORT: Final = (STAMP, INCREMENT)
-_FLAGS_POSITION: Final = {SET: 8, DELETE: 5}
+_CARRYING: Final = frozenset(kind for kind, row in REQUESTS.items() if row.carries_data)
+_GET_FLAGS, _SET_FLAGS, _SET_PAYLOAD = FLAGS_AT[GET], FLAGS_AT[SET], position(SET, "payload")
+_CALL_AT: Final = position(CALL, "call")
 
 
 @attrs.define(eq=False)
@@ -69,21 +64,21 @@ class ReplySizes:
             try:
                 if (
                     kind == GET
-                    and (len(message) < 6 or not message[5])
+                    and (len(message) <= _GET_FLAGS or not message[_GET_FLAGS])
                     and (key := message[2])[0]
                     and (record := peek(key_hash(key) >> shift, key))
                 ):
                     size = len(record)
-                elif kind == SET and (len(message) < 9 or not message[8]):
-                    size = len(message[4])
+                elif kind == SET and (len(message) <= _SET_FLAGS or not message[_SET_FLAGS]):
+                    size = len(message[_SET_PAYLOAD])
                     written += size
                     largest = size if size > largest else largest  # noqa: FURB136 - hot path
-                elif kind not in _SHORT:
-                    reply = self._reply_bytes(message, guess_bytes)
+                elif kind in _SIZERS:
+                    reply = _SIZERS[kind](self, message, guess_bytes)
                     if reply is None:
                         guessed.append(len(sizes))
                     size = guess_bytes if reply is None else reply
-                    if kind in (SET, CALL, BATCH, RESTORE):
+                    if kind in _CARRYING:
                         size += request_bytes
                         written += request_bytes
             except (DynacacheError, LookupError, TypeError, ValueError, AttributeError):
@@ -95,21 +90,19 @@ class ReplySizes:
             sizes.append(size)
         return sizes, guessed, written
 
-    def _reply_bytes(self, message: Message, guess_bytes: int) -> int | None:
-        """Return the size of the reply, None if it must be guessed."""
-        kind = message[0]
-        if kind == GET:
-            is_short = len(message) > 5 and message[5] & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
-            return 0 if is_short else self._record_bytes(message[2])
-        if kind == GET_HITS:
-            return HIT_LIMIT_BYTES * len(message[2])
-        if kind == CALL and message[3] in _RETURN_MEMBERS:
-            size = self._record_bytes(message[2])
-            return size if size is not None and (size < guess_bytes or message[3] in _WHOLE) else None
-        position = _FLAGS_POSITION.get(kind)
-        if position is not None and len(message) > position and message[position] & FLAG_PREVIOUS:
-            return self._record_bytes(message[2])
-        return None if kind in (SCAN, REPORT) else 0
+    def _value_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        is_short = len(message) > _GET_FLAGS and message[_GET_FLAGS] & (FLAG_NO_PAYLOAD | FLAG_LENGTH)
+        return 0 if is_short else self._record_bytes(message[2])
+
+    def _previous_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        at = FLAGS_AT[message[0]]
+        return self._record_bytes(message[2]) if len(message) > at and message[at] & FLAG_PREVIOUS else 0
+
+    def _members_bytes(self, message: Message, guess_bytes: int) -> int | None:
+        if message[_CALL_AT] not in _RETURN_MEMBERS:
+            return 0
+        size = self._record_bytes(message[2])
+        return size if size is not None and (size < guess_bytes or message[_CALL_AT] in _WHOLE) else None
 
     def _record_bytes(self, key: bytes) -> int | None:
         key = self.namespaces.placed(key)
@@ -121,3 +114,18 @@ class ReplySizes:
             return len(record)
         route = self.cluster.routes.route(partition)
         return 0 if route.complete and (route.is_alone or self.store.missing(partition, key) is None) else None
+
+
+_Sizer = Callable[[ReplySizes, Message, int], int | None]
+"""Returns the size of the reply to a message, or None if it must be guessed."""
+_BY_REPLY: Final[dict[ReplySize, _Sizer]] = {
+    ReplySize.SMALL: lambda *_: 0,
+    ReplySize.VALUE: ReplySizes._value_bytes,
+    ReplySize.PREVIOUS: ReplySizes._previous_bytes,
+    ReplySize.MEMBERS: ReplySizes._members_bytes,
+    ReplySize.HITS: lambda _, message, __: HIT_LIMIT_BYTES * len(message[2]),
+    ReplySize.UNKNOWN: lambda *_: None,
+}
+_SIZERS: Final = {
+    kind: _BY_REPLY[row.reply] for kind, row in REQUESTS.items() if row.carries_data or row.reply is not ReplySize.SMALL
+}

@@ -27,6 +27,7 @@ from dynacache.strong.service import Finished, Service, unsupported
 from dynacache.types import NodeId
 from dynacache.wire.epoch_names import TAG
 from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SCAN
+from dynacache.wire.requests import LEVEL_AT, field_of
 
 __all__ = ["Strong"]
 
@@ -104,14 +105,14 @@ class Strong:
         """Return the handlers for requests without a key of their own, given those for other namespaces."""
 
         def serve_scan(connection: ConnectionId, message: Message, hops: int) -> None:
-            start = message[3] if len(message) > 3 else None
+            start = field_of(message, "prefix")
             if type(start) is bytes and len(start) > 2 and self.namespaces.named(namespace_of(start)).is_strong:
                 self.service.scan(connection, message)
             else:
                 scan(connection, message, hops)
 
         def serve_invalidate(connection: ConnectionId, message: Message, hops: int) -> None:
-            name = message[3] if len(message) > 3 else None
+            name = field_of(message, "namespace")
             if type(name) is bytes and name:
                 self.namespaces.require_known()
                 if self.namespaces.named(name.decode(errors="replace")).is_strong:
@@ -131,7 +132,8 @@ class Strong:
 
     def _invalidate(self, connection: ConnectionId, message: Message) -> None:
         turn, rid = self.group.turn, message[1]
-        request = parse_invalidation((*message[:5], 0, *message[6:]), self.service.settings)
+        at = LEVEL_AT[INVALIDATE]  # levels have no effect here
+        request = parse_invalidation((*message[:at], 0, *message[at + 1 :]), self.service.settings)
         if request.kind == TAG:
             raise unsupported("tags")
 

@@ -18,11 +18,10 @@ from collections.abc import Sequence
 
 import attrs
 
-from dynacache.datatypes.operations import is_read
 from dynacache.events import Message
 from dynacache.observability.busy_keys import BusyKeys
 from dynacache.observability.space_saving import SpaceSaving
-from dynacache.wire.messages import CALL, GET
+from dynacache.wire.requests import only_reads
 
 __all__ = ["HALVING_S", "HOT_KEYS_LIMIT", "SAMPLED_ONE_IN", "HotKey", "HotKeys"]
 
@@ -101,6 +100,4 @@ class HotKeys:
 
 def _reads(message: Message) -> bool:
     """Tell whether a request reads a key: a value, or something of a collection."""
-    if len(message) < 3 or type(message[2]) is not bytes:
-        return False
-    return message[0] == GET or (message[0] == CALL and len(message) > 3 and is_read(message[3]))
+    return len(message) > 2 and type(message[2]) is bytes and only_reads(message)

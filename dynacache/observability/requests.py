@@ -19,19 +19,15 @@ from dynacache.observability.latency import bucket_of, merged
 from dynacache.wire.messages import (
     BATCH,
     CALL,
-    DELETE,
     ERROR,
     GET,
     GET_HITS,
     HITS,
-    INCREMENT,
-    INVALIDATE,
     MISS,
-    SCAN,
     SET,
-    TOUCH,
     VALUE,
 )
+from dynacache.wire.requests import REQUESTS, position
 
 __all__ = [
     "DEFAULT_LABEL",
@@ -53,22 +49,13 @@ OTHER_LABEL: Final = "(other)"
 
 _COLLECTION_READ: Final = 0.5
 """Stands for a CALL that reads. No message has this kind, as kinds are integers."""
-_OPERATIONS: Final[dict[float, str]] = {
-    GET: "get",
-    SET: "set",
-    DELETE: "delete",
-    TOUCH: "touch",
-    INCREMENT: "increment",
-    _COLLECTION_READ: "collection_read",
-    CALL: "collection_write",
-    BATCH: "batch",
-    SCAN: "scan",
-    INVALIDATE: "invalidate",
-}
+_OPERATIONS: Final[dict[float, str]] = {kind: row.metric for kind, row in REQUESTS.items() if row.metric}
+_OPERATIONS[_COLLECTION_READ] = "collection_read"
 READ_OPERATIONS: Final = ("get", "collection_read", "scan")
 KEY_OPERATIONS: Final = tuple(name for name in _OPERATIONS.values() if name not in ("scan", "invalidate"))
 """The operations that are expected to be fast."""
 _OUTCOMES: Final = {VALUE: "hit", HITS: "hit", MISS: "miss", ERROR: "error"}
+_CALL_AT: Final = position(CALL, "call")
 _WEYL: Final = 0x9E3779B9
 
 Sample = tuple[str, str | None, int, float]
@@ -191,4 +178,4 @@ class RequestMeter:
 
 def _kind_of(message: Message) -> float:
     kind: int = message[0]
-    return _COLLECTION_READ if kind == CALL and len(message) > 3 and is_read(message[3]) else kind
+    return _COLLECTION_READ if kind == CALL and len(message) > _CALL_AT and is_read(message[_CALL_AT]) else kind

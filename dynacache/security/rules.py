@@ -10,7 +10,6 @@ from typing import Final
 
 import attrs
 
-from dynacache.datatypes.operations import is_read
 from dynacache.errors import PermissionDenied
 from dynacache.events import Message
 from dynacache.security.grants import Grant, TokenRole
@@ -18,6 +17,7 @@ from dynacache.wire import messages as kinds
 from dynacache.wire.codec import SKIPPED
 from dynacache.wire.epoch_names import PATTERN
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
+from dynacache.wire.requests import REQUESTS, field_of, fields_of, only_reads, positions
 
 __all__ = [
     "ADMIN",
@@ -87,20 +87,20 @@ def _batch(grant: Grant, message: Message) -> bool:
 
 def _channels(grant: Grant, message: Message) -> bool:
     """Channels count as keys."""
-    head, channels, patterns = message[3:6]
+    _, head, channels, patterns, _ = fields_of(message, allows_more=True)
     starts = [*channels, *(literal_prefix(pattern[:PATTERN_LIMIT_BYTES]) for pattern in patterns)]
     return all(grant.allows(head[2:], start) for start in starts)
 
 
 def _invalidation(grant: Grant, message: Message) -> bool:
     """A flush and a tag can reach any key of their namespace."""
-    kind, namespace, pattern = (*message[2:5], None, None)[:3]
+    kind, namespace, pattern = fields_of(message, allows_more=True)[:3]
     prefix = literal_prefix(pattern[:PATTERN_LIMIT_BYTES]) if kind == PATTERN and type(pattern) is bytes else b""
     return grant.allows(namespace or b"", prefix)
 
 
 def _reported_namespace(grant: Grant, message: Message) -> bool:
-    name = message[3] if len(message) > 3 else None
+    name = field_of(message, "argument")
     return not grant.namespaces or (type(name) is str and name.encode() in grant.namespaces)
 
 
@@ -109,26 +109,24 @@ def _changed_namespace(grant: Grant, message: Message) -> bool:
 
 
 _READ_KEY: Final = Rule(READ, key_at(2))
-_WRITE_KEY: Final = Rule(WRITE, key_at(2))
 _ANY_TOKEN: Final = Rule(READ, NO_KEYS)
 _OPERATOR: Final = Rule(ADMIN, EVERYTHING)
 
-KINDS: Final[dict[int, Rule]] = {
-    **dict.fromkeys((kinds.PING, kinds.STAMP, SKIPPED), _ANY_TOKEN),
-    kinds.GET: _READ_KEY,
-    kinds.GET_HITS: Rule(READ, keys_at(2)),
-    kinds.LEASE: _READ_KEY,
-    **dict.fromkeys((kinds.SET, kinds.DELETE, kinds.TOUCH, kinds.INCREMENT, kinds.LOCK), _WRITE_KEY),
-    kinds.CALL: _WRITE_KEY,  # unless the collection operation only reads
-    kinds.BATCH: Rule(WRITE, _batch),
-    kinds.INVALIDATE: Rule(WRITE, _invalidation),
-    kinds.SCAN: Rule(READ, key_at(3)),
-    kinds.RESTORE: Rule(ADMIN, key_at(2)),
-    kinds.SUBSCRIBE: _READ_KEY,
-    kinds.PUBLISH: _WRITE_KEY,
-    kinds.LISTEN: Rule(READ, _channels, names_subscription=True),
-    kinds.TRACK: _ANY_TOKEN,  # it is told only of the keys that the token covers
-    **dict.fromkeys((kinds.EVENTS, kinds.UNSUBSCRIBE), Rule(READ, NO_KEYS, names_subscription=True)),
+_SCOPES: Final[dict[int, Scope]] = {
+    **{kind: key_at(at) for kind, at in (positions("key") | positions("prefix")).items()},
+    **{kind: keys_at(at) for kind, at in positions("keys").items()},
+    kinds.BATCH: _batch,
+    kinds.INVALIDATE: _invalidation,
+    kinds.LISTEN: _channels,
+    kinds.TRACK: NO_KEYS,  # it receives only the keys that the token covers
+    **dict.fromkeys((kinds.PING, kinds.EVENTS, kinds.UNSUBSCRIBE), NO_KEYS),
+}
+_USE_SUBSCRIPTION: Final = (kinds.LISTEN, kinds.EVENTS, kinds.UNSUBSCRIBE)
+
+KINDS: Final[dict[int, Rule]] = dict.fromkeys((kinds.STAMP, SKIPPED), _ANY_TOKEN) | {
+    kind: Rule(TokenRole[row.role.upper()], _SCOPES[kind], kind in _USE_SUBSCRIPTION)
+    for kind, row in REQUESTS.items()
+    if row.role
 }
 """By message kind. REPORT and COMMAND have tables of their own."""
 
@@ -148,13 +146,6 @@ COMMANDS: Final[dict[str, Rule]] = {
 }
 
 _BY_NAME: Final = {kinds.REPORT: REPORTS, kinds.COMMAND: COMMANDS}
-_KIND_NAMES: Final = {
-    getattr(kinds, name): name.lower()
-    for name in kinds.__all__
-    if not name.startswith(("FLAG_", "PAYLOAD_"))
-    and type(getattr(kinds, name)) is int
-    and getattr(kinds, name) in kinds.CLIENT_REQUESTS
-}
 _MALFORMED: Final = (AttributeError, LookupError, TypeError, ValueError)
 
 
@@ -163,9 +154,9 @@ def authorize(grant: Grant, message: Message, may_use: MayUse) -> None:
     kind = message[0]
     try:
         rule = _BY_NAME[kind].get(message[2]) if kind in _BY_NAME else KINDS.get(kind)
-        if kind == kinds.CALL and is_read(message[3]):
+        if kind == kinds.CALL and only_reads(message):
             rule = _READ_KEY
-        elif kind == kinds.SCAN and len(message) > 7 and (message[7] or 0) & ~kinds.FLAG_ONE_PARTITION:
+        elif kind == kinds.SCAN and (field_of(message, "flags") or 0) & ~kinds.FLAG_ONE_PARTITION:
             rule = _OPERATOR  # a backup
         if (
             rule is not None
@@ -187,7 +178,7 @@ def require(grant: Grant, rule: Rule | None, operation: str) -> None:
 
 def operation_of(message: Message) -> str:
     """Return the name of a message's operation, which contains nothing that the client chose freely."""
-    name = _KIND_NAMES.get(message[0], f"message kind {message[0]}")
+    name = REQUESTS[message[0]].name if message[0] in REQUESTS else f"message kind {message[0]}"
     topic = message[2] if len(message) > 2 else None
     return f"{name} {topic}" if type(topic) is str and topic in _BY_NAME.get(message[0], ()) else name
 

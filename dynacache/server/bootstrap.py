@@ -39,7 +39,8 @@ from dynacache.parsing import format_address
 from dynacache.server.discovery import Discovery
 from dynacache.types import Instant, Role
 from dynacache.wire.handshake import Initiator
-from dynacache.wire.messages import BIRTH, CLIENT_REQUESTS, ERROR
+from dynacache.wire.messages import BIRTH, ERROR
+from dynacache.wire.requests import REQUESTS
 
 __all__ = ["WAITING_NOTE_INTERVAL_S", "BirthCore", "BirthDriver"]
 
@@ -75,7 +76,7 @@ class BirthCore:
 
     def _answer(self, now: Instant, connection: ConnectionId, message: Message, effects: Effects) -> None:
         if self._roles.get(connection, Role.CLIENT) is Role.CLIENT:
-            request_id = message[1] if message[0] in CLIENT_REQUESTS and len(message) > 1 else 0
+            request_id = message[1] if message[0] in REQUESTS and len(message) > 1 else 0
             effects.send(connection, [ERROR, request_id, NotReady.code, "this node has not joined a cluster yet"])
         elif message[0] == BIRTH:
             reply = self.birth.handle_request(now.monotonic_s, message[1] if len(message) > 1 else None)

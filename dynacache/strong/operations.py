@@ -1,6 +1,7 @@
 """What clients can do with a register: the operations on a key, and those on a lock."""
 
 import struct
+from collections.abc import Callable
 from hashlib import blake2b
 from typing import Any, Final
 
@@ -31,6 +32,7 @@ from dynacache.wire.messages import (
     FLAG_RECEIPT,
     FLAG_RETRY,
     GET,
+    INCREMENT,
     MISS,
     NUMBER,
     PAYLOAD_COMPRESSED,
@@ -40,6 +42,7 @@ from dynacache.wire.messages import (
     TOUCH,
     VALUE,
 )
+from dynacache.wire.requests import ACCUMULATING, STRONG_WRITES
 
 __all__ = ["VALUE_LIMIT_BYTES", "KeyOperation", "LockOperation", "check_request"]
 
@@ -165,7 +168,7 @@ class KeyOperation(_Answered):
         request = self.request
         if request.flags & FLAG_PREVIOUS:
             raise Unconfirmed("the first attempt was applied, but the value that it replaced is no longer known")
-        if request.operation in (SET, DELETE, TOUCH) and not request.flags & FLAG_APPEND:
+        if request.operation not in ACCUMULATING and not request.flags & FLAG_APPEND:
             is_applied, version = _OUTCOME.unpack(outcome)
             self.repeated_version = version
             return bool(is_applied)
@@ -181,20 +184,23 @@ class KeyOperation(_Answered):
             return False
         ttl_ms = self.namespace.lifetime_ms(request.ttl_ms)
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
-        if request.operation == SET:
-            if request.flags & FLAG_APPEND:
-                return self._append(state, expire_ms)
-            self._store(state, request.payload_flags, request.payload, expire_ms)
-            return True
-        if request.operation not in (DELETE, TOUCH):
-            return self._increment(state, expire_ms)
-        if not state.found:
-            return False
-        if request.operation == DELETE:
-            state.delete()
-        else:
-            state.touch(expire_ms)
+        return _WRITES[request.operation](self, state, expire_ms)
+
+    def _set(self, state: State, expire_ms: int) -> bool | int:
+        if self.request.flags & FLAG_APPEND:
+            return self._append(state, expire_ms)
+        self._store(state, self.request.payload_flags, self.request.payload, expire_ms)
         return True
+
+    def _delete(self, state: State, expire_ms: int) -> bool:
+        if found := state.found:
+            state.delete()
+        return found
+
+    def _touch(self, state: State, expire_ms: int) -> bool:
+        if found := state.found:
+            state.touch(expire_ms)
+        return found
 
     def _holds(self, state: State) -> bool:
         request = self.request
@@ -250,6 +256,15 @@ class KeyOperation(_Answered):
         if request.seen is not None:
             metadata["v"] = make_mark(group.turn.clock.last)
         return metadata
+
+
+_WRITES: Final[dict[int, Callable[[KeyOperation, State, int], bool | int | float]]] = {
+    SET: KeyOperation._set,
+    DELETE: KeyOperation._delete,
+    TOUCH: KeyOperation._touch,
+    INCREMENT: KeyOperation._increment,
+}
+assert _WRITES.keys() == STRONG_WRITES
 
 
 @attrs.define(eq=False)

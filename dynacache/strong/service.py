@@ -8,7 +8,6 @@ and this node may not have noticed yet. Reads carry no such mark, so a forwarded
 """
 
 from collections.abc import Callable
-from typing import Any, Final
 
 import attrs
 
@@ -40,13 +39,11 @@ from dynacache.wire.messages import (
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.wire.patterns import compile_pattern
-from dynacache.wire.retries import WRITE_FIELDS
+from dynacache.wire.requests import REQUESTS, fields_of
 
 __all__ = ["Finished", "Service", "unsupported"]
 
 Finished = Callable[[DynacacheError | None], None]
-
-_LOCK_FIELDS: Final = 7
 
 
 def unsupported(what: str) -> LevelNotAvailable:
@@ -96,7 +93,7 @@ class Service:
 
     def _parse(self, message: Message) -> Request:
         kind, settings = message[0], self.settings
-        if kind != GET and kind not in WRITE_FIELDS:
+        if not REQUESTS[kind].in_strong:
             raise unsupported("collections" if kind == CALL else "this request")
         timeout_ms = settings.read_timeout_ms if kind == GET else settings.write_timeout_ms
         return parse(message, Level.STRONG, timeout_ms, settings.longest_timeout_ms, is_strong=True)
@@ -180,10 +177,7 @@ def _matcher(pattern: bytes) -> Callable[[bytes], object]:
 
 
 def _lock_fields(message: Message, longest_timeout_ms: int) -> tuple[bytes, bytes, int, int, bool]:
-    given: list[Any] = [*message[2:], *(0, 0, 0, 0, False)[len(message) - 2 :]]
-    if len(message) > _LOCK_FIELDS:
-        raise InvalidRequest(f"lock: got {len(message)} fields, expected at most {_LOCK_FIELDS}")
-    key, owner, ttl_ms, timeout_ms, is_renewal = given
+    key, owner, ttl_ms, timeout_ms, is_renewal = fields_of(message)
     if type(key) is not bytes or not key or not 0 < len(split(key)[1]) <= USER_KEY_LIMIT_BYTES:
         raise InvalidRequest(f"lock: name: got {key!r:.80}, expected 1 to {USER_KEY_LIMIT_BYTES} bytes")
     if type(owner) is not bytes or not 0 < len(owner) <= OPERATION_ID_LIMIT_BYTES:

@@ -1,14 +1,10 @@
-"""Every message that crosses a socket, numbered once.
+"""The numbers, limits and fields of every message that crosses a socket.
 
-What: a frame is a 4-byte big-endian length and one msgpack array of messages; a message is an array whose first element
-is its kind. Fields are positional; trailing fields may be left out and then have the default named here.
+A frame is a 4-byte big-endian length and one msgpack array of messages. A message is an array whose first element is
+its kind. Fields are positional, because arrays decode in C without name lookups. Trailing fields may be omitted, and
+then have the default named here. Kinds and positions are append-only, and a number is never reused.
 
-Invariant: kinds and field positions are append-only; a number is never reused. A message's limits stand beside it and
-are checked before anything is done with it.
-
-Why: positional arrays decode to lists in C with no name lookups, so a batch of a thousand requests costs one call. The
-groups (``WRITE``, ``READ``) carry many keys under one request id, so that a batch is replicated, acknowledged and timed
-as one thing.
+``WRITE`` and ``READ`` carry many keys under one request id, so that a batch is replicated, acknowledged and timed once.
 
 Fields (``clock`` is the sender's hybrid timestamp, ``digest`` that of its member table as far as it decides who owns
 what, ``rid`` a request id that the asking end chose, unique on its connection):
@@ -20,51 +16,10 @@ HELLO                 "dynacache", lowest version, highest version, role, cluste
 WELCOME               version, cluster id, node id, nonce, proof, proofs under further accepted secrets=[]
 PROOF                 proof
 client to node
-GET                   rid, key, level=0, timeout_ms=0, flags=0, minimum_context=nil, seen=nil, part=nil ([from, to] of a
-                      text or of bytes, nil for its beginning or end, counted as in Python), lease=nil ([holder,
-                      lease_ms, the last share of a value's lifetime in which to grant it as for a miss])
-GET_HITS              rid, [key, ...] (1 to 256), level=0, timeout_ms=0; asks for the values that this node can give
-                      alone at level one, up to 1,200 bytes for each key on average; answered by HITS (version 2)
-LEASE                 rid, key, [holder, lease_ms (0 releases), 0], level=0, timeout_ms=0, flags=0 (1 shares the lease
-                      with every client); answered by DONE, which says whether the holder had it
-SET                   rid, key, payload_flags, payload, level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
-                      context=nil, operation_id=nil, tags=nil (list of 1 to 64), fill=nil (the token of a miss),
-                      seen=nil, lease=nil (as in LEASE; a fill releases it)
-DELETE                rid, key, level=0, timeout_ms=0, flags=0, condition=0, context=nil, operation_id=nil, seen=nil
-TOUCH                 rid, key, ttl_ms (0 removes the TTL), level=0, timeout_ms=0, seen=nil, operation_id=nil, flags=0
-INCREMENT             rid, key, delta, level=0, timeout_ms=0, ttl_ms=0, operation_id=nil, seen=nil, ttl_on_create=false,
-                      flags=0
-LOCK                  rid, name (qualified like a key), owner (1 to 32 bytes), ttl_ms=0 (0 releases), timeout_ms=0,
-                      whether only to renew=false; answered by NUMBER: the fencing token, or 0 (version 2)
-CALL                  rid, key, operation (a number of ``datatypes.operations``), [arguments], level=0, timeout_ms=0,
-                      ttl_ms=0 (as the key has it), tags=nil, seen=nil
-BATCH                 rid, [[kind, key, ...], ...] (1 to 1,024 of SET, DELETE, TOUCH, INCREMENT and of CALLs that write,
-                      with all fields but the rid, on different keys of one partition), level=0, timeout_ms=0, seen=nil;
-                      done as one or not at all
-RESTORE               rid, key, entry (``backup.core.entries``), level=0, timeout_ms=0, condition=0, since=nil (the
-                      hybrid time at which the backup began); answered by RESULT with the outcome, or by DONE if the
-                      condition does not hold (version 2)
-INVALIDATE            rid, kind (116 a tag, 112 a pattern, 102 the namespace), namespace, tag or pattern (empty for the
-                      namespace), level=0, timeout_ms=0, strict=true; answered by DONE
-REPORT                rid, topic ("alerts", "change", "explain", "handoff", "hints", "hot", "misses", "namespaces",
-                      "node", "owners", "ready", "repair", "statistics", "status", "summary", "table"), argument=nil
-PING                  rid
+                      The requests are rows of ``wire.requests``. Two other messages stand among them:
 DENIED                rid, code, text; never sent: it replaces a request that a token does not allow
 STAMP                 0, when the frame was sent, in ms of the clock that TOPOLOGY and TIME tell; whether to tell it
                       again; stands before requests and dates those after it
-COMMAND               rid, name ("drain", "handoff_limit", "join", "leave", "namespace_drop", "namespace_set",
-                      "remove", "repair"), map of arguments=nil; an operator's order, answered by REPORTED
-SCAN                  rid, cursor, prefix, pattern=nil, count=0, timeout_ms=0, flags=0; the cursor is empty at first
-SUBSCRIBE             rid, prefix, changes=15 (bits of ``KeyChange``), subscription=nil (a number that the client has
-                      drawn for it, nil: the node draws one); the same again is as good as once
-LISTEN                rid, subscription, prefix of the namespace, [channel, ...], [pattern, ...], whether only to change
-                      one that exists=false; replaces the subscription's channels and patterns; answered by
-                      SUBSCRIBED, or for a change by DONE
-TRACK                 rid, subscription; subscribes a near cache to the node's changes (version 2)
-PUBLISH               rid, channel (qualified like a key), payload_flags, payload, id=nil (8 bytes for the publisher, 8
-                      for the message's number); answered by NUMBER, the count of subscribers
-EVENTS                rid, subscription, number of the last event taken, wait_ms=0
-UNSUBSCRIBE           rid, subscription; answered by DONE, which says whether the node knew it
 node to client
 VALUE                 rid, payload_flags, payload, metadata=nil
 HITS                  rid, [payload_flags, ...], [payload, ...]; a payload is nil where the key needs a GET
@@ -182,7 +137,6 @@ __all__ = [
     "CATALOGUE_PULL",
     "CATALOGUE_TAKEN",
     "CHANNEL_LIMIT_COUNT",
-    "CLIENT_REQUESTS",
     "CLOCK",
     "CLOCKED",
     "COMMAND",
@@ -404,14 +358,6 @@ PAXOS_REPLY: Final = 90
 PAXOS_STATUS: Final = 91
 HOLDS: Final = 92
 
-CLIENT_REQUESTS: Final = frozenset(
-    {
-        *(GET, SET, DELETE, TOUCH, INCREMENT, CALL, RESTORE, INVALIDATE, BATCH, REPORT, PING, COMMAND),
-        LOCK,
-        *(SCAN, SUBSCRIBE, EVENTS, UNSUBSCRIBE, PUBLISH, LISTEN, TRACK),
-        *(LEASE, GET_HITS),
-    }
-)
 PEER_MESSAGES: Final = frozenset(
     {
         *(PAXOS, PAXOS_REPLY, PAXOS_STATUS, HOLDS),

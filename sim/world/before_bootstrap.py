@@ -15,7 +15,8 @@ from dynacache.cluster.bootstrap.core import Birth
 from dynacache.errors import NotReady
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
-from dynacache.wire.messages import BIRTH, CLIENT_REQUESTS, ERROR
+from dynacache.wire.messages import BIRTH, ERROR
+from dynacache.wire.requests import REQUESTS
 
 from .connections import Connections
 from .network import Network
@@ -33,7 +34,7 @@ def answer_before_birth(
             if connection is None:
                 break
             if connection.role is Role.CLIENT:
-                rid = message[1] if message[0] in CLIENT_REQUESTS and len(message) > 1 else 0
+                rid = message[1] if message[0] in REQUESTS and len(message) > 1 else 0
                 reply = [ERROR, rid, NotReady.code, "this node does not know the cluster yet"]
                 network.send(connection.end, frame_of_messages([reply]))
             elif message[0] == BIRTH:

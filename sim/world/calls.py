@@ -21,6 +21,7 @@ from dynacache.namespaces.names import split
 from dynacache.types import WriteCondition
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
 from dynacache.wire.messages import CALL, INVALIDATE, MISS, RESULT, SET
+from dynacache.wire.requests import TIMEOUT_AT
 
 from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of
@@ -35,9 +36,7 @@ _EPOCHS = {
     OperationKind.INVALIDATE_TAG: TAG, OperationKind.INVALIDATE_PATTERN: PATTERN, OperationKind.FLUSH: FLUSH,
 }  # fmt: skip
 _CALLS = {operation.name: (number, operation.writes) for number, operation in OPERATIONS.items()}
-_CALL_TIMEOUT = 6
 _CONDITION_AT = 6
-_INVALIDATE_TIMEOUT = 6
 _TAGS_AT = 12
 _FILL_AT = 13
 
@@ -84,7 +83,7 @@ def _call(operation: Operation) -> Call[Any]:
     message = [CALL, 0, operation.key, number, given["given"], given["level"], 0, 0]
     if given.get("tags"):
         message.append(given["tags"])
-    return Call(message, _CALL_TIMEOUT, operation.key, _returned, not writes, writes)
+    return Call(message, TIMEOUT_AT[CALL], operation.key, _returned, not writes, writes)
 
 
 def _returned(reply: Any, default: Any, wall_ms: int) -> Any:
@@ -170,7 +169,7 @@ def following(requests: Requests, operation: Operation, call: Call[Any]) -> tupl
 def _invalidate(kind: int, given: Mapping[str, Any], level: int) -> Call[Any]:
     argument = given.get("tag") or given.get("pattern") or b""
     message = [INVALIDATE, 0, kind, given.get("namespace", b""), argument, level, 0]
-    return Call(message, _INVALIDATE_TIMEOUT, None, read_applied, False, True)
+    return Call(message, TIMEOUT_AT[INVALIDATE], None, read_applied, False, True)
 
 
 def _configure(requests: Requests, given: Mapping[str, Any]) -> Call[Any]:

@@ -8,7 +8,7 @@ import pytest
 
 from dynacache import Client
 from dynacache.client import many
-from dynacache.client.calls import OPERATION_ID_AT, chunks
+from dynacache.client.calls import chunks
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
@@ -18,6 +18,7 @@ from dynacache.client.values import encode_key, encode_keys
 from dynacache.errors import DynacacheError, InvalidRequest, Overloaded
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_messages
 from dynacache.wire.messages import GET, MESSAGE_LIMIT_COUNT, MISS, PAYLOAD_RAW, PING, PONG, SET, TIME, VALUE
+from dynacache.wire.requests import OPERATION_ID_AT
 from tests.client.fake_peer import FakePeer
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
 from tests.client.test_routing import KEYS, router_of

@@ -12,6 +12,7 @@ from dynacache.security.grants import parse_grant
 from dynacache.security.rules import KINDS, authorize
 from dynacache.wire import messages as m
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
+from dynacache.wire.requests import REQUESTS
 
 
 def grant(role="write", **fields):
@@ -32,7 +33,7 @@ keys = st.lists(st.sampled_from([b"\0", b"{", b"cart:", b"c", b"\x04shop"]), max
 
 
 def test_every_client_request_has_a_rule():
-    assert m.CLIENT_REQUESTS - {m.REPORT, m.COMMAND} - KINDS.keys() == set()
+    assert REQUESTS.keys() - {m.REPORT, m.COMMAND} - KINDS.keys() == set()
     assert m.PEER_MESSAGES & KINDS.keys() == set()
 
 
@@ -83,7 +84,7 @@ def test_an_export_of_records_is_for_operators():
 values = st.recursive(st.none() | st.integers() | st.binary() | st.text() | st.floats(), st.lists, max_leaves=6)
 
 
-@given(st.sampled_from(sorted(m.CLIENT_REQUESTS)), st.lists(values, max_size=7))
+@given(st.sampled_from(sorted(REQUESTS.keys())), st.lists(values, max_size=7))
 def test_a_malformed_message_raises_nothing_but_a_denial(kind, fields):
     with contextlib.suppress(PermissionDenied):
         assert authorize(CART, [kind, *fields], lambda *_: True) is None

@@ -13,7 +13,7 @@ from dynacache import AsyncLock, ConnectionLost, InvalidRequest, Lock, LockLost,
 from dynacache.client.locks import Lease
 from dynacache.client.retries import attempt_deadline_s, settle, settle_all
 from dynacache.wire.messages import FLAG_RECORD, FLAG_RETRY, GET, NUMBER, RESULT
-from dynacache.wire.retries import WRITE_FIELDS, mark_retry
+from dynacache.wire.requests import field_of, mark_retry
 from tests.strong.nodes import REQUESTS, Nodes, strong_cluster
 
 STRONG = attrs.evolve(REQUESTS, strong={"s"})
@@ -48,7 +48,7 @@ def test_a_write_is_retried_under_its_id_and_applied_once(method, arguments):
     first = nodes.call("n1", call)
     nodes.on("n1").set("k", "later")
     assert settle(lost(call), RetryPolicy(), 0.0, Random(1)) == 0
-    assert call.message[WRITE_FIELDS[call.message[0]].flags] & FLAG_RETRY
+    assert field_of(call.message, "flags") & FLAG_RETRY
     assert nodes.call("n1", call) == first
     assert (nodes.on("n1").get("k"), nodes.on("n1").ttl("k")) == ("later", None)
 

@@ -36,6 +36,7 @@ from dynacache.client.values import Key, encode_key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import CALL, RESULT
+from dynacache.wire.requests import TIMEOUT_AT
 
 __all__ = [
     "AtOnce",
@@ -55,7 +56,7 @@ __all__ = [
 ]
 
 _BY_NAME: Final = {operation.name: operation for operation in OPERATIONS.values()}
-_TIMEOUT_POSITION: Final = 6
+_TIMEOUT_POSITION: Final = TIMEOUT_AT[CALL]
 
 P = ParamSpec("P")
 R = TypeVar("R")

@@ -13,7 +13,7 @@ import attrs
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder
-from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING, KeyOrder, keys_of
+from dynacache.coordinator.dispatch.key_order import FORWARDED, WRITING, KeyOrder
 from dynacache.coordinator.dispatch.requests import NO_STRONG_LEVEL, Request
 from dynacache.coordinator.read.sessions import follow
 from dynacache.coordinator.turn import Turn
@@ -25,14 +25,13 @@ from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import without_factor
 from dynacache.types import Level
 from dynacache.versioning.marks import parse_mark
-from dynacache.wire.messages import BATCH_LIMIT_COUNT, CALL, INCREMENT
+from dynacache.wire.messages import BATCH_LIMIT_COUNT
+from dynacache.wire.requests import ACCUMULATING, fields_of, keys_of
 
 __all__ = ["Batcher"]
 
 _RID = 0
 """The request id given to the requests inside a batch."""
-_BUILDING = (CALL, INCREMENT)
-"""Operations that build on the current value, so the coordinator must have what the session has seen."""
 
 
 @attrs.define(eq=False)
@@ -61,7 +60,9 @@ class Batcher:
             expected = f"levels 1 to {int(Level.ALL)} and at most {self.settings.longest_timeout_ms} ms"
             raise InvalidRequest(f"batch: got level {level} and {timeout_ms} ms, expected {expected}")
         requests = [
-            attrs.evolve(each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in _BUILDING else None)
+            attrs.evolve(
+                each, level=level, timeout_ms=timeout_ms, seen=seen if each.operation in ACCUMULATING else None
+            )
             for each in requests
         ]
         updates = [self.updater.operations.prepare(request) for request in requests]
@@ -83,10 +84,7 @@ class Batcher:
 
 def _fields(message: Message) -> tuple[int, list[list[Any]], int, int, bytes | None]:
     """Return (rid, requests, level, timeout_ms, seen). The requests themselves are not validated."""
-    given: list[Any] = [*message[2:], *(0, 0, 0, None)[len(message) - 2 :]]
-    if len(given) != 4:
-        raise InvalidRequest(f"batch: got {len(message)} fields, expected 3 to 6")
-    items, level, timeout_ms, seen = given
+    items, level, timeout_ms, seen = fields_of(message)
     if type(items) not in (list, tuple) or not 0 < len(items) <= BATCH_LIMIT_COUNT:
         raise InvalidRequest(f"batch: got {items!r:.80}, expected a list of 1 to {BATCH_LIMIT_COUNT} requests")
     if not all(type(item) in (list, tuple) and len(item) > 1 for item in items):

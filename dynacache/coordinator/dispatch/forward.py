@@ -17,30 +17,26 @@ import attrs
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.dispatch.key_order import KeyOrder, only_reads, size_of
+from dynacache.coordinator.dispatch.key_order import KeyOrder, size_of
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import ClockUnsafe, ConnectionLost, NotEnoughReplicas, NotReady, TimedOut, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.cursors import unpack_cursor
-from dynacache.wire.leases import LEASE_AT
 from dynacache.wire.messages import (
     ANSWERS_LIMIT_BYTES,
     BATCH,
-    DELETE,
     ERROR,
     FORWARD,
     SCAN,
-    SET,
 )
-from dynacache.wire.retries import mark_retry
+from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, mark_retry, only_reads
 
 __all__ = ["LOOPBACK", "Forwarder", "in_frames"]
 
 LOOPBACK = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
 
-_OPERATION_ID_FIELD = {SET: 11, DELETE: 8}
 _NOT_SERVING = (ClockUnsafe.code, NotReady.code)
 """Errors after which another owner may serve the request."""
 _RESEND_LIMIT = 3
@@ -160,9 +156,8 @@ class Forwarder:
     def again(self, forwarded: _Forwarded) -> None:
         """Send a request to the next node after a connection loss, unless that could apply it twice."""
         message = forwarded.message
-        field = _OPERATION_ID_FIELD.get(message[0], 0)
         is_read = message[0] == SCAN or only_reads(message)
-        repeatable = is_read or (field and len(message) > field and message[field] is not None)
+        repeatable = is_read or (message[0] in OPERATION_ID_AT and field_of(message, "operation_id") is not None)
         if not repeatable or not self.key_order.runs_alone(forwarded.client, forwarded.rid):
             error = ConnectionLost("the connection to the key's coordinator closed; the write may have been applied")
             self.turn.fail(forwarded.client, forwarded.rid, error)

@@ -20,9 +20,8 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.batches import Batcher
 from dynacache.coordinator.dispatch.forward import LOOPBACK, Forwarder
-from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued, only_reads
+from dynacache.coordinator.dispatch.key_order import FORWARDED, READING, WRITING, KeyOrder, Queued
 from dynacache.coordinator.dispatch.requests import (
-    KEYED,
     NOTHING_SLIDES,
     OPERATION_ID_LIMIT_BYTES,
     TTL_LIMIT_MS,
@@ -67,16 +66,15 @@ from dynacache.wire.messages import (
     DENIED,
     FLAG_RETRY,
     GET,
-    INCREMENT,
     LEASE,
     PING,
     PONG,
     SET,
     STAMP,
     TIME,
-    TOUCH,
     USER_KEY_LIMIT_BYTES,
 )
+from dynacache.wire.requests import IN_BATCH, KEYED, only_reads, positions
 
 __all__ = ["Gate", "Handler"]
 
@@ -95,6 +93,7 @@ _Terms = tuple[int, Message, int, int, int]
 they came to. The next request of a batch usually has the same, and is not checked for them again."""
 _GET_TAIL, _SET_TAIL = (0, 0, 0), (0, 0, 0, 0, 0, None, None)
 """What stands for the fields that a plain get or set leaves out."""
+_WITH_TTL = frozenset(positions("ttl_ms"))
 _LARGE_BYTES = BULK_BYTES // 2
 _AGE_SLACK_MS = 250
 """A request this young is never late, because a client only estimates this node's time."""
@@ -421,7 +420,7 @@ class Gate:
 
     def _read_one(self, message: Message, hops: int) -> tuple[Message, Request]:
         """Parse one write of a batch. Also return its message with the replication factor in the key."""
-        if only_reads(message) or message[0] not in KEYED or message[0] == LEASE:
+        if only_reads(message) or message[0] not in IN_BATCH:
             raise InvalidRequest(f"batch: got a request of kind {message[0]!r:.40}, expected one that writes a key")
         namespace = self._namespace_of(message)
         if namespace.is_strong:
@@ -465,7 +464,7 @@ class Gate:
                 return request
             return attrs.evolve(request, first_ttl_ms=ttl_ms, payload_flags=SLIDING if namespace.sliding else 0)
         asks_to_slide = request.payload_flags & SLIDING
-        if request.ttl_ms < 0 or (namespace.touches_writes and request.operation in (SET, TOUCH, INCREMENT)):
+        if request.ttl_ms < 0 or (namespace.touches_writes and request.operation in _WITH_TTL):
             flags = request.payload_flags | (SLIDING if namespace.sliding and request.operation == SET else 0)
             ttl_ms = namespace.lifetime_ms(request.ttl_ms)
             request = attrs.evolve(request, ttl_ms=ttl_ms, payload_flags=flags)

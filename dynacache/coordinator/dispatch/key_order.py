@@ -15,11 +15,9 @@ from collections.abc import Callable
 
 import attrs
 
-from dynacache.coordinator.dispatch.requests import KEYED
-from dynacache.datatypes.operations import is_read
 from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
-from dynacache.wire.messages import BATCH, CALL, GET
+from dynacache.wire.requests import keys_of, only_reads
 
 __all__ = [
     "FORWARDED",
@@ -29,8 +27,6 @@ __all__ = [
     "KeyOrder",
     "Lane",
     "Queued",
-    "keys_of",
-    "only_reads",
     "size_of",
 ]
 
@@ -39,20 +35,6 @@ READING, WRITING, FORWARDED, PROPOSED = range(4)
 
 _SIZED = (bytes, list, tuple)
 _QUEUED_OVERHEAD_BYTES = 400
-
-
-def keys_of(message: Message) -> tuple[bytes, ...]:
-    """Return the distinct keys that an unchecked request names."""
-    named = message[2] if len(message) > 2 else None
-    if message[0] == BATCH and isinstance(named, list | tuple):
-        items = (item for item in named if isinstance(item, list | tuple) and len(item) > 1)
-        return tuple(dict.fromkeys(item[1] for item in items if type(item[1]) is bytes))
-    return (named,) if type(named) is bytes and message[0] in KEYED else ()
-
-
-def only_reads(message: Message) -> bool:
-    """Return whether a request reads one key and changes nothing."""
-    return bool(message[0] == GET or (message[0] == CALL and len(message) > 3 and is_read(message[3])))
 
 
 def size_of(fields: Message) -> int:

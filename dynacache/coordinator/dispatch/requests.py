@@ -24,23 +24,19 @@ from dynacache.wire.messages import (
     FLAG_LENGTH,
     FLAG_PREVIOUS,
     GET,
-    INCREMENT,
     KEY_LIMIT_BYTES,
-    LEASE,
     LEASE_LIMIT_MS,
     PAYLOAD_COMPRESSED,
     PAYLOAD_RAW,
     PAYLOAD_SLIDING,
-    RESTORE,
     SET,
-    TOUCH,
     USER_KEY_LIMIT_BYTES,
     VALUE_LIMIT_BYTES,
 )
+from dynacache.wire.requests import KEYED, REQUESTS, TIMEOUT_AT
 
 __all__ = [
     "CONTEXT_LIMIT_BYTES",
-    "KEYED",
     "NOTHING_SLIDES",
     "NO_STRONG_LEVEL",
     "OPERATION_ID_LIMIT_BYTES",
@@ -61,33 +57,10 @@ OPERATION_ID_LIMIT_BYTES = 32
 TTL_LIMIT_MS = 100 * 365 * 24 * 3600 * 1000
 """One hundred years, so that expiry times fit in 64 bits."""
 
-_FIELDS: dict[int, tuple[str, ...]] = {
-    GET: ("level", "timeout_ms", "flags", "context", "seen", "part", "lease"),
-    LEASE: ("lease", "level", "timeout_ms", "flags"),
-    SET: (
-        "payload_flags",
-        "payload",
-        "level",
-        "timeout_ms",
-        "ttl_ms",
-        "flags",
-        "condition",
-        "context",
-        "operation_id",
-        "tags",
-        "fill",
-        "seen",
-        "lease",
-    ),
-    DELETE: ("level", "timeout_ms", "flags", "condition", "context", "operation_id", "seen"),
-    TOUCH: ("ttl_ms", "level", "timeout_ms", "seen", "operation_id", "flags"),
-    INCREMENT: ("delta", "level", "timeout_ms", "ttl_ms", "operation_id", "seen", "ttl_on_create", "flags"),
-    CALL: ("call", "arguments", "level", "timeout_ms", "ttl_ms", "tags", "seen"),
-    RESTORE: ("entry", "level", "timeout_ms", "condition", "since"),
-}
-KEYED = tuple(_FIELDS)
-"""The kinds of request that name one key."""
-_WRITE_TIMEOUT_AT = {kind: 3 + names.index("timeout_ms") for kind, names in _FIELDS.items() if kind != GET}
+_OPTIONS = {kind: tuple(REQUESTS[kind].fields)[1:] for kind in KEYED}
+"""The fields after the key."""
+_REQUIRED = {kind: {name for name in names if REQUESTS[kind].fields[name] is ...} for kind, names in _OPTIONS.items()}
+_WRITE_TIMEOUT_AT = {kind: TIMEOUT_AT[kind] for kind in KEYED - {GET}}
 
 
 @attrs.define(unsafe_hash=True)
@@ -141,7 +114,7 @@ def parse(
 ) -> Request:
     """Check a client's message; raises ``InvalidRequest`` or ``LevelNotAvailable``. ``is_strong``: its namespace is."""
     operation, rid = message[0], message[1]
-    names = _FIELDS[operation]
+    names = _OPTIONS[operation]
     if not 3 <= len(message) <= 3 + len(names):
         raise InvalidRequest(f"message {operation}: got {len(message)} fields, expected 3 to {3 + len(names)}")
     key = message[2]
@@ -153,15 +126,9 @@ def parse(
         if value is not None:
             _CHECKS[name](name, value)
             fields[name] = value
-    if operation == SET and "payload" not in fields:
-        raise InvalidRequest("payload: got nothing, expected bytes")
-    if operation == LEASE and "lease" not in fields:
-        raise InvalidRequest("lease: got nothing, expected a holder, a time and a share")
-    if operation == INCREMENT and "delta" not in fields:
-        raise InvalidRequest("delta: got nothing, expected a number")
+    if not fields.keys() >= _REQUIRED[operation]:
+        raise InvalidRequest(f"{min(_REQUIRED[operation] - fields.keys())}: got nothing, expected a value")
     if operation == CALL:
-        if "call" not in fields or "arguments" not in fields:
-            raise InvalidRequest("call: got no operation or no list of arguments, expected both")
         fields["arguments"] = OPERATIONS[fields["call"]].check(fields["arguments"])
     level = fields.pop("level", 0) or default_level
     timeout_ms = fields.pop("timeout_ms", 0) or default_timeout_ms

@@ -26,6 +26,7 @@ from dynacache.wire.messages import (
     USER_KEY_LIMIT_BYTES,
 )
 from dynacache.wire.patterns import compile_pattern
+from dynacache.wire.requests import fields_of
 
 __all__ = ["LISTENERS_LIMIT", "PATTERNS_LIMIT", "TURN_LIMIT_BYTES", "Channels", "Listener"]
 
@@ -122,8 +123,7 @@ class Channels(Subscriptions[Listener]):
 
     def publish(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Queue a message for its subscribers, and answer how many are connected. Raises ``InvalidRequest``."""
-        channel, flags, payload = message[2], message[3], message[4]
-        identity = message[5] if len(message) > 5 else None
+        channel, flags, payload, identity = fields_of(message, allows_more=True)
         if type(channel) is not bytes or type(payload) is not bytes or flags & ~PAYLOAD_FLAGS or hops:
             raise InvalidRequest("publish: expected a channel, payload flags and a payload")
         if identity is not None and (type(identity) is not bytes or len(identity) != _ID_BYTES):
@@ -146,14 +146,13 @@ class Channels(Subscriptions[Listener]):
 
     def listen(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Open a subscription, or replace its channels and patterns. Raises ``InvalidRequest`` or ``Overloaded``."""
-        number, head = message[2], message[3]
-        only_changes = len(message) > 6 and message[6]
+        number, head, channels, patterns, only_changes = fields_of(message, allows_more=True)
         if type(number) is not int or type(head) is not bytes or hops:
             raise InvalidRequest("listen: expected a subscription id and a namespace prefix")
         namespace = namespace_of(head) if head else ""
         if head != prefix(namespace):
             raise InvalidRequest(f"listen: got {head!r:.80}, expected a namespace prefix")
-        channels, patterns = _names("channel", namespace, message[4]), _names("pattern", namespace, message[5])
+        channels, patterns = _names("channel", namespace, channels), _names("pattern", namespace, patterns)
         listener = self.subscriptions.get(number)
         if listener is None and only_changes:
             self.turn.effects.send(connection, (DONE, message[1], False))

@@ -17,6 +17,7 @@ from dynacache.coordinator.turn import Turn
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import DONE, HAPPENED
+from dynacache.wire.requests import field_of, fields_of
 
 __all__ = [
     "BATCH_LIMIT_BYTES",
@@ -151,7 +152,7 @@ class Subscriptions(Generic[SubscriberT]):
 
     def unsubscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve UNSUBSCRIBE. Raises ``InvalidRequest``."""
-        number = message[2]
+        number = field_of(message, "subscription")
         if type(number) is not int or hops:
             raise InvalidRequest("unsubscribe: expected a subscription id")
         is_known = number in self.subscriptions
@@ -161,8 +162,7 @@ class Subscriptions(Generic[SubscriberT]):
 
     def poll(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve EVENTS, at once if there are any. Raises ``InvalidRequest``."""
-        number, taken = message[2], message[3]
-        wait_ms = message[4] if len(message) > 4 else 0
+        number, taken, wait_ms = fields_of(message, allows_more=True)
         if type(number) is not int or type(taken) is not int or hops:
             raise InvalidRequest("events: expected a subscription id and an event number")
         if type(wait_ms) is not int or not 0 <= wait_ms <= WAIT_LIMIT_MS:

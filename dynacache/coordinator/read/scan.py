@@ -14,7 +14,6 @@ An export page, for backups, has the keys of all namespaces in one partition as 
 from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import chain
-from typing import Any
 
 import attrs
 
@@ -33,6 +32,7 @@ from dynacache.versioning.packed import HEADER, VALUE, wire
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
 from dynacache.wire.patterns import compile_pattern, match_cost
+from dynacache.wire.requests import fields_of
 
 __all__ = ["EXPORT_LIMIT_BYTES", "LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner", "scan_fields"]
 
@@ -236,10 +236,7 @@ class Scanner:
 
 def scan_fields(message: Message) -> tuple[int, bytes, bytes, bytes | None, int, int, int]:
     """Return the fields of a request. The cursor and the pattern are validated by their parsers."""
-    given: list[Any] = [*message[1:8], *(None,) * (8 - len(message))]
-    rid, cursor, prefix, pattern, count, timeout_ms, flags = given
-    if len(message) > 8:
-        raise InvalidRequest(f"scan: got {len(message)} fields, expected at most 8")
+    cursor, prefix, pattern, count, timeout_ms, flags = fields_of(message)
     if type(prefix) is not bytes or len(prefix) > KEY_LIMIT_BYTES:
         raise InvalidRequest(f"scan: prefix: got {prefix!r:.80}, expected at most {KEY_LIMIT_BYTES} bytes")
     check_prefix(prefix)
@@ -250,4 +247,4 @@ def scan_fields(message: Message) -> tuple[int, bytes, bytes, bytes | None, int,
     ):
         if value is not None and (type(value) is not int or not 0 <= value <= most):
             raise InvalidRequest(f"scan: {name}: got {value!r:.80}, expected a whole number from 0 to {most}")
-    return rid, cursor, prefix, pattern, count or 0, timeout_ms or 0, flags or 0
+    return message[1], cursor, prefix, pattern, count or 0, timeout_ms or 0, flags or 0

@@ -1,7 +1,7 @@
 """The apply step of an update: check the condition, then compute the new version from the loaded record.
 
 To add an operation, write a method that returns a ``Change`` and list it in ``_OPERATIONS``. Its message fields are
-declared in ``dispatch.requests``. Nothing here loads, stores or sends, so an atomic batch can compute all its changes
+declared in ``wire.requests``. Nothing here loads, stores or sends, so an atomic batch can compute all its changes
 before it stores the first. A change that is not stored has no effect.
 """
 
@@ -56,6 +56,7 @@ from dynacache.wire.messages import (
     SET,
     TOUCH,
 )
+from dynacache.wire.requests import KEYED, REQUESTS
 
 __all__ = ["Change", "Operations", "Update"]
 
@@ -406,3 +407,4 @@ _OPERATIONS: dict[int, Callable[[Operations, Update, Route], Change]] = {
     CALL: Operations._call,
     RESTORE: Operations._restore,
 }
+assert _OPERATIONS.keys() == {kind for kind in KEYED if REQUESTS[kind].writes}

@@ -15,9 +15,11 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.collected import is_emptied
 from dynacache.wire.messages import CALL, DELETE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
+from dynacache.wire.requests import ACCUMULATING
 
 __all__ = ["always_reads", "is_enough", "level_of_read", "may_be_blind", "needs_first_owner", "overwrites"]
 
+_UPSERTS = ACCUMULATING | {SET}
 _ADDING = frozenset(
     {
         "set.add",
@@ -65,7 +67,7 @@ def is_enough(request: Request, route: Route, held: bytes | None) -> bool:
         return route.is_alone
     if not route.complete or packed.is_partial(held):
         return False
-    if request.operation not in (CALL, INCREMENT):
+    if request.operation not in ACCUMULATING:
         return True
     if is_emptied(held):
         return route.is_alone
@@ -76,7 +78,7 @@ def level_of_read(request: Request) -> int:
     """Return the consistency level of the read before an update."""
     if request.level == Level.STRONG or (request.operation == TOUCH and request.level != Level.ALL):
         return Level.STRICT_QUORUM
-    if request.level == Level.ALL and request.operation in (SET, INCREMENT, CALL) and not _is_conditional(request):
+    if request.level == Level.ALL and request.operation in _UPSERTS and not _is_conditional(request):
         return Level.STRICT_QUORUM  # a replica that is still receiving its data takes writes, but answers no read
     return Level.QUORUM if request.level == Level.ONE else request.level
 

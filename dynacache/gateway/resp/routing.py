@@ -12,10 +12,10 @@ from typing import Final
 
 import attrs
 
-from dynacache.coordinator.dispatch.key_order import keys_of, only_reads
 from dynacache.coordinator.write.group import BULK_BYTES
 from dynacache.gateway.resp.plans import Request
 from dynacache.wire.messages import GET, SET
+from dynacache.wire.requests import build, keys_of, only_reads, position
 
 __all__ = ["LARGE_BYTES", "MASK", "PIN_S", "Pins"]
 
@@ -23,9 +23,10 @@ PIN_S: Final = 3.0
 MASK: Final = (1 << 15) - 1
 LARGE_BYTES: Final = BULK_BYTES // 4
 """A larger value may be replicated on another connection, where later requests could overtake it."""
+_FLAGS, _CONDITION, _PAYLOAD = (position(SET, name) for name in ("flags", "condition", "payload"))
 _LONG_FORMS: Final[dict[int, Request]] = {
-    GET: [GET, 0, b"", 0, 0, 0, None],
-    SET: [SET, 0, b"", 0, b"", 0, 0, 0, 0, 0, *[None] * 4],
+    GET: build(GET, key=b"", context=None),
+    SET: build(SET, key=b"", payload=b"", fill=None),
 }
 """With this many fields, a request takes the node's general path, which is the one that asks about pins."""
 
@@ -50,7 +51,9 @@ class Pins:
         """Pin the keys that a request will write at their first owner, and make a request on a pinned key go there."""
         kind = request[0]
         if kind in _LONG_FORMS:
-            is_plain = kind == GET or not (request[8] or request[9] or len(request[4]) > LARGE_BYTES)
+            is_plain = kind == GET or not (
+                request[_FLAGS] or request[_CONDITION] or len(request[_PAYLOAD]) > LARGE_BYTES
+            )
             if is_plain and not self.has(request[2]):
                 return
             request += _LONG_FORMS[kind][len(request) :]

@@ -15,7 +15,7 @@ from typing import Any, Final
 
 import attrs
 
-from dynacache.coordinator.dispatch.key_order import only_reads, size_of
+from dynacache.coordinator.dispatch.key_order import size_of
 from dynacache.errors import ConnectionLost, DynacacheError, InvalidRequest
 from dynacache.events import Message
 from dynacache.gateway.resp.client import Client
@@ -26,7 +26,6 @@ from dynacache.gateway.resp.replies import OK, CommandError, encode, translated
 from dynacache.gateway.resp.routing import LARGE_BYTES, MASK, Pins
 from dynacache.wire.messages import (
     CALL,
-    DELETE,
     DONE,
     ERROR,
     GET,
@@ -38,6 +37,7 @@ from dynacache.wire.messages import (
     USER_KEY_LIMIT_BYTES,
     VALUE,
 )
+from dynacache.wire.requests import OPERATION_ID_AT, only_reads
 
 __all__ = ["EARLY_LIMIT_BYTES", "OUTPUT_LIMIT_BYTES", "STRANGER_LIMIT_BYTES", "STRONG_WINDOW", "WINDOW", "Session"]
 
@@ -54,7 +54,6 @@ STRANGER_LIMIT_BYTES: Final = 16 * 1024
 
 _FIRST_JOB_ID: Final = 1 << 56
 """Request ids from here on belong to jobs. Lower ones are slots."""
-_OPERATION_ID_AT: Final = {SET: 11, DELETE: 8}
 _GET: Final = frozenset((b"GET", b"get"))
 _SET: Final = frozenset((b"SET", b"set"))
 _ESCAPED: Final = frozenset(b"\0{")
@@ -351,7 +350,7 @@ class Session:
             request: Request = job.ask.requests[position].copy()
             request[1] = self._next_job_id
             self._next_job_id += 1
-            at = _OPERATION_ID_AT.get(request[0])
+            at = OPERATION_ID_AT.get(request[0])
             if at is not None and not (request[at - 3] or request[at - 2]):  # no flags and no condition
                 request[at] = self._identity % request[1]
             if not only_reads(request) and job.slot > self._last_write:

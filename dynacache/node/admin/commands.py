@@ -30,6 +30,7 @@ from dynacache.repair.transfer.core import Transfer
 from dynacache.types import NodeId
 from dynacache.wire.epoch_names import FLUSH
 from dynacache.wire.messages import REPORTED
+from dynacache.wire.requests import fields_of
 
 __all__ = ["Commands"]
 
@@ -92,8 +93,8 @@ class Commands:
 
     def run(self, connection: ConnectionId, message: Message) -> None:
         """Run a command and answer it. Raises ``DynacacheError`` with nothing changed."""
-        name = message[2] if len(message) > 2 else None
-        arguments = message[3] if len(message) > 3 and message[3] is not None else {}
+        name, arguments = fields_of(message, allows_more=True)
+        arguments = {} if arguments is None else arguments
         command = self._commands.get(name) if isinstance(name, str) else None
         if command is None:
             raise InvalidRequest(f"command: got {_shown(name)}, expected one of {', '.join(self._commands)}")

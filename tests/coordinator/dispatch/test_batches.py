@@ -27,6 +27,7 @@ from dynacache.wire.messages import (
     INCREMENT,
     MISS,
     NUMBER,
+    RESTORE,
     RESULT,
     SET,
     TOUCH,
@@ -329,3 +330,10 @@ def test_a_batch_in_a_namespace_with_copies_of_its_own() -> None:
         assert batch(cluster, *[put(key, name.encode()) for key in keys], name=name, level=Level.ALL)[2] is None
         assert [read(cluster, key) for key in keys] == [name.encode()] * 3
     assert cluster.ask("n1", [GET, keys[0][:-1] + b"9"])[0] == MISS
+
+
+def test_a_batch_cannot_hold_a_restore() -> None:
+    """A batch needs the write role, and a restore the admin role."""
+    reply = batch(FakeCluster(1), [RESTORE, A, b"entry"])
+    assert reply[2] == InvalidRequest.code
+    assert f"a request of kind {RESTORE}" in reply[3]

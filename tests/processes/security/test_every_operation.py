@@ -22,6 +22,7 @@ from dynacache.security.rules import COMMANDS, KINDS, REPORTS
 from dynacache.wire import messages as m
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
+from dynacache.wire.requests import REQUESTS
 from tests.processes.nodes import HOST
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("secured"), pytest.mark.timeout(300)]
@@ -64,11 +65,9 @@ def tokens(secured):
 def operations(admin):
     """Return each operation's message and rule, by name."""
     found = {}
-    for name in m.__all__:
-        kind = getattr(m, name)
-        is_kind = type(kind) is int and not name.startswith(("FLAG_", "PAYLOAD_")) and "_LIMIT_" not in name
-        if is_kind and kind in m.CLIENT_REQUESTS - {m.REPORT, m.COMMAND}:
-            found[name] = [kind, 1, *FIELDS.get(name, [KEY.encode()])], KINDS.get(kind)
+    for kind, row in REQUESTS.items():
+        if kind not in (m.REPORT, m.COMMAND):
+            found[row.name.upper()] = [kind, 1, *FIELDS.get(row.name.upper(), [KEY.encode()])], KINDS.get(kind)
     for topic in admin.ask(m.REPORT, 1, "?")[3].partition("one of ")[2].split(", "):
         found[f"report {topic}"] = [m.REPORT, 1, topic, KEY.encode()], REPORTS.get(topic)
     for name in admin.ask(m.COMMAND, 1, "?")[3].partition("one of ")[2].split(", "):
@@ -100,7 +99,7 @@ def test_every_message_needs_the_role_and_the_keys(secured, tokens):
 
 def test_a_token_cannot_send_any_other_kind(secured, tokens):
     with secured.caller(tokens["admin"]) as caller:
-        for kind in set(range(256)) - m.CLIENT_REQUESTS - {m.STAMP}:
+        for kind in set(range(256)) - REQUESTS.keys() - {m.STAMP}:
             assert error_of(caller, [kind, 1, KEY.encode()]) == PermissionDenied.code, kind
 
 

@@ -10,8 +10,6 @@ from itertools import groupby
 from types import GeneratorType
 from typing import Any, Final
 
-from dynacache.coordinator.dispatch.key_order import only_reads
-from dynacache.coordinator.dispatch.requests import KEYED
 from dynacache.errors import DynacacheError, RequestError
 from dynacache.events import Message
 from dynacache.gateway.resp import native
@@ -22,14 +20,15 @@ from dynacache.gateway.resp.plans import Ask, Plan, Request, Script, each, gathe
 from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError, translated
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, WRITE, Command, Group
 from dynacache.namespaces.names import namespace_of
-from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, DELETE, SET
+from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, SET
+from dynacache.wire.requests import IN_BATCH, only_reads, positions
 
 __all__ = ["command", "enqueue"]
 
 command = Group("Transactions", NO_KEYS)
 
 _Queued = tuple[Command, Sequence[bytes]]
-_CONDITION_AT: Final = {SET: 9, DELETE: 6}
+_CONDITION_AT: Final = positions("condition")
 _WATCH_LIMIT_COUNT: Final = BATCH_LIMIT_COUNT
 _SEE: Final = "See [Transactions](../guides/redis.md#transactions)."
 
@@ -142,7 +141,7 @@ def _as_batch(client: Client, commands: Sequence[_Queued]) -> list[Ask] | None:
         if type(ask) is not Ask:
             return None
         for request in ask.requests:
-            if request[0] not in KEYED or only_reads(request) or request[2] in keys:
+            if request[0] not in IN_BATCH or only_reads(request) or request[2] in keys:
                 return None
             keys.add(request[2])
             partitions.add(client.shared.host.partition_of(request[2]))

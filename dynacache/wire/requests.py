@@ -1,0 +1,282 @@
+"""The request table: one row for each kind of request that a client sends.
+
+Parsing, authorization, retries, admission control, metrics and the clients read a request's fields and properties
+from here. A request is ``[kind, rid, *fields]``, where ``rid`` is an id that the client chose, unique on its
+connection. Fields are append-only. Trailing ones may be omitted, and then have the default given in their row.
+
+``level`` and ``timeout_ms`` are 0 for the node's default. ``seen`` is a session's mark (``versioning.marks``). A
+``lease`` is [holder, lease_ms, the last share of a value's TTL in which to grant it as for a miss].
+"""
+
+# ruff: noqa: C408 - keywords read better than quoted names in the table
+
+import enum
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import attrs
+
+from dynacache.datatypes.operations import is_read
+from dynacache.errors import InvalidRequest
+from dynacache.wire import messages as kinds
+
+_Message = Sequence[Any]
+
+
+class Retry(enum.Enum):
+    """Whether a request may be sent again when its outcome is unknown."""
+
+    ALWAYS = enum.auto()
+    WITH_ID = enum.auto()
+    """Only with an operation id, for which a coordinator reuses the version of the first attempt."""
+    NEVER = enum.auto()
+
+
+class ReplySize(enum.Enum):
+    """How large a reply can be, for admission control."""
+
+    SMALL = enum.auto()
+    VALUE = enum.auto()
+    PREVIOUS = enum.auto()
+    """The replaced value with ``FLAG_PREVIOUS``, otherwise small."""
+    MEMBERS = enum.auto()
+    HITS = enum.auto()
+    UNKNOWN = enum.auto()
+
+
+@attrs.frozen
+class RequestType:
+    """One row of the table."""
+
+    kind: int
+    name: str
+    fields: Mapping[str, Any]
+    """The default of each field, in wire order. ``...`` marks a required field."""
+    role: str
+    """The least role of a token that may send it: read, write or admin. Empty if that depends on its first field."""
+    retry: Retry = Retry.ALWAYS
+    writes: bool = False
+    """It may change data. A CALL does so unless `only_reads`."""
+    metric: str | None = None
+    """Its label in the request metrics."""
+    reply: ReplySize = ReplySize.SMALL
+    carries_data: bool = False
+    """The request itself can be large."""
+    keyed: bool = False
+    """It runs at the coordinator of its ``key``, in order with the connection's other requests on that key."""
+    in_batch: bool = False
+    in_strong: bool = False
+    """Strong namespaces support it."""
+    accumulates: bool = False
+    """It builds on the current value, so its coordinator must have the version that a session has seen."""
+    at: Mapping[str, int] = attrs.field(init=False)
+    """The position of each field in a message."""
+
+    @at.default
+    def _positions(self) -> Mapping[str, int]:
+        return {name: position for position, name in enumerate(self.fields, 2)}
+
+
+_READ, _WRITE, _ADMIN, _BY_NAME = "read", "write", "admin", ""
+
+# fmt: off
+_ROWS: Final = (
+    # Answered by VALUE or MISS. ``part`` is [start, stop] of a string or bytes, as in a Python slice.
+    RequestType(
+        kinds.GET, "get",
+        dict(key=..., level=0, timeout_ms=0, flags=0, context=None, seen=None, part=None, lease=None),
+        _READ, metric="get", reply=ReplySize.VALUE, keyed=True, in_strong=True,
+    ),
+    # Answered by DONE. ``fill`` is the token of a miss, and a fill releases its ``lease``.
+    RequestType(
+        kinds.SET, "set",
+        dict(key=..., payload_flags=0, payload=..., level=0, timeout_ms=0, ttl_ms=0, flags=0, condition=0,
+             context=None, operation_id=None, tags=None, fill=None, seen=None, lease=None),
+        _WRITE, Retry.WITH_ID, writes=True, metric="set", reply=ReplySize.PREVIOUS, carries_data=True,
+        keyed=True, in_batch=True, in_strong=True,
+    ),
+    # Answered by DONE.
+    RequestType(
+        kinds.DELETE, "delete",
+        dict(key=..., level=0, timeout_ms=0, flags=0, condition=0, context=None, operation_id=None, seen=None),
+        _WRITE, Retry.WITH_ID, writes=True, metric="delete", reply=ReplySize.PREVIOUS,
+        keyed=True, in_batch=True, in_strong=True,
+    ),
+    # Answered by DONE. A ``ttl_ms`` of 0 means the namespace's default, and -1 no expiry.
+    RequestType(
+        kinds.TOUCH, "touch",
+        dict(key=..., ttl_ms=0, level=0, timeout_ms=0, seen=None, operation_id=None, flags=0),
+        _WRITE, writes=True, metric="touch", keyed=True, in_batch=True, in_strong=True,
+    ),
+    # Answered by NUMBER.
+    RequestType(
+        kinds.INCREMENT, "increment",
+        dict(key=..., delta=..., level=0, timeout_ms=0, ttl_ms=0, operation_id=None, seen=None, ttl_on_create=False,
+             flags=0),
+        _WRITE, Retry.NEVER, writes=True, metric="increment",
+        keyed=True, in_batch=True, in_strong=True, accumulates=True,
+    ),
+    # A collection operation, answered by RESULT. ``call`` is its number in ``datatypes.operations``.
+    RequestType(
+        kinds.CALL, "call",
+        dict(key=..., call=..., arguments=..., level=0, timeout_ms=0, ttl_ms=0, tags=None, seen=None),
+        _WRITE, Retry.NEVER, writes=True, metric="collection_write", reply=ReplySize.MEMBERS, carries_data=True,
+        keyed=True, in_batch=True, accumulates=True,
+    ),
+    # 1 to 1,024 writes without their rids, on distinct keys of one partition: all or none. Answered by BATCHED.
+    RequestType(
+        kinds.BATCH, "batch",
+        dict(requests=..., level=0, timeout_ms=0, seen=None),
+        _WRITE, Retry.NEVER, writes=True, metric="batch", carries_data=True,
+    ),
+    # Answered by SCANNED. The first cursor is empty.
+    RequestType(
+        kinds.SCAN, "scan",
+        dict(cursor=..., prefix=..., pattern=None, count=0, timeout_ms=0, flags=0),
+        _READ, metric="scan", reply=ReplySize.UNKNOWN,
+    ),
+    # Answered by DONE. ``scope`` is 116 for a tag, 112 for a pattern, and 102 with an empty argument for a flush.
+    RequestType(
+        kinds.INVALIDATE, "invalidate",
+        dict(scope=..., namespace=b"", argument=b"", level=0, timeout_ms=0, strict=True),
+        _WRITE, writes=True, metric="invalidate",
+    ),
+    # The values of 1 to 256 keys that this node can return alone at level one. Answered by HITS (version 2).
+    RequestType(
+        kinds.GET_HITS, "get_hits",
+        dict(keys=..., level=0, timeout_ms=0),
+        _READ, reply=ReplySize.HITS,
+    ),
+    # Renews a loader's lease, or releases it with a time of 0. Flag 1 shares it with every client. Answered by DONE,
+    # which says whether the holder had it.
+    RequestType(
+        kinds.LEASE, "lease",
+        dict(key=..., lease=..., level=0, timeout_ms=0, flags=0),
+        _READ, keyed=True,
+    ),
+    # Writes an entry of a backup (``backup.core.entries``) that began at the hybrid time ``since``. Answered by RESULT
+    # with the outcome, or by DONE if the condition does not hold (version 2).
+    RequestType(
+        kinds.RESTORE, "restore",
+        dict(key=..., entry=b"", level=0, timeout_ms=0, condition=0, since=None),
+        _ADMIN, Retry.NEVER, writes=True, carries_data=True, keyed=True,
+    ),
+    # Acquires or renews a lock, or releases it with a ``ttl_ms`` of 0. Answered by NUMBER: the fencing token, or 0
+    # (version 2).
+    RequestType(
+        kinds.LOCK, "lock",
+        dict(key=..., owner=..., ttl_ms=0, timeout_ms=0, only_renews=False),
+        _WRITE, writes=True,
+    ),
+    # Answered by NUMBER, the count of subscribers. ``key`` is the channel. ``id`` is 8 bytes for the publisher and 8
+    # for the message's number.
+    RequestType(
+        kinds.PUBLISH, "publish",
+        dict(key=..., payload_flags=..., payload=..., id=None),
+        _WRITE, Retry.NEVER, writes=True,
+    ),
+    # Key events, answered by SUBSCRIBED. ``changes`` has the bits of ``KeyChange``. The client chooses the number of
+    # the ``subscription``, or else the node does.
+    RequestType(
+        kinds.SUBSCRIBE, "subscribe",
+        dict(prefix=..., changes=15, subscription=None),
+        _READ,
+    ),
+    # Replaces a subscription's channels and patterns. Answered by SUBSCRIBED, or with ``only_changes`` by DONE.
+    RequestType(
+        kinds.LISTEN, "listen",
+        dict(subscription=..., namespace_prefix=..., channels=..., patterns=..., only_changes=False),
+        _READ,
+    ),
+    # Subscribes a near cache to the node's changes. Answered by SUBSCRIBED (version 2).
+    RequestType(kinds.TRACK, "track", dict(subscription=...), _READ),
+    # Acknowledges the events up to ``taken``, and waits for more. Answered by HAPPENED.
+    RequestType(kinds.EVENTS, "events", dict(subscription=..., taken=..., wait_ms=0), _READ),
+    # Answered by DONE, which says whether the node knew the subscription.
+    RequestType(kinds.UNSUBSCRIBE, "unsubscribe", dict(subscription=...), _READ),
+    # Answered by REPORTED.
+    RequestType(kinds.REPORT, "report", dict(topic=..., argument=None), _BY_NAME, reply=ReplySize.UNKNOWN),
+    # An operator's command, with a map of arguments. Answered by REPORTED.
+    RequestType(kinds.COMMAND, "command", dict(name=..., arguments=None), _BY_NAME, writes=True),
+    # Answered by PONG.
+    RequestType(kinds.PING, "ping", {}, _READ),
+)
+# fmt: on
+
+REQUESTS: Final = {row.kind: row for row in _ROWS}
+
+
+def position(kind: int, field: str) -> int:
+    """Return the position of a field in the messages of one kind."""
+    return REQUESTS[kind].at[field]
+
+
+def positions(field: str) -> dict[int, int]:
+    """Return the position of a field, for each kind that has it."""
+    return {row.kind: row.at[field] for row in _ROWS if field in row.at}
+
+
+KEYED: Final = frozenset(row.kind for row in _ROWS if row.keyed)
+IN_BATCH: Final = frozenset(row.kind for row in _ROWS if row.in_batch)
+ACCUMULATING: Final = frozenset(row.kind for row in _ROWS if row.accumulates)
+STRONG_WRITES: Final = frozenset(row.kind for row in _ROWS if row.in_strong and row.writes)
+LEVEL_AT: Final = positions("level")
+TIMEOUT_AT: Final = positions("timeout_ms")
+FLAGS_AT: Final = positions("flags")
+SEEN_AT: Final = positions("seen")
+LEASE_AT: Final = positions("lease")
+OPERATION_ID_AT: Final = {row.kind: row.at["operation_id"] for row in _ROWS if row.retry is Retry.WITH_ID}
+"""Of the writes that any namespace retries under one operation id."""
+_GET, _CALL, _CALL_AT = kinds.GET, kinds.CALL, position(kinds.CALL, "call")
+
+
+def build(kind: int, **given: Any) -> list[Any]:
+    """Return a request with rid 0 that ends at the last given field."""
+    row = REQUESTS[kind]
+    message = [kind, 0, *{**row.fields, **given}.values()][: max(map(row.at.__getitem__, given), default=1) + 1]
+    assert not any(field is ... for field in message), "a required field is missing"
+    return message
+
+
+def field_of(message: _Message, name: str) -> Any:
+    """Return one unchecked field of a request. An omitted one has its default, which is None if it is required."""
+    row = REQUESTS[message[0]]
+    at, default = row.at[name], row.fields[name]
+    return message[at] if at < len(message) else None if default is ... else default
+
+
+def fields_of(message: _Message, *, allows_more: bool = False) -> list[Any]:
+    """Return all unchecked fields of a request, as `field_of` does. Raises ``InvalidRequest`` for too many."""
+    row = REQUESTS[message[0]]
+    count = len(row.fields) + 2
+    if len(message) > count and not allows_more:
+        raise InvalidRequest(f"{row.name}: got {len(message)} fields, expected at most {count}")
+    return [*message[2:count], *_DEFAULTS[row.kind][len(message) - 2 :]]
+
+
+_DEFAULTS: Final = {row.kind: [None if each is ... else each for each in row.fields.values()] for row in _ROWS}
+
+
+def keys_of(message: _Message) -> tuple[bytes, ...]:
+    """Return the distinct keys at whose coordinator an unchecked request runs."""
+    named = message[2] if len(message) > 2 else None
+    if message[0] == kinds.BATCH and isinstance(named, list | tuple):
+        items = (item for item in named if isinstance(item, list | tuple) and len(item) > 1)
+        return tuple(dict.fromkeys(item[1] for item in items if type(item[1]) is bytes))
+    return (named,) if type(named) is bytes and message[0] in KEYED else ()
+
+
+def only_reads(message: _Message) -> bool:
+    """Return whether an unchecked request reads one key and changes nothing."""
+    return bool(message[0] == _GET or (message[0] == _CALL and len(message) > _CALL_AT and is_read(message[_CALL_AT])))
+
+
+def mark_retry(message: list[Any]) -> None:
+    """Say that an earlier attempt of a write may have been applied, if its namespace can be a strong one.
+
+    A strong namespace remembers only a key's latest operation ids, and refuses a retry that it may have forgotten.
+    """
+    if message[0] in STRONG_WRITES and field_of(message, "operation_id") and not message[2][0]:
+        at = FLAGS_AT[message[0]]
+        message += [None] * (at + 1 - len(message))
+        message[at] = (message[at] or 0) | kinds.FLAG_RETRY
