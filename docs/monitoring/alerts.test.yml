@@ -87,6 +87,8 @@ tests:
   - name: a failed disk is reported at once, and damage for an hour after the start
     interval: 15s
     input_series:
+      - {series: 'dynacache_cluster_split{instance="n1"}', values: 2x4}
+      - {series: 'dynacache_cluster_split{instance="n2"}', values: 0x4}
       - {series: 'dynacache_strong_unavailable{instance="n1"}', values: 1x4}
       - {series: 'dynacache_strong_unavailable{instance="n2"}', values: 0 0 1 0 0}
       - {series: 'dynacache_disk_failed{instance="n1"}', values: 1x4}
@@ -110,6 +112,13 @@ tests:
             exp_annotations:
               summary: n1 lacks a majority for strong namespaces and locks
               runbook: docs/operations/alerts.md#strongunavailable
+      - eval_time: 15s
+        alertname: DynacacheClusterSplit
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: n1}
+            exp_annotations:
+              summary: n1 has members that belong to another cluster
+              runbook: docs/operations/alerts.md#clustersplit
       - eval_time: 15s
         alertname: DynacacheDiskDamage
         exp_alerts:

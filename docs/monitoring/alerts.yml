@@ -51,6 +51,13 @@ groups:
           summary: "{{ $labels.instance }} lacks a majority for strong namespaces and locks"
           runbook: docs/operations/alerts.md#strongunavailable
 
+      - alert: DynacacheClusterSplit
+        expr: dynacache_cluster_split > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has members that belong to another cluster"
+          runbook: docs/operations/alerts.md#clustersplit
+
       - alert: DynacacheGuessableSecret
         expr: dynacache_secret_guessable == 1
         labels: {severity: critical}

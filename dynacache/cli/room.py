@@ -48,18 +48,19 @@ def room_warnings(context: Context, found: Plan) -> list[str]:
 
 
 def checks_room(kind: ChangeKind) -> Callable[[_Command], _Command]:
-    """Add the warnings to a command that takes a node and ``wait``."""
+    """Add the warnings to a command that takes nodes and ``wait``."""
 
     def decorate(function: _Command) -> _Command:
         @functools.wraps(function)
-        def command(context: Context, node: str, **options: Any) -> Result:
+        def command(context: Context, node: str, *others: str, **options: Any) -> Result:
             warnings, before = [], {}
             with contextlib.suppress(DynacacheError):  # the command itself says what is wrong
                 table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])
-                found = plan(table, [Change(kind, cluster_view(context).name_of(node))])
+                names = map(cluster_view(context).name_of, (node, *others))
+                found = plan(table, [Change(kind, name) for name in names])
                 warnings = _printed(room_warnings(context, found))
                 before = _left_out(context) if options.get("wait") else {}
-            result = function(context, node, **options)
+            result = function(context, node, *others, **options)
             with contextlib.suppress(DynacacheError):
                 after = _left_out(context) if before else {}
                 grown = {name: count - before.get(name, count) for name, count in after.items()}

@@ -27,3 +27,5 @@ class ClusterView:
     """Some member has evicted an entry, so keys in use may lack copies."""
     is_stopping: bool = False
     """This node is drained or shutting down, and sends clients to other nodes."""
+    why_replaced: str | None = None
+    """Set, with ``is_stopping``, while a new cluster has replaced this one. It names the remedy."""

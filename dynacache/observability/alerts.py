@@ -22,6 +22,7 @@ SEVERITIES: Final = {
     "MemoryPressure": "critical",
     "DiskFailure": "critical",
     "StrongUnavailable": "critical",
+    "ClusterSplit": "critical",
     "GuessableSecret": "critical",
     "CredentialsRejected": "critical",
     "CertificateExpiring": "warning",
@@ -92,6 +93,9 @@ class Alerts:
         if values.get("strong_unavailable"):
             text = "strong namespaces and locks lack a majority; see `dynacache strong status`"
             yield "StrongUnavailable", self.node, text, config.node_down_for_s
+        if values.get("cluster_split"):
+            text = "members belong to two clusters; run `dynacache ready` on each node, and see the runbook"
+            yield "ClusterSplit", self.node, text, 0.0
         if values.get("disk_failed"):
             yield "DiskFailure", self.node, "cannot write to its data directory, and acknowledges no writes", 0.0
         if values.get("disk_damaged_files") and values["uptime_s"] < _DAMAGE_SHOWN_S:

@@ -55,6 +55,7 @@ _PLAIN: Final = (
     ("anti_entropy_failures_total", "exchange_exchanges_failed", "Anti-entropy exchanges that failed."),
     ("anti_entropy_records_total", "exchange_records_received", "Records received through anti-entropy."),
     ("transfer_received_bytes_total", "transfer_bytes_in", "Bytes received through state transfer."),
+    ("cluster_split", "cluster_split", "Members that answer for another cluster."),
     ("strong_unavailable", "strong_unavailable", "1 if strong namespaces or locks are in use and lack a majority."),
     ("strong_used_bytes", "strong_bytes", "Memory of strong namespaces and locks."),
     ("strong_limit_bytes", "strong_limit_bytes", "Memory that strong namespaces and locks may use."),

@@ -368,7 +368,7 @@ class Gate:
         if serve is None and kind not in KEYED and kind != BATCH:
             raise InvalidRequest(f"message kind: got {kind!r}, expected a client request")
         if self.cluster.is_stopping:
-            raise NotReady("this node is stopping or drained; try another node")
+            raise NotReady(self.cluster.why_replaced or "this node is stopping or drained; try another node")
         if not self.turn.clock_safe:
             self.turn.counters.clock_refusals += 1
             raise ClockUnsafe("this node refuses requests until its clock agrees with its peers' clocks")
