@@ -105,9 +105,14 @@ spec:
             - {name: native, containerPort: 7400}
             - {name: gossip, containerPort: 7400, protocol: UDP}
             - {name: https, containerPort: 8080}
+          # Lets the Service stop sending connections before the node refuses them.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "5"]}
           # Holds a rolling update back until the node has all its data, for up to an hour.
+          # After an outage, a majority of the pods with their volumes passes without the rest.
           startupProbe:
-            httpGet: {path: "/readyz?complete=true", port: https, scheme: HTTPS}
+            httpGet: {path: "/readyz?recovered=true", port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1800

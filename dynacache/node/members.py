@@ -60,6 +60,9 @@ class Members:
     """The hashes of the keys whose reads clients should spread."""
     swim_due_s: float = float("-inf")
     """SWIM's next deadline, cached after each call."""
+    why_replaced: str | None = None
+    """Set while a new cluster has replaced this one. Clients are refused, because they write to the other."""
+    _is_closing: bool = False
 
     def __attrs_post_init__(self) -> None:
         self.cluster.digest = _placement_digest(self.table)
@@ -112,6 +115,11 @@ class Members:
         if table.partition_count <= FACTORS_PARTITION_LIMIT and (merged := table.with_factor(factor, born_ms)) != table:
             self._set_table(merged)
 
+    @property
+    def wants_place(self) -> bool:
+        """Whether this node was in the ring of a cluster that it gave up."""
+        return self.birth.wants_place
+
     def liveness(self, node_id: NodeId) -> str:
         """Return "alive", "suspect", "dead" or "stopped"; a member that SWIM has not heard of counts as dead."""
         if node_id == self.cluster.node_id:
@@ -147,7 +155,12 @@ class Members:
         self._perform(self.swim.handle_datagram(now.monotonic_s, now.wall_ms, payload, address))
 
     def tick(self, now: Instant) -> None:
-        """Let SWIM act when it is due."""
+        """Let SWIM act when it is due, and follow what bootstrap has learned."""
+        if (reason := self.birth.why_replaced()) != self.why_replaced:
+            self.why_replaced = reason
+            self.tell_stopping(self._is_closing)
+            if reason is not None:
+                self.turn.note("node.replaced", "error", reason=reason)
         if self.swim_due_s <= now.monotonic_s:
             self._perform(self.swim.tick(now.monotonic_s, now.wall_ms))
 
@@ -194,6 +207,7 @@ class Members:
 
     def tell_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""
+        self._is_closing, stopping = stopping, stopping or self.why_replaced is not None
         self.topology_changed = self.topology_changed or stopping != self.cluster.is_stopping
         self.cluster.is_stopping = stopping
 

@@ -126,9 +126,9 @@ class BirthDriver:
         return outcome
 
     async def announce(self) -> None:
-        """After the birth: go on asking as the machine wishes. Return if it finds a former cluster to rejoin."""
+        """After the birth: go on asking as the machine wishes. Return if the node must change to another cluster."""
         async with trio.open_nursery() as nursery:
-            while self.birth.former_cluster is None:
+            while self.birth.next_cluster is None:
                 await self._step(nursery)
             nursery.cancel_scope.cancel()
 
@@ -171,5 +171,6 @@ class BirthDriver:
             fields = {"address": format_address(*address), "reason": str(error)}
             self.note(Note("birth.refused", fields, "warning"))
         self._refused[address] = error
-        if not self._answered and self.birth.outcome is None and self._refused.keys() >= set(self.birth.seeds):
+        is_searching = self.birth.outcome is None and not self.birth.is_checking_name
+        if is_searching and not self._answered and self._refused.keys() >= set(self.birth.seeds):
             self._fatal = type(error)(f"{format_address(*address)}: {error}")

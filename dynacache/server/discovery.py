@@ -64,7 +64,10 @@ class Discovery:
 
     async def _ask_host(self, host: str, question: AskState) -> object:
         name, port = question.address
-        reply = await ask((host, port), self.initiator(), [BIRTH, question.message], BIRTH, self.tls(), name)
+        hello = self.initiator()
+        if question.is_anonymous:
+            hello.cluster_id = b""
+        reply = await ask((host, port), hello, [BIRTH, question.message], BIRTH, self.tls(), name)
         return reply[1] if len(reply) > 1 else None
 
     async def _ask_hosts(

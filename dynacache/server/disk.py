@@ -59,6 +59,8 @@ class Disk:
                         f"is damaged ({damage}) and no longer names its cluster;"
                         " pass --seed to refill this node from the others, or --founders to start a new cluster"
                     )
+            if known is None and isinstance(birth.outcome, Failed):
+                raise birth.outcome.error
             if known is not None and birth.expected_cluster_id not in (None, known.record.cluster_id):
                 raise ClusterMismatch(
                     f"the data directory {self._path} belongs to cluster {known.record.cluster_id.hex()},"

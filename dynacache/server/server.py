@@ -172,6 +172,8 @@ class Server:
         try:
             birth = _birth_of(config, address, reloader.founding_refusal)
             disk = Disk(config, birth, log.write) if config.persistence.data_dir else None
+            if isinstance(birth.outcome, Failed):
+                raise birth.outcome.error
         except (WireValueError, DynacacheError) as error:
             listener.close()
             gossip.close()
@@ -257,15 +259,19 @@ class Server:
             await trio.lowlevel.checkpoint()
 
     async def _rejoin(self, nursery: trio.Nursery) -> None:
-        """Discard the cluster that this sole founder created after a restart, and return to its former one."""
+        """Discard the node and its data, and start anew in the other half of a split cluster."""
         assert self.node is not None
         assert self._links is not None
         if self._stop.is_set():
             self._scope.cancel()
             return
         self._discarded_writes = writes = self.node.counters.writes
-        text = "this node is rejoining the cluster it belonged to before its restart; "
-        text += f"the {writes} writes and any invalidations since then are lost"
+        if self.birth.split.successor is None:
+            text = "this node is rejoining the cluster it belonged to before its restart; "
+            text += f"the {writes} writes and any invalidations since then are lost"
+        else:
+            text = "this node is joining the new cluster that its founders formed when they restarted without data; "
+            text += f"its {self.node.engine.held()[0]} entries are lost"
         self.log.write(Note("node.rejoining", {"discarded_writes": writes, "text": text}, "error"))
         for peer in self.node.members.peers:
             self._links.disconnect(peer)
@@ -428,6 +434,7 @@ def _birth_of(config: Config, address: Address, founding_refusal: DynacacheError
         join_timeout_s=cluster.join_timeout_s,
         founding_refusal=founding_refusal,
         rejoin_wait_s=REJOIN_WAIT_S if network.port else 0.0,  # nobody knows a port that the system chose
+        is_durable=bool(config.persistence.data_dir),
     )
 
 

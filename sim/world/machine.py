@@ -16,7 +16,7 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Failed
+from dynacache.cluster.bootstrap.core import Birth, Failed
 from dynacache.config import Config
 from dynacache.events import (
     Close,
@@ -103,8 +103,8 @@ class Machine:
 
     # Lives
 
-    def start(self) -> None:
-        """Start a process, unless one runs."""
+    def start(self, birth: Birth | None = None) -> None:
+        """Start a process, unless one runs. ``birth`` is given for one that changes to another cluster."""
         if self.process is not None:
             return
         self.lives += 1
@@ -113,7 +113,11 @@ class Machine:
         draws = self.draws.stream("incarnation", self.name, self.lives)
         wall_ms = self.clock.now_ms(now_s)
         incarnation = (wall_ms & (1 << 48) - 1) << 16 | draws.integer(0, 65_535)
-        birth = birth_of(settings, incarnation)
+        if birth is None:
+            birth = birth_of(settings, incarnation)
+            birth.is_durable = self.disk is not None
+        else:
+            birth.incarnation = incarnation  # the nonces of a life are drawn by it
         if self.disk is not None:
             self._logged = Logged(self.disk, self.heap, self.recorder, birth, lambda: self.disk_extra_s, self._soon)
         hellos = Hellos(settings, self.draws, birth)
@@ -366,12 +370,14 @@ class Machine:
             return
         birth, now_s = process.birth, self.heap.now_s
         if not self.paused:
-            if birth.former_cluster is not None:  # the server replaces its node; a new life loses the same
+            if birth.next_cluster is not None:  # the server replaces its node; a new life loses the same
+                self.recorder.coverage["a node changed to the other half of a split cluster"] += 1
                 self.crash(tamper=Disk.wipe)
-                self.start()
+                birth.rejoin()
+                self.start(birth)
                 return
             for question in birth.tick(now_s):
-                process.peering.ask(question.address, dict(question.message))
+                process.peering.ask(question.address, dict(question.message), question.is_anonymous)
             if process.node is None and birth.outcome is not None:
                 self._settle(process)
                 if self.process is not process:

@@ -47,6 +47,7 @@ class _Link:
 class _Question:
     address: Address
     message: dict[str, Any]
+    is_anonymous: bool
     done: bool = False
     connection: Connection | None = None
 
@@ -132,9 +133,9 @@ class Peering:
 
     # Questions
 
-    def ask(self, address: Address, message: dict[str, Any]) -> None:
+    def ask(self, address: Address, message: dict[str, Any], is_anonymous: bool = False) -> None:
         """Carry one question of the birth machine."""
-        question = _Question(address, message)
+        question = _Question(address, message, is_anonymous)
         self.heap.after(ASK_TIMEOUT_S * 0.9, self._finish, question, None)
         self.network.dial(self.host, address, "BIRTH", lambda end: self._asking(question, end))
 
@@ -144,7 +145,10 @@ class Peering:
                 self.network.close(end)
             self._finish(question, None)
             return
-        connection = self.connections.adopt(end, self.initiator(Role.PEER), None, lambda: self._finish(question, None))
+        hello = self.initiator(Role.PEER)
+        if question.is_anonymous:
+            hello.cluster_id = b""
+        connection = self.connections.adopt(end, hello, None, lambda: self._finish(question, None))
         connection.name = "birth"
         question.connection = connection
         self._questions[connection.number] = question

@@ -206,14 +206,14 @@ class World:
         self.faults_end_s = self.heap.now_s
 
     def restart_stranded(self) -> None:
-        """Do as the manual says where all founders lost their data at once and began a new cluster without the rest."""
-        tables = {name: each.node.members.table for name, each in self.machines.items() if each.node is not None}
-        founded = {table.cluster_id for name, table in tables.items() if self.machines[name].settings.founders}
-        for name, table in tables.items():
-            if len(founded) == 1 and table.cluster_id not in founded:
+        """From now on, apply the remedy that a node with a disk names when a new cluster has replaced its own."""
+        for machine in self.machines.values():
+            if machine.disk is not None and machine.node is not None and machine.node.members.why_replaced:
                 self.recorder.coverage["a member of a former cluster was restarted"] += 1
-                self.machines[name].crash(tamper=Disk.wipe)
-                self.machines[name].start()
+                machine.crash(tamper=Disk.wipe)
+                machine.start()
+        if any(machine.disk is not None for machine in self.machines.values()):
+            self.heap.after(1.0, self.restart_stranded)
 
     def advance(self, seconds: float) -> None:
         """Let time pass."""

@@ -33,6 +33,7 @@ from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import (
     DynacacheError,
     InvalidOption,
+    NotEnoughReplicas,
     UnavailableError,
 )
 from dynacache.parsing import format_address
@@ -48,6 +49,7 @@ _MEMBER_COLUMNS = ("node", "address", "place", "zone", "machine", "weight", "rem
 _REMOVALS = ("no", "condemned", "removing", "removed")
 _REQUESTS = {"joining": "join requested", "leaving": "leave requested"}
 _SEE_STATUS = "see `dynacache cluster status`"
+_REJOINS = "a removed node rejoins the ring if it is started again with its data directory or with --join"
 _Node = Annotated[str, Parameter(help="The node's name or address, as shown by `cluster status`.")]
 
 app = App(name="cluster")
@@ -257,30 +259,78 @@ def drain(context: Context, node: _Node, *, undo: Flag = False, wait: WaitOption
 @app.command
 @cluster_command
 @checks_room(ChangeKind.REMOVE)
-def remove(context: Context, node: _Node, *, yes: Flag = False, wait: WaitOption = False) -> Result:
-    """Permanently remove a dead or stopped node from the ring.
+def remove(
+    context: Context,
+    node: _Node,
+    *others: str,
+    yes: Flag = False,
+    wait: WaitOption = False,
+    accept_data_loss: Flag = False,
+) -> Result:
+    """Remove dead or stopped nodes from the ring.
 
-    Its partitions are rebuilt on other nodes from the remaining replicas.
+    Their partitions are rebuilt on other nodes from the remaining replicas. A removed node rejoins if it is started
+    again with its data directory or with --join.
 
     Parameters
     ----------
+    others
+        Further nodes to remove.
     yes
         Do not ask for confirmation.
+    accept_data_loss
+        Remove them even if too few replicas are left to confirm it. Acknowledged writes, deletes and locks may be
+        lost. Never use it during a network partition.
     """
     if not yes:
-        _confirm_removal(node)
-    node = cluster_view(context).member(node, "remove").node
-    report = context.client.command("remove", {"node": node}, address=context.connection.view)
+        _confirm_removal(" ".join((node, *others)), accept_data_loss)
+    view = cluster_view(context)
+    names = list(dict.fromkeys(view.member(each, "remove").node for each in (node, *others)))
+    optional = {"others": names[1:], "accept_data_loss": accept_data_loss}  # earlier releases know neither
+    arguments = {"node": names[0]} | {name: value for name, value in optional.items() if value}
+    report = context.client.command("remove", arguments, address=context.connection.view)
+    shown, (is_, was, its) = ", ".join(names), ("are", "were", "their") if names[1:] else ("is", "was", "its")
+    removed = f"{shown} {was} removed; {its} partitions are being rebuilt on other nodes"
+    record = {"node": names[0], "nodes": names, "place": "removed"}
+    if "loss" in report:
+        strong = _reset_strong(context)
+        notes = (*_loss_notes(report["loss"]), *strong, _REJOINS)
+        return Result({**record, "loss": report["loss"]}, text=removed, notes=notes)
     if not wait:
-        return Result(report, text=f"{node} is being removed; {_SEE_STATUS}")
+        return Result(report, text=f"{shown} {is_} being removed; {_SEE_STATUS}", notes=(_REJOINS,))
 
     def poll() -> tuple[bool, str]:
-        removed = cluster_view(context).member(node, "remove").ring_state == "removed"
-        return removed, f"{node}: {'removed' if removed else 'removal pending'}"
+        stuck = context.client.report("change", address=context.connection.view).get("stuck_removals", {})
+        if reason := next((stuck[name] for name in names if name in stuck), None):
+            raise NotEnoughReplicas(f"remove: {reason}")
+        view = cluster_view(context)
+        is_done = all(view.member(name, "remove").ring_state == "removed" for name in names)
+        return is_done, f"{shown}: {'removed' if is_done else 'removal pending'}"
 
-    wait_for(poll, f"the removal of {node} continues; {_SEE_STATUS}")
-    text = f"{node} was removed; its partitions are being rebuilt on other nodes"
-    return Result({"node": node, "place": "removed"}, text=text)
+    wait_for(poll, f"the removal of {shown} continues; {_SEE_STATUS}")
+    return Result(record, text=removed, notes=(_REJOINS,))
+
+
+def _loss_notes(loss: Report) -> list[str]:
+    effects = {
+        "partitions_lost": "had no other replica: their keys are lost",
+        "partitions_without_quorum": "lost most replicas: writes and deletes that only those stored are lost",
+    }
+    return [f"{loss[name]} of {loss['partitions']} partitions {text}" for name, text in effects.items() if loss[name]]
+
+
+def _reset_strong(context: Context) -> list[str]:
+    """Let strong namespaces and locks go on too, if the removed nodes were a majority of their acceptors."""
+    view, address = cluster_view(context), context.connection.view
+    replies = report_from_all(
+        context, "strong", members=[each for each in view.present if each.ring_state != "outside"]
+    )
+    if any(report["available"] or not report["acceptors"] for report in replies.reports.values()):
+        return []
+    if replies.errors:
+        return [f"strong namespaces and locks stay unavailable without {', '.join(replies.errors)}"]
+    context.client.command("strong_reset", address=address)
+    return ["strong namespaces and locks were reset: their recent writes and held locks may be lost"]
 
 
 def _send(context: Context, command: str, node: str, **arguments: object) -> tuple[Member, Report]:
@@ -291,12 +341,14 @@ def _send(context: Context, command: str, node: str, **arguments: object) -> tup
     return member, context.client.command(command, {"node": member.node, **arguments}, address=member.address)
 
 
-def _confirm_removal(node: str) -> None:
+def _confirm_removal(node: str, accept_data_loss: bool) -> None:
     if not sys.stdin.isatty():
         raise InvalidOption(f"cluster remove {node}: use --yes to confirm when standard input is not a terminal")
-    print(f"This permanently removes {node} from the ring and rebuilds its partitions elsewhere.", file=sys.stderr)
-    print("Type its name to confirm: ", end="", file=sys.stderr, flush=True)
-    typed = sys.stdin.readline().strip()
+    print(f"This removes {node} from the ring and rebuilds the partitions elsewhere.", file=sys.stderr)
+    if accept_data_loss:
+        print("Acknowledged writes, deletes and locks that no other node stored will be lost.", file=sys.stderr)
+    print(f"Type {node!r} to confirm: ", end="", file=sys.stderr, flush=True)
+    typed = " ".join(sys.stdin.readline().replace(",", " ").split())
     if typed != node:
         raise InvalidOption(f"cluster remove: got {typed!r}, expected {node!r}; nothing was changed")
 
@@ -341,6 +393,7 @@ def _status_notes(view: ClusterView, replies: Replies, diverged: bool) -> tuple[
     notes = [f"{node}: {_progress(own)}" for node, own in reports.items() if own.get("wants") or _is_waiting(own)]
     removals = {node for own in reports.values() for node in dict(own.get("removals") or {})}
     notes += [f"{member.node} is being removed" for member in view.present if member.node in removals]
+    notes += sorted({reason for own in reports.values() for reason in own.get("stuck_removals", {}).values()})
     if violations := view.report.get("zone_violations"):
         notes.append(f"{plural(violations, 'partition')} with too many replicas in one zone")
     if diverged:

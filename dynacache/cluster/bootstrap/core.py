@@ -11,16 +11,16 @@ candidate it knows of has answered it. A founder killed and started again with a
 cluster (the agreement, its proof and its fault model: ``founding``). Where a seed has not answered yet a founder waits,
 it does not guess; ``waiting`` says for what.
 
-A sole founder has nobody to agree with, so its restart is handled apart. Its members call it often while it is away,
-and it listens for them briefly before it creates a cluster. If they reach it later, while it is still alone, it gives
-the new cluster up (``former_cluster``, ``rejoin``).
+Members call their founders often while all of them are away, so that they do not create another cluster. A sole
+founder listens for that briefly. If the call comes later, one side gives its cluster up (``next_cluster``, ``rejoin``):
+a sole founder that is still alone, and otherwise the members (``split``).
 
 A process whose name is registered at another address asks that address first, and fails if the name is in use there.
 
 Limit: with more candidates than founders, give each of them all addresses as seeds. A founder that comes back without
 seeds could otherwise meet a newcomer before a member of its cluster calls on it, and found another one with it.
 
-A node with a data directory needs none of this after its first start: ``resume`` ends in the cluster that it remembers.
+After its first start, a node with a data directory ends in the cluster that it remembers (``resume``).
 """
 
 from collections import deque
@@ -42,10 +42,11 @@ from dynacache.cluster.bootstrap.messages import (
     encode,
 )
 from dynacache.cluster.bootstrap.outcome import PLACELESS, BirthOutcome, Born, Failed, Joined, outcome_of
+from dynacache.cluster.bootstrap.split import Split
 from dynacache.cluster.placement.bootstrap_record import MAX_FOUNDERS, BirthRecord, Candidate
 from dynacache.cluster.placement.checks import WireValueError, integer
 from dynacache.cluster.placement.partitions import DEFAULT_PARTITION_COUNT, partition_shift
-from dynacache.cluster.placement.table import MAX_REPLICATION_FACTOR, MemberTable
+from dynacache.cluster.placement.table import MAX_REPLICATION_FACTOR, MemberState, MemberTable
 from dynacache.errors import (
     AddressInUse,
     ClusterMismatch,
@@ -61,6 +62,7 @@ __all__ = [
     "ANNOUNCE_INTERVAL_S",
     "ASK_INTERVAL_S",
     "ASK_TIMEOUT_S",
+    "NO_CLUSTER",
     "REJOIN_WAIT_S",
     "Address",
     "AskState",
@@ -79,7 +81,12 @@ ANNOUNCE_INTERVAL_S = 2.0
 """After the birth, one member is asked in this interval, whatever the size of the cluster."""
 REJOIN_WAIT_S = 0.5
 """Time for the members of a restarted sole founder to call it twice, at ``ASK_INTERVAL_S``."""
+NO_CLUSTER = (
+    "no cluster to start or join: pass --founders 1 for a single node, --founders N to create a cluster of N nodes,"
+    " or --seed with the address of another node to join its cluster"
+)
 _UNRELATED_LIMIT = 64
+_STAYING = frozenset({MemberState.JOINING, MemberState.SETTLING, MemberState.NORMAL})
 
 Address = tuple[str, int]
 
@@ -90,6 +97,8 @@ class AskState:
 
     address: Address
     message: dict[str, object]
+    is_anonymous: bool = False
+    """Leave the cluster id out of the handshake, as a starting node does, so that another cluster answers too."""
 
 
 @attrs.define(kw_only=True)
@@ -113,9 +122,13 @@ class Birth:
     join_timeout_s: float = 10.0
     founding_refusal: DynacacheError | None = None  # the node may join a cluster, but fails with this before founding
     rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
+    is_durable: bool = False  # it has a data directory, which only an operator may discard
     outcome: BirthOutcome | None = attrs.field(default=None, init=False)
-    former_cluster: Known | None = attrs.field(default=None, init=False)
-    """The cluster that this sole founder belongs to after all. The runtime discards its node and calls ``rejoin``."""
+    next_cluster: Known | None = attrs.field(default=None, init=False)
+    """The cluster that this node must change to. The runtime discards its node and calls ``rejoin``."""
+    wants_place: bool = attrs.field(default=False, init=False)
+    """It was in the ring of the cluster that it gave up, so it joins the ring of this one."""
+    split: Split = attrs.field(factory=Split, init=False)
     _listens_until_s: float | None = attrs.field(default=None, init=False)
     _unrelated: deque[bytes] = attrs.field(factory=lambda: deque(maxlen=_UNRELATED_LIMIT), init=False)
     _name_check: tuple[Address, Known] | None = attrs.field(default=None, init=False)
@@ -130,6 +143,7 @@ class Birth:
     _deadline_s: float | None = attrs.field(default=None, init=False)
     _announce_at: float | None = attrs.field(default=None, init=False)
     _call_founder_at: float = attrs.field(default=float("-inf"), init=False)
+    _founder_calls: int = attrs.field(default=0, init=False)
     _announced: NodeId = attrs.field(default="", init=False)
     _is_resumed: bool = attrs.field(default=False, init=False)
     _seeds_announced: int = attrs.field(default=0, init=False)
@@ -142,7 +156,7 @@ class Birth:
         self.seeds = tuple(seed for seed in dict.fromkeys(self.seeds) if seed != (self.host, self.port))
         if self.founders is None:
             if not self.seeds:
-                self._fail(NoSeedNorFounders("give a seed other than this node, or the number of founders"))
+                self._fail(NoSeedNorFounders(NO_CLUSTER))
             return
         integer(self.founders, "founders", 1, MAX_FOUNDERS)
         if self.expected_cluster_id is None:
@@ -167,6 +181,11 @@ class Birth:
         """Whether this sole founder is still waiting for former members to call."""
         return self._listens_until_s is not None
 
+    @property
+    def is_checking_name(self) -> bool:
+        """Whether it only waits to hear if another address still uses its name."""
+        return self._name_check is not None
+
     def tick(self, now_s: float) -> list[AskState]:
         """Return whom to ask now. Call it at ``next_deadline``, after the birth too."""
         if self._deadline_s is None:
@@ -181,6 +200,7 @@ class Birth:
         if isinstance(self.outcome, Failed):
             return []
         if self.outcome is not None:
+            self.split.forget(now_s, self.outcome.table, self._connected)
             return [*self._announce(now_s, self.outcome.table), *self._call_founder(now_s)]
         targets = self._targets()
         self._ask_at = {address: self._ask_at.get(address, now_s) for address in targets}
@@ -260,10 +280,13 @@ class Birth:
     # A restart with a data directory
 
     def resume(self, known: Known) -> None:
-        """End in a remembered cluster, without asking anyone. Call it before the first tick."""
-        self._founding = self._listens_until_s = None
+        """End in a remembered cluster. Call it before the first tick.
+
+        At a new address the directory may be a copy, so the old address is asked first.
+        """
+        self._founding = self._listens_until_s = self.outcome = None
         self._is_resumed = True
-        self._settle(known.record, known.table)
+        self._claim_name(float("-inf"), known)
 
     def table_in(self, message: object) -> object:
         """Return the member table, in its wire form, that a member has announced to this resumed node, or None."""
@@ -280,7 +303,7 @@ class Birth:
         if all(seed != (entry.host, entry.port) for entry in table.entries.values()):
             yield AskState(seed, self._state())
 
-    # The restart of a sole founder
+    # Founders that restarted without their data
 
     def may_rejoin(self, cluster_id: bytes) -> bool:
         """Return whether another cluster could be the one that this node founded before a restart."""
@@ -293,15 +316,18 @@ class Birth:
             known = decode(message)
         except WireValueError:
             return
-        if not isinstance(known, Known) or not self.may_rejoin(cluster_id):
-            return
+        if isinstance(known, Known) and self.may_rejoin(cluster_id):
+            self._return_to(cluster_id, known)
+
+    def _return_to(self, cluster_id: bytes, known: Known) -> None:
+        """Go back to a cluster if this node was its sole founder."""
         if [name for name, _ in known.record.founders] != [self.node_id] or not self._is_owner_in(known.table):
             self._unrelated.append(cluster_id)
         elif self.is_listening:
             self._listens_until_s = None
             self._settle(known.record, known.table)
         else:
-            self.former_cluster = known
+            self.next_cluster = known
 
     def handle_foreign_table(self, cluster_id: bytes, table: object) -> None:
         """Take the table that opens another cluster's link. Only owners are sent a bootstrap message to decide on."""
@@ -310,37 +336,68 @@ class Birth:
                 self._unrelated.append(cluster_id)
 
     def rejoin(self) -> None:
-        """Replace the outcome by a place in ``former_cluster``, as a new incarnation."""
-        known, self.former_cluster = self.former_cluster, None
+        """Replace the outcome by one in ``next_cluster``, as a new incarnation."""
+        known, self.next_cluster = self.next_cluster, None
         assert known is not None
-        assert isinstance(self.outcome, Born)
-        me = attrs.evolve(self._me, incarnation=self.outcome.entry.generation + 1)
-        self.outcome = outcome_of(known.record, known.table, me)
+        assert isinstance(self.outcome, Born | Joined)
+        own = self.outcome.table.entries[self.node_id]
+        self.wants_place, self.split, self._connected = own.state in _STAYING, Split(), frozenset()
+        self._call_founder_at = float("-inf")
+        self.outcome = outcome_of(known.record, known.table, attrs.evolve(self._me, incarnation=own.generation + 1))
+
+    def why_replaced(self) -> str | None:
+        """Return the cause and the remedy if a new cluster has replaced this node's, so that it must not serve."""
+        if (successor := self.split.successor) is None or self.next_cluster is not None:
+            return None
+        steps = ["delete its data directory"] * self.is_durable
+        steps += ["set cluster.cluster_id to that id"] * (self.expected_cluster_id is not None)
+        steps.append("start it again with --seed and --join")
+        return (
+            f"the founders restarted without their data and formed the new cluster {successor.hex()};"
+            f" to join that one, stop this node, {', '.join(steps)}; to keep this node's data instead, stop the"
+            f" founders, delete their data directories, start them with --seed {_shown((self.host, self.port))}"
+        )
+
+    def _meet(self, now_s: float, other: Known) -> None:
+        """Take the state of a node that may belong to another cluster."""
+        assert isinstance(self.outcome, Born | Joined)
+        cluster_id = other.record.cluster_id
+        if cluster_id == self.cluster_id:
+            return
+        if self.may_rejoin(cluster_id):
+            self._return_to(cluster_id, other)
+        is_replaced = self.split.meet(now_s, Known(self.node_id, self.outcome.record, self.outcome.table), other)
+        if is_replaced and not self.is_durable and self.expected_cluster_id is None and not self._holder_in(other):
+            self.next_cluster = other
 
     def _is_owner_in(self, table: MemberTable) -> bool:
         entry = table.entries.get(self.node_id)
         return entry is not None and entry.state not in PLACELESS and (entry.host, entry.port) == (self.host, self.port)
 
     def _call_founder(self, now_s: float) -> Iterator[AskState]:
-        """Call a sole founder that is away often enough to reach it before it creates another cluster."""
+        """While all founders are away, call them often enough to reach one before they create another cluster."""
         assert isinstance(self.outcome, Born | Joined)
         if now_s < self._call_founder_at:
             return
-        (name, _), *others = self.outcome.record.founders
-        if others or name == self.node_id:
+        names, entries = [name for name, _ in self.outcome.record.founders], self.outcome.table.entries
+        if self.node_id in names:
             self._call_founder_at = float("inf")
             return
-        self._call_founder_at = now_s + ASK_INTERVAL_S
-        entry = self.outcome.table.entries.get(name)
-        if entry is not None and entry.state not in PLACELESS and name not in self._connected:
-            yield AskState((entry.host, entry.port), self._state())
+        self._call_founder_at = now_s + (ANNOUNCE_INTERVAL_S if self.split.successor else ASK_INTERVAL_S)
+        owners = [entries[name] for name in names if name in entries and entries[name].state not in PLACELESS]
+        if owners and self._connected.isdisjoint(names):
+            self._founder_calls += 1
+            entry = owners[self._founder_calls % len(owners)]
+            # A sole founder that is listening takes only calls that name a cluster (``rejoin``).
+            yield AskState((entry.host, entry.port), self._state(), is_anonymous=len(names) > 1)
 
     # How a message is taken in
 
     def _receive(self, now_s: float, address: Address | None, message: BirthMessage) -> None:
         if self.outcome is not None:
-            return
-        if self._name_check is not None:
+            if isinstance(message, Known) and not isinstance(self.outcome, Failed):
+                self._meet(now_s, message)
+        elif self._name_check is not None:
             self._check_name(address, message)
         elif isinstance(message, Known):
             self._adopt(now_s, address, message)
@@ -382,12 +439,19 @@ class Birth:
                 self._fail(ClusterMismatch(f"{_shown(address)} belongs to cluster {found}, expected {expected.hex()}"))
         elif address is not None or self.node_id in known.table.entries:
             # A cluster that calls on us unasked is ours only if we have a place there.
-            entry = known.table.entries.get(self.node_id)
-            if entry is None or (entry.host, entry.port) == (self.host, self.port):
-                self._settle(known.record, known.table)
-            else:
-                self._name_check = (entry.host, entry.port), known
-                self._ask_at, self._deadline_s = {(entry.host, entry.port): now_s}, float("inf")
+            self._claim_name(now_s, known)
+
+    def _holder_in(self, known: Known) -> Address | None:
+        """Return the other address at which a cluster knows this node's name."""
+        entry = known.table.entries.get(self.node_id)
+        return None if entry is None or (entry.host, entry.port) == (self.host, self.port) else (entry.host, entry.port)
+
+    def _claim_name(self, now_s: float, known: Known) -> None:
+        if (holder := self._holder_in(known)) is None:
+            self._settle(known.record, known.table)
+        else:
+            self._name_check = holder, known
+            self._ask_at, self._deadline_s = {holder: now_s}, float("inf")
 
     def _check_name(self, address: Address | None, reply: BirthMessage | None) -> None:
         """Fail if the name's registered address answers under that name; otherwise this is a restart elsewhere."""
@@ -396,7 +460,8 @@ class Birth:
         (holder, known), self._name_check = self._name_check, None
         if isinstance(reply, Known) and (reply.node_id, reply.record) == (self.node_id, known.record):
             text = f"the name {self.node_id} is in use by a running node at {_shown(holder)}"
-            self._fail(AddressInUse(f"{text}; choose another name, or stop that node first"))
+            remedy = "this data directory is a copy of that node's" if self._is_resumed else "choose another name"
+            self._fail(AddressInUse(f"{text}; {remedy}; to replace that node, stop it first"))
         else:
             self._settle(known.record, known.table)
 
@@ -446,7 +511,7 @@ class Birth:
         )
         if following is not None:
             self._announced = following.node_id
-            yield AskState((following.host, following.port), self._state())
+            yield AskState((following.host, following.port), self._state(), is_anonymous=True)
             if self._is_resumed and self.seeds:
                 yield from self._announce_to_seeds(table)
 

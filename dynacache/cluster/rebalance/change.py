@@ -88,7 +88,7 @@ class RingChange:
     def __attrs_post_init__(self) -> None:
         self.confirmations = Confirmations(self.port, self._own)
         self.removals = Removals(self.port, self.ring, self.settings, self.confirmations)
-        if self.settings.join and self._own.state is MemberState.OUTSIDE:
+        if (self.settings.join or self.ring.wants_place) and self._own.state is MemberState.OUTSIDE:
             self._wants = MemberState.JOINING
 
     @property
@@ -123,11 +123,13 @@ class RingChange:
     def progress(self) -> dict[str, object]:
         """Return what this node's change has come to, and what it waits for."""
         own = self._own
+        stuck = {name: why for name in self.confirmations.removals if (why := self.removals.why_stuck([name]))}
         return {
             "state": own.state.name.lower(),
             "wants": None if self._wants is None else self._wants.name.lower(),
             "waiting_for": self._waiting_for(own),
             "removals": {name: entry.state.name.lower() for name, (entry, _) in self.confirmations.removals.items()},
+            **({"stuck_removals": stuck} if stuck else {}),
         }
 
     # What drives it

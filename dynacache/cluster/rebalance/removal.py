@@ -16,14 +16,19 @@ Two sides of a cut may condemn each other until nobody is left to vote. Nothing 
 the ring have confirmed just that, and are therefore alive, the one whose removal has come the least far takes itself
 back, by a new place, and decides on the others alone; who is removed so comes back as any member does.
 
+Without enough live members no removal can finish (``why_stuck``). An operator may then ``force`` it, which skips the
+confirmations and can lose acknowledged writes.
+
 Why the time that this node stood still itself does not count: it heard of nobody then. All may have been suspended
 together, and whoever was removed at waking would drop what may be the last copy of a write.
 """
 
+from collections.abc import Sequence
 from typing import Protocol
 
 import attrs
 
+from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.ring_rules import (
     IN_RING,
     TRANSITIONS,
@@ -57,6 +62,11 @@ class Ring(Protocol):
         """The present table."""
         ...
 
+    @property
+    def wants_place(self) -> bool:
+        """Whether this node joins the ring without being told to."""
+        ...
+
     def write_entry(self, entry: MemberEntry) -> None:
         """Merge an entry into the table and tell everyone."""
         ...
@@ -86,11 +96,17 @@ class Removals:
 
         Raises ``InvalidRequest`` naming what stands against it.
         """
+        entry = self.removable(node_id)
+        if not entry.removal:
+            self._condemn(entry, "asked for")
+
+    def removable(self, node_id: NodeId) -> MemberEntry:
+        """Return the entry of a member that may be removed, or is being removed. Raises ``InvalidRequest``."""
         entry = self.ring.table.entries.get(node_id)
         if entry is None:
             raise InvalidRequest(f"remove: got {node_id!r}, expected one of {', '.join(self.ring.table.entries)}")
         if entry.removal:
-            return
+            return entry
         if entry.state not in IN_RING:
             raise InvalidRequest(f"remove: {node_id} is not in the ring, it is {entry.state.name}")
         liveness = self.ring.liveness(node_id)
@@ -98,7 +114,50 @@ class Removals:
             raise InvalidRequest(f"remove: {node_id} is {liveness}, only a dead or stopped member can be removed")
         if voters(self.ring.table) == [node_id]:
             raise InvalidRequest(f"remove: {node_id} is the last member of the ring; no node could take over its data")
-        self._condemn(entry, "asked for")
+        return entry
+
+    def why_stuck(self, node_ids: Sequence[NodeId]) -> str | None:
+        """Return the cause and the remedy if the live members are too few to confirm the removal of these."""
+        table = self.ring.table
+        ring = [name for name, entry in table.entries.items() if entry.state in IN_RING]
+        down = [name for name in ring if self._is_down(name)]
+        live, pending = set(ring).difference(down), [name for name in node_ids if name in down]
+        voting = [name for name in voters(table) if name not in pending]
+        is_confirmed = has_majority(live, voting) or all(table.entries[name].removal > 1 for name in pending)
+        for name in pending:
+            table = table.with_entry(table.entries[name].at_removal(2))
+        placement = self.port.placement if table is self.ring.table else Placement.from_table(table)
+        if is_confirmed and all(enough_know(sets_of(placement, name), live) for name in pending):
+            return None
+        return (
+            f"too few replicas are left to confirm the removal (down: {', '.join(down)}); bring a node back, or run"
+            f" `dynacache cluster remove {' '.join(down)} --accept-data-loss` if they are gone for good"
+        )
+
+    def force(self, node_ids: Sequence[NodeId]) -> dict[str, int]:
+        """Remove members without confirmations, and count the partitions that may lose data. Raises ``InvalidRequest``.
+
+        This node takes a new place, which voids any removal of its own. If both sides of a network partition are
+        forced, the ring therefore still has members when they meet.
+        """
+        table, placement = self.ring.table, self.port.placement
+        own = table.entries[self.port.node_id]
+        if own.node_id not in voters(table):
+            raise InvalidRequest(f"remove: {own.node_id} is not a full member of the ring; ask one that is")
+        if live := [name for name in node_ids if not self._is_down(name)]:
+            raise InvalidRequest(f"remove: {live[0]} is running, only a dead or stopped member can be removed")
+        replicas = [owners for owners in placement.owners_by_partition if owners]
+        gone = [(sum(name in node_ids for name in owners), len(owners)) for owners in replicas]
+        loss = {
+            "partitions": len(replicas),
+            "partitions_lost": sum(count == size for count, size in gone),
+            "partitions_without_quorum": sum(size // 2 < count < size for count, size in gone),
+        }
+        self.port.note("ring.forced", "error", nodes=list(node_ids), **loss)
+        for name in node_ids:
+            self.ring.write_entry(table.entries[name].at_removal(3))
+        self.ring.write_entry(attrs.evolve(own, place=own.place + 1, version=own.version + 1))
+        return loss
 
     def down_for_s(self, node_id: NodeId) -> float:
         """Return for how many seconds this node has held a member dead or stopped, 0.0 if it does not."""

@@ -20,7 +20,11 @@ async def _readyz(gateway: Gateway, request: Request) -> Response:
     report = gateway.node.reports.ready()
     if not report["ready"]:
         raise NotReady(report["reason"])
-    if parse_bool(request.query_params.get("complete", "false") or "true", "complete", InvalidRequest):
+    complete, recovered = (
+        parse_bool(request.query_params.get(name, "false") or "true", name, InvalidRequest)
+        for name in ("complete", "recovered")
+    )
+    if complete or (recovered and "awaited_members" not in report):
         if report["warming_partitions"]:
             raise NotReady(f"partitions still warming: {report['warming_partitions']}")
         if "strong_pending" in report:
@@ -33,6 +37,11 @@ _COMPLETE: Final = {
     "in": "query",
     "description": "Also require that the node has received all its data.",
     "schema": {"type": "boolean"},
+}
+_RECOVERED: Final = {
+    **_COMPLETE,
+    "name": "recovered",
+    "description": "Like `complete`, but a node that has loaded its disk does not wait for a minority that is down.",
 }
 
 
@@ -47,7 +56,7 @@ ENDPOINTS: Final = (
         "GET",
         "/readyz",
         _readyz,
-        _operation("Check that the node is serving requests", parameters=[_COMPLETE]),
+        _operation("Check that the node is serving requests", parameters=[_COMPLETE, _RECOVERED]),
         public=True,
     ),
 )

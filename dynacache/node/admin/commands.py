@@ -7,7 +7,7 @@ takes time returns at once, and reports show its progress. A namespace change is
 consistency level. A command for another node is refused with that node's address.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import attrs
@@ -17,7 +17,7 @@ from dynacache.cluster.rebalance.change import RingChange
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.invalidate import Invalidation, Invalidator
 from dynacache.coordinator.turn import Turn
-from dynacache.errors import DynacacheError, InvalidRequest, NotReady
+from dynacache.errors import DynacacheError, InvalidRequest, NotEnoughReplicas, NotReady
 from dynacache.events import ConnectionId, Message
 from dynacache.node.admin.namespaces import Later, NamespaceAdmin
 from dynacache.node.admin.reports import Reports
@@ -82,7 +82,7 @@ class Commands:
             "namespace_set": _Command(
                 self.namespaces.change, {"name": str, "options": dict}, {"version": int, "write_level": int}
             ),
-            "remove": _Command(self._remove, _NODE),
+            "remove": _Command(self._remove, _NODE, {"others": list, "accept_data_loss": bool}),
             "repair": _Command(self._repair, {}, {"partitions": list}),
             "strong_reset": _Command(self.namespaces.strong.reset, {}),
             "token_create": _Command(
@@ -154,10 +154,20 @@ class Commands:
         self.closing.drain(not undo)
         return self.reports.node_itself()
 
-    def _remove(self, node: NodeId) -> dict[str, Any]:
-        self._require_heard_of(node)
-        self.ring.request_remove(node)
-        return self.reports.change()
+    def _remove(self, node: NodeId, others: Sequence[Any] = (), accept_data_loss: bool = False) -> dict[str, Any]:
+        if not all(type(name) is str for name in others):
+            raise InvalidRequest(f"remove: others: got {_shown(others)}, expected node names")
+        names, removals = list(dict.fromkeys((node, *others))), self.ring.removals
+        for name in names:
+            self._require_heard_of(name)
+            removals.removable(name)
+        if (reason := removals.why_stuck(names)) is None:
+            for name in names:
+                self.ring.request_remove(name)
+            return self.reports.change()
+        if not accept_data_loss:
+            raise NotEnoughReplicas(f"remove: {reason}")
+        return {"loss": removals.force(names)} | self.reports.change()
 
     def _repair(self, partitions: list[Any] | None = None) -> dict[str, Any]:
         placement = self.members.placement

@@ -11,6 +11,7 @@ import attrs
 
 from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.partitions import factor_in, partition_of_key
+from dynacache.cluster.placement.ring_rules import voters
 from dynacache.cluster.rebalance.change import RingChange
 from dynacache.cluster.swim.state import NodeState
 from dynacache.coordinator.cluster_view import ClusterView
@@ -34,6 +35,7 @@ from dynacache.repair.anti_entropy.core import Exchange
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.repair.transfer.core import Transfer
 from dynacache.storage.engine import Engine
+from dynacache.types import NodeId
 from dynacache.wire.messages import KEY_LIMIT_BYTES, REPORTED
 
 __all__ = ["Reports"]
@@ -175,9 +177,28 @@ class Reports:
         """Return whether this node serves clients, why not, and how many of its partitions are warming."""
         warming = len(self.engine.warming & self.members.placement.owned_by(self.cluster.node_id))
         reason = self._why_closed()
-        report = {"ready": reason is None, "warming_partitions": warming, "reason": reason}
+        report: dict[str, Any] = {"ready": reason is None, "warming_partitions": warming, "reason": reason}
         pending = self.namespaces.strong.reconfiguration.pending()
-        return report if pending is None else report | {"strong_pending": pending}
+        if pending is not None:
+            report["strong_pending"] = pending
+        if (warming or pending) and (absent := self._awaited(is_changing=pending is not None)):
+            report["awaited_members"] = absent
+        return report
+
+    def _awaited(self, is_changing: bool) -> list[NodeId]:
+        """Return the members that are down, if they are a minority and all else that this node lacks is in.
+
+        That takes a data directory: what it lacks then is only what the absent members alone may have stored.
+        """
+        ring = voters(self.members.table)
+        down = [name for name in ring if self.members.liveness(name) in ("dead", "stopped")]
+        warming = self.engine.warming & self.members.placement.owned_by(self.cluster.node_id)
+        if 2 * len(down) >= len(ring) or warming - self.transfer.plan.loaded:
+            return []
+        if is_changing and not self.namespaces.strong.group.why_unavailable():
+            return []
+        sources = [source for name, source in self.transfer.sources.items() if name not in down]
+        return [] if any((warming & source.owned) - source.merged for source in sources) else down
 
     def node_itself(self) -> dict[str, Any]:
         """Return the state that only this node knows: its partitions, clock, memory, drain and ring change."""
@@ -236,6 +257,7 @@ class Reports:
             **self.disk_figures(),
             "hints": self.replay.hints.counts(),
             "hint_bytes": self.replay.hints.total_bytes,
+            "cluster_split": len(self.members.birth.split.others),
             "pending": len(self.in_flight.pending),
             "clients": len(self.members.clients),
             "operation_ids": len(self.operations),
@@ -246,6 +268,8 @@ class Reports:
         """Return why clients are not served, None when they are."""
         if self.closing.is_ending:
             return "the node is stopping"
+        if self.members.why_replaced is not None:
+            return self.members.why_replaced
         if self.closing.is_drained:
             return "the node is drained"
         return None if self.turn.clock_safe else "the node's clock is in doubt"

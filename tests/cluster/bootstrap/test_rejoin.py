@@ -82,7 +82,7 @@ def test_unrelated_clusters_do_not_merge(case):
         settle(founder, joiner := birth("c", None, "a"))
         founder.set_table(joiner.outcome.table)
     call(member, founder, proof=[PROOF, b""] if case == "no secret" else None)
-    assert founder.former_cluster is None
+    assert founder.next_cluster is None
 
 
 def namesake(founders):

@@ -30,6 +30,7 @@ class FakeRing:
     now_ms: int = 0
     hybrid: int = 7
     load: float = 0.0
+    wants_place: bool = False
     down: dict[NodeId, str] = attrs.field(factory=dict)
     asked: list[tuple[NodeId, Waiter]] = attrs.field(factory=list)
     replies: list[Message] = attrs.field(factory=list)

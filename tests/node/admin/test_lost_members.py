@@ -1,0 +1,71 @@
+"""Removing members when too few replicas are left to confirm it."""
+
+import pytest
+
+from dynacache.cluster.placement.table import MemberState
+from dynacache.errors import InvalidRequest, NotEnoughReplicas
+from dynacache.wire.messages import DONE, ERROR, REPORT, REPORTED, SET
+from tests.fake_cluster import FakeCluster
+from tests.node.admin.test_commands import order
+
+
+def without(size, *names):
+    cluster = FakeCluster(size)
+    cluster.run(3.0)
+    for name in names:
+        cluster.kill(name)
+    cluster.run(40.0)
+    return cluster
+
+
+def states(cluster, name):
+    return [entry.state for entry in cluster.nodes[name].members.table.entries.values()]
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_two_lost_members_are_removed_only_by_force(size):
+    cluster = without(size, "n2", "n3")
+    table = cluster.nodes["n1"].members.table
+    for others in ([], ["n3"]):
+        reply = order(cluster, "n1", "remove", node="n2", others=others)
+        assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)
+        assert "cluster remove n2 n3 --accept-data-loss" in reply[3]
+    for others in (["n1"], ["n9"], [[]]):
+        assert order(cluster, "n1", "remove", node="n2", others=others, accept_data_loss=True)[2] == InvalidRequest.code
+    assert cluster.nodes["n1"].members.table is table
+
+    both = sum({"n2", "n3"} <= set(owners) for owners in cluster.nodes["n1"].members.placement.owners_by_partition)
+    loss = order(cluster, "n1", "remove", node="n2", others=["n3"], accept_data_loss=True)[2]["loss"]
+    assert loss == {"partitions": 1024, "partitions_lost": 0, "partitions_without_quorum": both}
+    cluster.run(30.0)
+    assert not any(node.engine.warming for node in cluster.nodes.values())
+    assert cluster.ask("n1", [SET, b"key", 1, b"value"])[0] == DONE
+
+
+def test_a_removal_that_can_be_confirmed_is_not_forced():
+    reply = order(without(3, "n3"), "n1", "remove", node="n3", accept_data_loss=True)
+    assert (reply[0], "loss" in reply[2]) == (REPORTED, False)
+
+
+def test_a_removal_that_got_stuck_names_the_remedy_and_can_be_forced():
+    cluster = without(3, "n2", "n3")
+    for name in ("n2", "n3"):
+        cluster.nodes["n1"].ring.request_remove(name)
+    cluster.run(10.0)
+    assert "--accept-data-loss" in cluster.ask("n1", [REPORT, "change"])[2]["stuck_removals"]["n2"]
+    assert order(cluster, "n1", "remove", node="n2")[2] == NotEnoughReplicas.code
+    order(cluster, "n1", "remove", node="n2", others=["n3"], accept_data_loss=True)
+    assert states(cluster, "n1") == [MemberState.NORMAL, MemberState.REMOVED, MemberState.REMOVED]
+
+
+def test_sides_that_forced_each_other_out_form_one_ring_again():
+    cluster = FakeCluster(3)
+    cluster.run(3.0)
+    for pair in (("n1", "n2"), ("n1", "n3"), ("n2", "n3")):
+        cluster.cut_link(*pair)
+    cluster.run(90.0)
+    for name, other in (("n1", "n2"), ("n2", "n1")):
+        assert "loss" in order(cluster, name, "remove", node=other, others=["n3"], accept_data_loss=True)[2]
+    cluster.heal()
+    cluster.run(90.0)
+    assert [states(cluster, name) for name in cluster.nodes] == [[MemberState.NORMAL] * 3] * 3
