@@ -3,8 +3,9 @@
 import pytest
 
 from dynacache.errors import DataDirectoryRefused, InvalidOption
+from dynacache.server.directory_checks import check_directory
 from dynacache.server.settings import load_config
-from dynacache.server.workers.division import check_directory, divide
+from dynacache.server.workers.division import divide
 
 MIB = 2**20
 

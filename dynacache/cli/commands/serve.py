@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Annotated, Literal
 
@@ -10,7 +11,7 @@ import attrs
 from cyclopts import Parameter
 
 from dynacache.cli.options import Flag, Repeated
-from dynacache.errors import InvalidOption
+from dynacache.errors import InvalidOption, NoSeedNorFounders
 from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
@@ -134,13 +135,20 @@ def serve(*, options: ServeOptions = _DEFAULTS) -> int:
     Flags take precedence over environment variables (`DYNACACHE_SECTION_OPTION`), which take precedence over the
     configuration file.
     """
+    from dynacache.cluster.bootstrap.core import NO_CLUSTER
+    from dynacache.server.directory_checks import check_directory
+    from dynacache.server.logs import LogWriter
     from dynacache.server.settings import load_config
-    from dynacache.server.workers.division import check_directory
 
     config = within_cgroup(load_config(options.config, options.overrides()))
     if (options.fsync is not None or options.data_dir is not None) and not config.persistence.data_dir:
         raise InvalidOption("--data-dir: expected a directory; without one, nothing is stored on disk")
-    check_directory(config)
+    if not (config.cluster.founders or config.cluster.seeds or config.persistence.data_dir):
+        raise NoSeedNorFounders(NO_CLUSTER)  # once, and not by every worker
+    if notes := check_directory(config):
+        with closing(LogWriter()) as log:
+            for note in notes:
+                log.write(note)
     if config.cluster.workers is not None:
         from dynacache.server.workers.supervisor import supervise
 

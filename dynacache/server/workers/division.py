@@ -1,19 +1,17 @@
 """Derives the configuration of each worker from that of the machine."""
 
-import os
 from itertools import combinations
 from pathlib import Path
 
 import attrs
 
 from dynacache.config import Config
-from dynacache.errors import DataDirectoryRefused, InvalidOption
+from dynacache.errors import InvalidOption
 from dynacache.parsing import format_address
-from dynacache.persistence.layout import MANIFEST
 from dynacache.server.listener import bind
 from dynacache.storage.memory.governor import first_limit
 
-__all__ = ["check_directory", "divide"]
+__all__ = ["divide"]
 
 
 def divide(config: Config, supervisor_bytes: int) -> list[Config]:
@@ -74,23 +72,6 @@ def _check_ports(config: Config, count: int) -> None:
             raise InvalidOption(
                 f"{flag} {port} and {other_flag} {other} overlap: {count} workers use {count} ports from each"
             )
-
-
-def check_directory(config: Config) -> None:
-    """Refuse a data directory whose data this number of workers would silently leave unused."""
-    data_dir, count = config.persistence.data_dir, config.cluster.workers
-    if not data_dir:
-        return
-    path = Path(data_dir).expanduser()
-    if count and os.path.exists(path / MANIFEST):
-        raise DataDirectoryRefused(
-            f"the data directory {data_dir} belongs to a node that ran without --workers; give the workers another one"
-        )
-    if os.path.exists(unused := path / f"w{count or 0}" / MANIFEST) and not os.path.exists(path / MANIFEST):
-        raise DataDirectoryRefused(
-            f"{unused.parent} belongs to a worker that would not run; use as many --workers as before,"
-            " or delete that directory if its worker has left the cluster"
-        )
 
 
 def _free_ports(host: str, count: int) -> list[int]:
