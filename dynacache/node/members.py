@@ -60,8 +60,6 @@ class Members:
     """The hashes of the keys whose reads clients should spread."""
     swim_due_s: float = float("-inf")
     """SWIM's next deadline, cached after each call."""
-    why_replaced: str | None = None
-    """Set while a new cluster has replaced this one. Clients are refused, because they write to the other."""
     _is_closing: bool = False
 
     def __attrs_post_init__(self) -> None:
@@ -156,8 +154,8 @@ class Members:
 
     def tick(self, now: Instant) -> None:
         """Let SWIM act when it is due, and follow what bootstrap has learned."""
-        if (reason := self.birth.why_replaced()) != self.why_replaced:
-            self.why_replaced = reason
+        if (reason := self.birth.why_replaced()) != self.cluster.why_replaced:
+            self.cluster.why_replaced = reason
             self.tell_stopping(self._is_closing)
             if reason is not None:
                 self.turn.note("node.replaced", "error", reason=reason)
@@ -207,7 +205,7 @@ class Members:
 
     def tell_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""
-        self._is_closing, stopping = stopping, stopping or self.why_replaced is not None
+        self._is_closing, stopping = stopping, stopping or self.cluster.why_replaced is not None
         self.topology_changed = self.topology_changed or stopping != self.cluster.is_stopping
         self.cluster.is_stopping = stopping
 

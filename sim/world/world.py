@@ -208,7 +208,7 @@ class World:
     def restart_stranded(self) -> None:
         """From now on, apply the remedy that a node with a disk names when a new cluster has replaced its own."""
         for machine in self.machines.values():
-            if machine.disk is not None and machine.node is not None and machine.node.members.why_replaced:
+            if machine.disk is not None and machine.node is not None and machine.node.cluster.why_replaced:
                 self.recorder.coverage["a member of a former cluster was restarted"] += 1
                 machine.crash(tamper=Disk.wipe)
                 machine.start()

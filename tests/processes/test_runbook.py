@@ -35,6 +35,10 @@ def ring(node):
     return [row["place"] for row in (node.report() or {}).get("members", ())]
 
 
+def is_split(node):
+    return "ClusterSplit" in [alert["name"] for alert in node.report("alerts")["alerts"]]
+
+
 def probe(port, path):
     connection = HTTPConnection(HOST, port, timeout=20)
     try:
@@ -90,14 +94,14 @@ def test_all_founders_restart_beside_later_members(nodes, run, tmp_path):
     until(lambda: run(durable, "ready")[0] == 4, 60, "the member with a disk stops serving", 0.2)
     assert "delete its data directory" in run(durable, "ready")[1]
     for node in (durable, founders[0]):
-        until(lambda node=node: node.report("statistics")["cluster_split"], 60, "both sides notice")
+        until(lambda node=node: is_split(node), 60, "both sides raise the alert")
 
     durable.terminate()
     assert durable.exit_code() == 0
     shutil.rmtree(tmp_path / "data")
     durable = nodes.start(durable_port, *joining, *directory)
     until(lambda: ring(durable) == ["normal"] * 4, 90, "the remedy", 0.2)
-    until(lambda: not any(node.report("statistics")["cluster_split"] for node in founders), 60, "the alert ends")
+    until(lambda: not any(map(is_split, founders)), 60, "the alert ends")
     with Client(address(durable), timeout=30) as cache:
         assert cache.get_many(list(KEYS), level="all") == {}
 

@@ -268,8 +268,8 @@ class Reports:
         """Return why clients are not served, None when they are."""
         if self.closing.is_ending:
             return "the node is stopping"
-        if self.members.why_replaced is not None:
-            return self.members.why_replaced
+        if self.cluster.why_replaced is not None:
+            return self.cluster.why_replaced
         if self.closing.is_drained:
             return "the node is drained"
         return None if self.turn.clock_safe else "the node's clock is in doubt"
