@@ -5,8 +5,9 @@ two in agreement: after every database write, the key's cache entry is removed, 
 removal makes the fill of any earlier load fail.
 
 Write-behind also puts the new value in the cache at once, tagged with its queue. After its database write, a queue
-leaves an entry with another queue's tag alone, because that queue has still to write and remove it. Whenever the
-cache does not show a queued change, the queue writes it at once, so that the database can answer instead.
+leaves the entry of a change that is still queued alone, because that change's queue has yet to write and remove it.
+It removes any other entry only if that is unchanged since it looked. Whenever the cache does not show a queued change,
+the queue writes it at once, so that the database can answer instead.
 """
 
 import copy
@@ -30,11 +31,14 @@ from dynacache.patterns.policy import TIMEOUT_S, Policy, checked_seconds
 from dynacache.patterns.steps import Invoke, Runtime, Steps
 from dynacache.patterns.stores import Change
 from dynacache.patterns.write_behind import PENDING_TTL_S, Queue, WriteBehind
+from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
 
 __all__ = ["Backing"]
 
-_FLAGS_AT: Final = 5
+_FLAGS_AT, _CONDITION_AT = 5, 6
+_LOOKS: Final = 4
+"""How often an entry may change under a conditional removal before it is removed whatever it holds."""
 
 
 @attrs.define(eq=False)
@@ -174,21 +178,45 @@ class Backing:
         read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
         return read
 
-    def _settle(self, tag: bytes, keys: Sequence[Any]) -> Steps[None]:
-        """Remove the cache entries of rows that a queue has written, except those that another queue has put there."""
-        if not keys:
-            return
-        names = [self.cache_key(key) for key in keys]
-        reads = [self._read_tags(name, "quorum") for name in names]
-        yield reads
-        removals = [
-            self.requests.delete(name, timeout=self._timeout_s)
-            for name, read in zip(names, reads, strict=True)
-            if not any(each.startswith(PENDING) and each != tag for each in _tags_in(read.reply))
-        ]
-        if removals:
-            yield removals
-            raise_failed(removals)
+    def _settle(self, queue: Queue, keys: Sequence[Any]) -> Steps[None]:
+        """Remove the cache entries of rows that a queue has written, except those that show a queued change."""
+        failed: list[Any] = []
+        for _ in range(_LOOKS):
+            if not keys:
+                break
+            reads = [self._read_tags(self.cache_key(key), "quorum") for key in keys]
+            yield reads
+            failed += [key for key, read in zip(keys, reads, strict=True) if read.error is not None]
+            removals = [
+                (key, self._remove_if_unchanged(key, read.reply))
+                for key, read in zip(keys, reads, strict=True)
+                if read.error is None and not _is_queued(queue, key, read.reply)
+            ]
+            if removals:
+                yield [removal for _, removal in removals]
+            failed += [key for key, removal in removals if removal.error is not None]
+            keys = [key for key, removal in removals if removal.error is None and not _has_removed(removal)]
+        if forced := [self.requests.delete(self.cache_key(key), timeout=self._timeout_s) for key in (*failed, *keys)]:
+            yield forced
+            raise_failed(forced)
+
+    def _remove_if_unchanged(self, key: Any, reply: Any) -> Call[Any]:
+        """Return the delete of what a read found. A missing entry is deleted too, so that earlier loads cannot fill."""
+        if reply[0] == VALUE:
+            return self.requests.delete(self.cache_key(key), version=reply[-1]["c"], timeout=self._timeout_s)
+        removal = self.requests.delete(self.cache_key(key), previous=True, timeout=self._timeout_s)
+        removal.message[_CONDITION_AT] = WriteCondition.IF_ABSENT.value
+        return removal
+
+
+def _has_removed(removal: Call[Any]) -> bool:
+    reply: Any = removal.reply
+    return reply[-1]["p"] is None if removal.message[_CONDITION_AT] == WriteCondition.IF_ABSENT else bool(reply[2])
+
+
+def _is_queued(queue: Queue, key: Any, reply: Any) -> bool:
+    """Return whether a read found a change of another queue, or one that this queue has yet to write."""
+    return any(tag.startswith(PENDING) and (tag != queue.tag or queue.will_write(key)) for tag in _tags_in(reply))
 
 
 def _tags_in(reply: Any) -> Sequence[bytes]:

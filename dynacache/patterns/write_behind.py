@@ -3,8 +3,9 @@
 The queue holds the latest change of each key, oldest first. One batch is written at a time, so the writes of a key stay
 in order. A change leaves the queue when it is in the database and the key's cache entry has been dealt with.
 
-A batch that the database refuses is retried row by row, to find the rows at fault. Any other error is an outage: the
-rows stay queued, and writers are held up once the queue is full.
+A batch that the database refuses is halved, to find the rows at fault, which are given up after a few attempts. After
+any other error all rows stay queued, and writers are held up once the queue is full. Such an error may still come from
+one row, so the batch is halved too if the database takes another row on its own.
 """
 
 from collections.abc import Callable, Sequence
@@ -75,6 +76,8 @@ class _Row:
     number: int
     """Its place among all changes; that of the oldest unwritten change that it replaced."""
     refusals: int = 0
+    failures: int = 0
+    """How often it met any other error when it was written on its own."""
     is_sent: bool = False
     """The database has it, or it was given up."""
 
@@ -88,13 +91,14 @@ class Queue:
     tag: bytes
     """Marks the cache entries whose rows are in this queue."""
     write: Callable[[Sequence[Change[Any, Any]]], Invoke]
-    settle: Callable[[bytes, Sequence[Any]], Steps[None]]
+    settle: Callable[["Queue", Sequence[Any]], Steps[None]]
     """Brings the cache entries of keys in line with the database. Raises if it cannot."""
     renew: Callable[[Sequence[Any]], Steps[None]]
     """Keeps the cache entries of keys from expiring."""
     rows: dict[str, _Row] = attrs.field(factory=dict)
     """By the text of their key, as in the cache."""
-    _reserved: int = 0
+    _reserved: list[str] = attrs.field(factory=list)
+    """The keys of the writes between `reserve` and `put`."""
     _count: int = 0
     _time_ns: int = 0
     _is_draining: bool = False
@@ -112,8 +116,8 @@ class Queue:
         until_s = runtime.now_s() + options.timeout
         while True:
             with runtime.lock:
-                if str(key) in self.rows or len(self.rows) + self._reserved < options.max_pending:
-                    self._reserved += 1
+                if str(key) in self.rows or len(self.rows) + len(self._reserved) < options.max_pending:
+                    self._reserved.append(str(key))
                     return
             if runtime.now_s() >= until_s:
                 raise Overloaded(f"the write-behind queue is full with {len(self.rows)} rows") from self._error
@@ -123,7 +127,7 @@ class Queue:
     def put(self, key: Any, value: Any) -> None:
         """Queue a change in the room from `reserve`."""
         with self.runtime.lock:
-            self._reserved -= 1
+            self._reserved.remove(str(key))
             self._count += 1
             self._time_ns = max(self._time_ns + 1, self.runtime.wall_ns())
             old = self.rows.get(str(key))
@@ -133,6 +137,12 @@ class Queue:
             self.runtime.start_writing(self._drain())
         elif len(self.rows) >= self.options.batch_size:
             self._hurry()
+
+    def will_write(self, key: Any) -> bool:
+        """Return whether a change of a key is queued and unwritten, or about to be queued."""
+        with self.runtime.lock:
+            row = self.rows.get(str(key))
+            return (row is not None and not row.is_sent) or str(key) in self._reserved
 
     def flush(self, timeout_s: float) -> Steps[None]:
         """Wait until the changes made so far have left the queue. Raises TimedOut or RowRefused."""
@@ -173,7 +183,7 @@ class Queue:
                 yield from self._give_up(row, error)
         self._unreported = 0
         try:
-            yield from self.settle(self.tag, [row.change.key for row in rows.values()])
+            yield from self.settle(self, [row.change.key for row in rows.values()])
         except Exception as failure:
             self.runtime.warn("write-behind cannot update the cache", failure)
 
@@ -233,7 +243,7 @@ class Queue:
             return list(islice((row for row in self.rows.values() if row.is_sent == is_sent), count))
 
     def _write(self, rows: list[_Row]) -> Steps[bool]:
-        """Write rows, halving a batch that is refused. Return False at an outage."""
+        """Write rows, splitting a batch that fails. Return False at an outage."""
         if not rows:
             return True
         try:
@@ -241,19 +251,29 @@ class Queue:
         except RowRefused as error:
             self._error = error
             if len(rows) > 1:
-                half = len(rows) // 2
-                return (yield from self._write(rows[:half])) and (yield from self._write(rows[half:]))
+                return (yield from self._write_halves(rows))
             rows[0].refusals += 1
             if rows[0].refusals >= self.options.attempts:
                 yield from self._give_up(rows[0], error)
         except Exception as error:
-            self._error = error
+            self._error, self._is_stalled = error, True
             self.runtime.warn("write-behind cannot write to the database, and will retry", error)
-            return False
+            if len(rows) == 1:
+                rows[0].failures += 1
+                return False
+            probe = min(rows, key=lambda row: row.failures)
+            if not (yield from self._write([probe])):
+                return False
+            yield from self._write_halves([row for row in rows if row is not probe])
         else:
             for row in rows:
                 row.is_sent = True
         return True
+
+    def _write_halves(self, rows: list[_Row]) -> Steps[bool]:
+        half = len(rows) // 2
+        is_up = yield from self._write(rows[:half])
+        return (yield from self._write(rows[half:])) or is_up
 
     def _give_up(self, row: _Row, error: Exception) -> Steps[None]:
         row.is_sent = True
@@ -269,7 +289,7 @@ class Queue:
     def _settle(self, rows: list[_Row]) -> Steps[bool]:
         """Finish written rows, and return whether there were any. A row that was replaced is left to its successor."""
         try:
-            yield from self.settle(self.tag, [row.change.key for row in rows])
+            yield from self.settle(self, [row.change.key for row in rows])
         except Exception as error:
             self._error = error
             self.runtime.warn("write-behind cannot update the cache", error)
