@@ -1,13 +1,17 @@
 """What the SQLite and PostgreSQL stores share: the statements, the order of writes, and a small connection pool.
 
+In a row that exists, only the columns that differ from what a load returns are written. Python cannot tell some values
+apart, such as JSON's null and SQL's, or a month and 30 days, and they must survive a change of another column.
+
 A second table holds the time of each key's last write, including deletes. It is updated in the same transaction, so a
 change that waited in a write-behind queue is skipped if another process has written a later one.
 """
 
 import contextlib
+import itertools
 import os
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Any, ClassVar, Final, Self, TypeVar
 
@@ -30,6 +34,12 @@ class SqlStore:
     """The driver's parameter placeholder."""
     _BLOB: ClassVar[str]
     _BEGIN: ClassVar[str]
+    _LOCKING: ClassVar[str] = ""
+    """Makes a SELECT lock its rows."""
+    _OVERRIDING: ClassVar[str] = ""
+    """Lets an INSERT set an identity column."""
+    _UNREADABLE: ClassVar[type[Exception]]
+    """What the driver raises for a stored value that Python cannot hold."""
 
     def __init__(self, table: str, key: str | None, columns: Sequence[str], ordered: bool, connections: int) -> None:
         self._columns = listed("columns", columns)
@@ -40,11 +50,12 @@ class SqlStore:
         self._key = key
         rows, key_column = self._quoted(table, "."), self._quoted(key or "key")
         names, mark = [self._quoted(name) for name in self._columns or ["value"]], self._MARK
-        self._select = f"SELECT {', '.join(names)}, {key_column} FROM {rows} WHERE {key_column} = {mark}"
-        self._select_keys = f"SELECT {key_column} FROM {rows} WHERE {key_column} IN "
+        self._table, self._key_column, self._names = rows, key_column, names
+        self._select = f"SELECT {', '.join(names)}, {key_column} FROM {rows} WHERE {key_column}"
         self._delete = f"DELETE FROM {rows} WHERE {key_column} = {mark}"
         self._upsert = (
-            f"INSERT INTO {rows} ({key_column}, {', '.join(names)}) VALUES ({', '.join([mark] * (len(names) + 1))})"
+            f"INSERT INTO {rows} ({key_column}, {', '.join(names)}){self._OVERRIDING}"
+            f" VALUES {self._marks(len(names) + 1)}"
             f" ON CONFLICT ({key_column}) DO UPDATE SET {', '.join(f'{name} = excluded.{name}' for name in names)}"
         )
         self._times = self._quoted(f"{table}_write_times", ".") if ordered else None
@@ -61,7 +72,7 @@ class SqlStore:
         """Return a row's value, or None if there is no such row."""
 
         def select(connection: Any) -> Any:
-            return connection.execute(self._select, [self._key_of(key)]).fetchall()
+            return connection.execute(f"{self._select} = {self._MARK}", [self._key_of(key)]).fetchall()
 
         rows = self._use(select)
         if not rows:
@@ -117,8 +128,18 @@ class SqlStore:
     def _is_broken(self, connection: Any) -> bool:
         return False
 
-    def _adapted(self, value: Any) -> Any:
+    def _put_back(self, connection: Any) -> None:
+        self._idle.append(connection)
+
+    def _adapted(self, value: Any, type_code: Any = None) -> Any:
+        """Return a value as the driver takes it for a column of some type."""
         return value
+
+    def _prepare(self, connection: Any) -> None:
+        """Do what must precede the first use of the table."""
+        for table, column in self._unmade.items():
+            self._create(connection, table, column)
+        self._unmade = {}
 
     def _create(self, connection: Any, table: str, column: str) -> None:
         connection.execute(f"CREATE TABLE IF NOT EXISTS {table} (key TEXT PRIMARY KEY, {column} NOT NULL)", [])
@@ -131,15 +152,14 @@ class SqlStore:
     def _key_of(self, key: Any) -> Any:
         return self._adapted(key) if self._columns else str(key)
 
-    def _fields(self, change: Change[Any, Any]) -> list[Any]:
-        value = change.value
-        if not self._columns:
-            flags, payload = encode_exact(value)
-            return [str(change.key), bytes([flags]) + payload]
+    def _marks(self, count: int) -> str:
+        return f"({', '.join([self._MARK] * count)})"
+
+    def _fields(self, value: Any) -> list[Any]:
         if not isinstance(value, Mapping) or value.keys() != set(self._columns):
             shown = list(value) if isinstance(value, Mapping) else type(value).__name__
             raise RowRefused(f"got {shown!s:.200}, expected a dict with the columns {self._columns}")
-        return [self._adapted(each) for each in (change.key, *(value[name] for name in self._columns))]
+        return [value[name] for name in self._columns]
 
     def _apply(self, connection: Any, changes: Sequence[Change[Any, Any]]) -> None:
         cursor = connection.cursor()
@@ -149,14 +169,47 @@ class SqlStore:
         if deleted := [[self._key_of(each.key)] for each in changes if each.value is None]:
             self._check_keys(cursor, [key for (key,) in deleted])
             cursor.executemany(self._delete, deleted)
-        if written := [self._fields(each) for each in changes if each.value is not None]:
-            cursor.executemany(self._upsert, written)
-            self._check_keys(cursor, [fields[0] for fields in written])
+        written = [each for each in changes if each.value is not None]
+        if self._columns:
+            for some in _chunks(written):
+                self._write_rows(cursor, some)
+        elif written:
+            encoded = [(str(each.key), *encode_exact(each.value)) for each in written]
+            cursor.executemany(self._upsert, [[key, bytes([flags]) + payload] for key, flags, payload in encoded])
+
+    def _write_rows(self, cursor: Any, changes: Sequence[Change[Any, Any]]) -> None:
+        """Write to a table of the application's."""
+        keys = [self._key_of(each.key) for each in changes]
+        cursor.execute(f"{self._select} IN {self._marks(len(keys))} ORDER BY {self._key_column}{self._LOCKING}", keys)
+        types = [column[1] for column in cursor.description]
+        try:
+            stored = {str(row[-1]): row for row in cursor.fetchall()}
+        except self._UNREADABLE:
+            if len(changes) > 1:
+                for change in changes:
+                    self._write_rows(cursor, [change])
+                return
+            stored = {}
+        _check_spelling(list(stored), keys)
+        statements = []
+        for key, change in zip(keys, changes, strict=True):
+            fields, old = self._fields(change.value), stored.get(str(key))
+            places = [at for at, field in enumerate(fields) if old is None or repr(field) != repr(old[at])]
+            values = [self._adapted(fields[at], types[at]) for at in places]
+            if old is None:
+                statements.append((self._upsert, [key, *values]))
+            elif places:
+                assigned = ", ".join(f"{self._names[at]} = {self._MARK}" for at in places)
+                update = f"UPDATE {self._table} SET {assigned} WHERE {self._key_column} = {self._MARK}"
+                statements.append((update, [*values, key]))
+        for statement, run in itertools.groupby(statements, key=lambda each: each[0]):
+            cursor.executemany(statement, [parameters for _, parameters in run])
+        self._check_keys(cursor, [key for key in keys if str(key) not in stored])
 
     def _check_keys(self, cursor: Any, keys: Sequence[Any]) -> None:
-        for start in range(0, len(keys) if self._columns else 0, _KEYS_PER_QUERY):
-            some = keys[start : start + _KEYS_PER_QUERY]
-            cursor.execute(f"{self._select_keys}({','.join([self._MARK] * len(some))})", some)
+        column = self._key_column
+        for some in _chunks(keys if self._columns else ()):
+            cursor.execute(f"SELECT {column} FROM {self._table} WHERE {column} IN {self._marks(len(some))}", some)
             _check_spelling([key for (key,) in cursor.fetchall()], some)
 
     def _record_times(self, cursor: Any, changes: Sequence[Change[Any, Any]]) -> dict[str, int]:
@@ -169,11 +222,8 @@ class SqlStore:
             [[str(each.key), each.time_ns, int(not each.deferred)] for each in changes],
         )
         keys, times = [str(each.key) for each in changes if each.deferred], dict[str, int]()
-        for start in range(0, len(keys), _KEYS_PER_QUERY):
-            some = keys[start : start + _KEYS_PER_QUERY]
-            cursor.execute(
-                f"SELECT key, time_ns FROM {self._times} WHERE key IN ({','.join([mark] * len(some))})", some
-            )
+        for some in _chunks(keys):
+            cursor.execute(f"SELECT key, time_ns FROM {self._times} WHERE key IN {self._marks(len(some))}", some)
             times.update(cursor.fetchall())
         return times
 
@@ -193,12 +243,10 @@ class SqlStore:
                 except IndexError:
                     connection, is_new = self._connect(), True
                 try:
-                    for table, column in self._unmade.items():
-                        self._create(connection, table, column)
-                    self._unmade = {}
+                    self._prepare(connection)
                     result = work(connection)
                 except RowRefused:
-                    self._idle.append(connection)
+                    self._put_back(connection)
                     raise
                 except BaseException as error:
                     is_stale = not is_new and isinstance(error, Exception) and self._is_broken(connection)
@@ -206,8 +254,12 @@ class SqlStore:
                     if not is_stale:
                         raise
                 else:
-                    self._idle.append(connection)
+                    self._put_back(connection)
                     return result
+
+
+def _chunks(items: Sequence[T]) -> Iterator[Sequence[T]]:
+    return (items[start : start + _KEYS_PER_QUERY] for start in range(0, len(items), _KEYS_PER_QUERY))
 
 
 def _check_spelling(stored: Sequence[Any], given: Sequence[Any]) -> None:

@@ -1,9 +1,15 @@
-"""A store for ``backed_by`` in a SQLite database."""
+"""A store for ``backed_by`` in a SQLite database.
 
+SQLite remembers a process's file locks in memory. A child that inherits an open connection takes them for its own, even
+on new connections, and loses commits. So a connection lasts for one operation, and a fork waits for those under way.
+"""
+
+import contextlib
 import os
 import sqlite3
-from collections.abc import Sequence
-from typing import Any, Final
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from dynacache.contrib.sql import SqlStore
@@ -11,7 +17,47 @@ from dynacache.errors import InvalidRequest
 
 __all__ = ["SQLiteStore"]
 
+T = TypeVar("T")
+
 _LOCK_TIMEOUT_S: Final = 30.0
+
+
+class _ForkGate:
+    """Keeps operations and forks apart."""
+
+    def __init__(self) -> None:
+        self._reset()
+        os.register_at_fork(before=self._shut, after_in_parent=self._open, after_in_child=self._reset)
+
+    @contextlib.contextmanager
+    def operation(self) -> Iterator[None]:
+        with self._changed:
+            self._changed.wait_for(lambda: not self._forks)
+            self._threads.append(thread := threading.get_ident())
+        try:
+            yield
+        finally:
+            with self._changed:
+                if thread in self._threads:  # not in the child of a signal handler
+                    self._threads.remove(thread)
+                self._changed.notify_all()
+
+    def _reset(self) -> None:
+        self._changed, self._forks = threading.Condition(), 0
+        self._threads: list[int] = []
+
+    def _shut(self) -> None:
+        with self._changed:
+            self._forks += 1
+            self._changed.wait_for(lambda: set(self._threads) <= {threading.get_ident()})
+
+    def _open(self) -> None:
+        with self._changed:
+            self._forks -= 1
+            self._changed.notify_all()
+
+
+_GATE: Final = _ForkGate()
 
 
 class SQLiteStore(SqlStore):
@@ -28,6 +74,7 @@ class SQLiteStore(SqlStore):
     """
 
     _MARK, _BLOB, _BEGIN = "?", "BLOB", "BEGIN IMMEDIATE"
+    _UNREADABLE = sqlite3.OperationalError
 
     def __init__(
         self,
@@ -49,6 +96,13 @@ class SQLiteStore(SqlStore):
         connection.execute("PRAGMA foreign_keys = ON")
         return connection
 
+    def _use(self, work: Callable[[Any], T]) -> T:
+        with _GATE.operation():
+            return super()._use(work)
+
+    def _put_back(self, connection: Any) -> None:
+        connection.close()
+
     def _quoted(self, name: object, separator: str = "\0") -> str:
         # SQLite takes an unknown name in double quotes for a string, and would return that as the column's value.
         super()._quoted(name)
@@ -57,5 +111,5 @@ class SQLiteStore(SqlStore):
     def _is_refusal(self, error: Exception) -> bool:
         return isinstance(error, sqlite3.IntegrityError | sqlite3.DataError | sqlite3.ProgrammingError | OverflowError)
 
-    def _adapted(self, value: Any) -> Any:
+    def _adapted(self, value: Any, type_code: Any = None) -> Any:
         return str(value) if isinstance(value, UUID) else value

@@ -1,6 +1,7 @@
 """Read-through, write-through and write-behind on real nodes, with SQLite and PostgreSQL."""
 
 import contextlib
+import itertools
 import os
 import random
 import sqlite3
@@ -8,6 +9,7 @@ import subprocess
 import sys
 import threading
 import time
+import types
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
@@ -21,7 +23,7 @@ from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
 from dynacache.errors import ReplicasFull
 from dynacache.patterns import backing, write_behind
-from dynacache.wire.messages import FLAG_MAY_MISS, GET
+from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, GET
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres
 
@@ -409,3 +411,209 @@ def test_a_row_has_only_one_key(cache, database):
         with pytest.raises(RowRefused, match="spells"):
             rows.set(key, value)
     assert execute("SELECT * FROM users") == [(7, "admin")]
+
+
+@pytest.mark.parametrize("before", ["queued", "missing"])
+@pytest.mark.parametrize("by", ["the same queue", "another queue"])
+@pytest.mark.parametrize("kind", [GET, DELETE])
+def test_a_write_during_the_removal_of_the_previous_one_stays_visible(kind, by, before, cache, monkeypatch):
+    table, behind, run, has_written = Table(), WriteBehind(delay=600, timeout=120), cache.run, threading.Event()
+    rows = cache.backed_by(table, write_behind=behind, **PATIENT)
+    writer = rows if by == "the same queue" else cache.backed_by(table, write_behind=behind, **PATIENT)
+    seen = []
+
+    def interrupted(calls):
+        if calls[0].message[0] == kind and table.batches == [1] and not has_written.is_set():
+            has_written.set()
+            writer.set(1, "new")
+        run(calls)
+
+    def write(changes):
+        seen.append(cache.get("row:1", level="quorum"))  # the database has only the old row so far
+        Table.write(table, changes)
+
+    monkeypatch.setattr(cache, "run", interrupted)
+    rows.set(1, "old")
+    if before == "missing":
+        cache.delete("row:1")
+    table.write = write
+    rows.flush()
+    writer.flush()
+    assert (seen[1:], table.rows, cache.get("row:1", level="quorum")) == (["new"], {1: "new"}, None)
+
+
+@pytest.mark.parametrize("fills", ["during", "after"])
+def test_a_load_from_before_a_queued_write_does_not_outlive_it(fills, cache, monkeypatch):
+    table, run, late = Table(), cache.run, []
+
+    def interrupted(calls):
+        if calls[0].message[0] == DELETE and late and fills == "during":
+            assert cache.set("row:1", "old", fill=late.pop())
+        run(calls)
+
+    monkeypatch.setattr(cache, "run", interrupted)
+    with cache.backed_by(table, write_behind=WriteBehind(delay=600, timeout=120), **PATIENT) as rows:
+        rows.set(1, "new")
+        cache.delete("row:1")
+        late.append(cache.fetch("row:1").fill)
+    assert len(late) == (fills == "after")
+    assert not any(cache.set("row:1", "old", fill=token) for token in late)
+    assert rows.get(1) == "new"
+
+
+@pytest.mark.parametrize("bad", [{0}, {19}, {0, 1, 7}])
+def test_a_row_with_an_unknown_error_stays_queued_and_holds_up_no_other(bad, cache):
+    table, faulty = Table(), set(bad)
+
+    def write(changes):
+        if any(change.key in faulty for change in changes):
+            raise ArithmeticError
+        table.write(changes)
+
+    store = types.SimpleNamespace(load=table.load, write=write)
+    with cache.backed_by(store, write_behind=WriteBehind(batch_size=20, delay=600, timeout=120), **PATIENT) as rows:
+        for number in range(20):
+            rows.set(number, "row")
+        until(lambda: rows.pending == len(bad), 60, "the other rows are written")
+        assert table.rows.keys() == set(range(20)) - bad
+        faulty.clear()
+    assert len(table.rows) == 20
+
+
+def changes_of(rows):
+    return [Change(key, row, time.time_ns()) for key, row in rows.items()]
+
+
+EXACT = {
+    "jsonb": ["[]", '"123"', '["a", "b"]', '[{"a": 1}]', '{"a": []}', "1", "true", '""'],
+    "json": ["[]", '"a"', '{"b": 1, "a": 2}'],
+    "jsonb[]": ['{"[]","{}",1,NULL}', "{}"],
+    "text[]": ["{}", '{a,NULL,"b c"}', "{{a},{b}}"],
+    "document": ["[]"],
+    "numeric": ["1.10", "NaN"],
+    "real": ["0.1", "NaN"],
+    "timestamptz": ["2020-01-01 01:02:03.000004+05"],
+    "bytea": ["\\x00ff"],
+}
+BEYOND_PYTHON = {
+    "jsonb": ["null", "0.12345678901234567890123"],
+    "json": ['{"a" : 1, "a" : 2}'],
+    "interval": ["1 year 1 mon"],
+    "int[]": ["[0:1]={1,2}"],
+}
+
+
+@pytest.mark.slow
+def test_every_loaded_row_is_written_back_unchanged(postgres):
+    postgres.execute("CREATE DOMAIN document AS jsonb")
+    for number, (kind, texts) in enumerate(itertools.chain(EXACT.items(), BEYOND_PYTHON.items())):
+        table, keys = f"kinds{number}", range(1, len(texts) + 2)
+        postgres.execute(f"CREATE TABLE {table} (id int GENERATED ALWAYS AS IDENTITY PRIMARY KEY, v {kind}, n int)")
+        for text in [*texts, None]:
+            postgres.execute(f"INSERT INTO {table} (v) VALUES (%s)", text)
+        shown = f"SELECT v::text FROM {table} ORDER BY id"
+        before = postgres.execute(shown)
+        with PostgresStore(postgres.url, table, key="id", columns=["v", "n"]) as store:
+            rows = {key: store.load(key) | {"n": 1} for key in keys}
+            store.write(changes_of(rows))
+            assert (postgres.execute(shown), store.load(1)["n"]) == (before, 1)
+            if number < len(EXACT):
+                for others in (dict.fromkeys(keys), {key: {"v": None, "n": 2} for key in keys}):
+                    store.write(changes_of(others))
+                    store.write(changes_of(rows))
+                    assert postgres.execute(shown) == before
+
+
+def test_generated_columns_unreadable_values_and_keys_of_another_type(database):
+    store, execute = database
+    execute("CREATE TABLE sums (id TEXT PRIMARY KEY, n INTEGER, twice INTEGER GENERATED ALWAYS AS (2 * n) STORED)")
+    execute("INSERT INTO sums (id, n) VALUES ('7', 1)")
+    sums = store("sums", key="id", columns=["n", "twice"])
+    sums.write(changes_of({7: sums.load(7) | {"n": 2}}))
+    assert (sums.load(7), sums.load(uuid.uuid4())) == ({"n": 2, "twice": 4}, None)
+    unreadable = "CAST(x'ff' AS TEXT)" if isinstance(sums, SQLiteStore) else "'infinity'"
+    execute("CREATE TABLE days (id INTEGER PRIMARY KEY, day DATE)")
+    execute(f"INSERT INTO days VALUES (1, NULL), (2, {unreadable})")
+    days = store("days", key="id", columns=["day"])
+    days.write(changes_of({1: {"day": "2020-01-01"}, 2: {"day": None}}))
+    assert (str(days.load(1)["day"]), days.load(2), days.load(2**40)) == ("2020-01-01", {"day": None}, None)
+
+
+@pytest.mark.slow
+def test_only_an_error_about_a_row_is_a_refusal(postgres):
+    postgres.execute(
+        "CREATE ROLE web LOGIN; CREATE SEQUENCE few MAXVALUE 2;"
+        "CREATE TABLE secured (id int PRIMARY KEY, v jsonb, n int DEFAULT nextval('few'));"
+        "GRANT ALL ON secured, few TO web; GRANT USAGE ON SCHEMA public TO web;"
+        "ALTER TABLE secured ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON secured USING (id < 10)"
+    )
+    cycle = []
+    cycle.append(cycle)
+    with PostgresStore(
+        postgres.url.replace("test@", "web@"), "secured", key="id", columns=["v"], ordered=False
+    ) as store:
+        for key, value in [(10, 1), ("a", 1), (uuid.uuid4(), 1), (1, {1}), (1, cycle), (1, "\0"), (1, float("nan"))]:
+            with pytest.raises(RowRefused):
+                store.write(changes_of({key: {"v": value}}))
+        postgres.execute("SELECT setval('few', 2)")
+        with pytest.raises(psycopg.errors.SequenceGeneratorLimitExceeded):
+            store.write(changes_of({1: {"v": 1}}))
+        postgres.execute("REVOKE INSERT ON secured FROM web")
+        with pytest.raises(psycopg.errors.InsufficientPrivilege):
+            store.write(changes_of({1: {"v": 1}}))
+
+
+FORK = """
+import os, sqlite3, sys, threading, time
+from dynacache import Change
+from dynacache.contrib.postgres import PostgresStore
+from dynacache.contrib.sqlite import SQLiteStore
+
+def descriptors():
+    links = [f"/proc/self/fd/{name}" for name in os.listdir("/proc/self/fd") if int(name) > 2]
+    return [link for link in map(os.path.realpath, links) if "socket:" in link or "app.db" in link]
+
+class Slow(dict):
+    def keys(self):
+        writing.set()
+        time.sleep(0.1)
+        return super().keys()
+
+store = (PostgresStore if "://" in sys.argv[1] else SQLiteStore)(sys.argv[1], "forked", key="id", columns=["n"])
+writing = threading.Event()
+thread = threading.Thread(target=store.write, args=([Change(0, Slow(n=0), 1)],))
+thread.start()
+writing.wait()
+store.load(0)
+wakes, wake = os.pipe()
+if not (child := os.fork()):
+    print(descriptors(), flush=True)
+    store.write([Change(1, {"n": 1}, 1)])
+    os.read(wakes, 1)
+    store.write([Change(2, {"n": 2}, 1)])
+    os._exit(0)
+thread.join()
+while not store.load(1):
+    time.sleep(0.01)
+store.close()
+os.write(wake, b".")
+os.waitpid(child, 0)
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it reads /proc")
+@pytest.mark.parametrize("kind", ["sqlite", pytest.param("postgres", marks=pytest.mark.slow)])
+def test_no_connection_crosses_a_fork(kind, request, tmp_path):
+    def execute(statement):
+        with contextlib.closing(sqlite3.connect(place, isolation_level=None)) as connection:
+            return connection.execute(statement).fetchall()
+
+    if kind == "postgres":
+        server = request.getfixturevalue("postgres")
+        place, execute = server.url, server.execute
+    else:
+        place = tmp_path / "app.db"
+        execute("PRAGMA journal_mode = WAL")
+    execute("CREATE TABLE forked (id INTEGER PRIMARY KEY, n INTEGER)")
+    output = subprocess.check_output([sys.executable, "-c", FORK, place], cwd=ROOT, text=True, timeout=120)
+    assert (output, execute("SELECT n FROM forked ORDER BY id")) == ("[]\n", [(0,), (1,), (2,)])
