@@ -1,13 +1,16 @@
 """A Django cache backend: ``"BACKEND": "dynacache.contrib.django.DynacacheCache"``."""
 
 import atexit
+import contextlib
+import functools
 import hashlib
 import math
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final
+from typing import Any, Final, ParamSpec, TypeVar
 
+import attrs
 from asgiref.sync import sync_to_async
 from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
@@ -15,14 +18,21 @@ from django.core.exceptions import ImproperlyConfigured
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.many import raise_failed, set_calls
 from dynacache.client.results import TTL_MINIMUM_S
-from dynacache.errors import InvalidRequest, WrongType
+from dynacache.client.serializers import Codec
+from dynacache.client.values import is_too_large
+from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError, WrongType
 from dynacache.parsing import parse_target
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
 __all__ = ["DynacacheCache"]
 
+P = ParamSpec("P")
+T = TypeVar("T")
+
 _NAMESPACE: Final = "django"
 _LONGEST_TTL_S: Final = 2.0**30
+_COUNTER_LIMIT: Final = 2**62
+"""Nodes add integers below this without overflow."""
 
 _clients: Final[dict[str, Client]] = {}
 """By their settings. Django makes a backend for each thread or task, and they share one client."""
@@ -47,8 +57,54 @@ def _client_for(location: Any, options: Mapping[str, Any]) -> Client:
         return _clients[name]
 
 
+class _Text(str):
+    """A string that is pickled, and comes back as a plain one."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return str, (str.__str__(self),)
+
+
+def _storable(value: Any) -> Any:
+    """Strings bypass the serializer as UTF-8, which cannot hold the lone surrogates of an undecodable file name."""
+    if type(value) is str and not value.isascii():
+        try:
+            value.encode()
+        except UnicodeEncodeError:
+            return _Text(value)
+    return value
+
+
+@attrs.frozen
+class _Loaded:
+    """Hides a value from the check of ``get_or_load`` that it comes back unchanged, which Django does not ask for."""
+
+    value: Any = attrs.field(eq=False)
+    encoded: tuple[int, bytes] | None = attrs.field(eq=False)
+
+
+def _with_serializer_errors(method: Callable[P, T]) -> Callable[P, T]:
+    """Let a method raise what pickle raises, as Django's own backends do."""
+
+    @functools.wraps(method)
+    def raising(*args: P.args, **kwargs: P.kwargs) -> T:
+        try:
+            return method(*args, **kwargs)
+        except (InvalidRequest, ProtocolError) as error:
+            cause = error.__cause__
+            if cause is None or isinstance(cause, DynacacheError) or not str(error).startswith("the serializer "):
+                raise
+        raise cause
+
+    return raising
+
+
 def _in_thread(name: str, *, runs_user_code: bool = False) -> Callable[..., Any]:
-    """Return the async form of a method. Django's own are not atomic, or make one request for each key."""
+    """Return the async form of a method. Django's own are not atomic, or make one request for each key.
+
+    Pickling runs the application's code too: a query set is evaluated, which must happen in the request's thread.
+    """
 
     async def method(self: "DynacacheCache", *args: Any, **kwargs: Any) -> Any:
         return await sync_to_async(getattr(self, name), thread_sensitive=runs_user_code)(*args, **kwargs)
@@ -75,22 +131,27 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         """Return the TTL in seconds: infinity for no expiry, and 0 for a value that expires at once."""
         if timeout is DEFAULT_TIMEOUT:
             timeout = self.default_timeout
+        elif isinstance(timeout, str):  # Django's Redis backend takes these
+            timeout = int(timeout)
         return math.inf if timeout is None or timeout > _LONGEST_TTL_S else max(float(timeout), 0.0)
 
+    @_with_serializer_errors
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a key that does not exist, and return whether it did not."""
         name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
-        return bool(self.client.add(name, value, ttl=ttl)) if ttl else not self.client.exists(name)
+        return bool(self.client.add(name, _storable(value), ttl=ttl)) if ttl else not self.client.exists(name)
 
+    @_with_serializer_errors
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return a key's value, or ``default``."""
         return self.client.get(self._key(key, version), default)
 
+    @_with_serializer_errors
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         """Set a key."""
         name, ttl = self._key(key, version), self.get_backend_timeout(timeout)
         if ttl:
-            self.client.set(name, value, ttl=ttl)
+            self.client.set(name, _storable(value), ttl=ttl)
         else:
             self.client.delete(name)
 
@@ -107,36 +168,67 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         """Return whether a key exists."""
         return self.client.exists(self._key(key, version))
 
+    @_with_serializer_errors
     def get_or_set(self, key: Any, default: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> Any:
         """Return a key's value, or set it to ``default``. Of a callable, one call runs in the whole cluster."""
         ttl = self.get_backend_timeout(timeout)
         if not callable(default) or not ttl:
             return super().get_or_set(key, default, timeout, version)
-        return self.client.get_or_load(self._key(key, version), default, ttl=ttl, timeout=self._load_timeout)
+        codec, view = self.client.requests.codec, self.client.namespace(self.client.requests.namespace)
 
-    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> Any:
-        """Add to a number atomically and keep its timeout. Raises ValueError if the key does not exist."""
+        def decode(flags: int, payload: bytes) -> _Loaded:
+            return _Loaded(codec.decode(flags, payload), (flags, payload))
+
+        def encode(loaded: _Loaded) -> tuple[int, bytes]:
+            return loaded.encoded or codec.encode(loaded.value)  # which tells `get_or_load` that it is too large
+
+        def load() -> _Loaded:
+            value = default()
+            try:
+                return decode(*codec.encode(_storable(value)))  # as in Django, a miss returns what a hit will
+            except InvalidRequest as error:
+                if not is_too_large(error):
+                    raise
+                return _Loaded(value, None)
+
+        view.requests = attrs.evolve(view.requests, codec=Codec(encode, decode=decode))
+        found: Any = view.get_or_load(self._key(key, version), load, ttl=ttl, timeout=self._load_timeout)
+        return found.value if isinstance(found, _Loaded) else found  # the near cache has plain values
+
+    @_with_serializer_errors
+    def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        """Add to a value atomically and keep its timeout. Raises ValueError if the key does not exist."""
         name = self._key(key, version)
         before = self.client.fetch(name)
-        if before.found:
-            try:
-                # If the key has gone since the check, the counter that this creates expires at once.
-                total = self.client.increment(name, delta, ttl=TTL_MINIMUM_S, ttl_on_create=True)
-            except WrongType as error:
-                raise TypeError(f"Key {key!r} does not hold a number") from error
-            if total != delta or before.value == 0:
+        while before.found:
+            value = before.value
+            if type(value) in (int, float) and type(delta) is int and max(abs(value), abs(delta)) < _COUNTER_LIMIT:
+                with contextlib.suppress(WrongType):  # it has been replaced, so the write below fails too
+                    if (total := self._increment(name, delta, value)) is None:
+                        break
+                    return total
+            total, ttl = value + delta, math.inf if before.ttl is None else max(before.ttl, TTL_MINIMUM_S)
+            if self.client.set(name, _storable(total), version=before.version, ttl=ttl):
                 return total
-            time.sleep(10 * TTL_MINIMUM_S)
-            if self.client.exists(name):
-                return total
+            before = self.client.fetch(name, level="quorum", max_staleness=0)
         raise ValueError(f"Key {key!r} not found")
 
+    def _increment(self, name: bytes, delta: int, before: float) -> float | None:
+        """Add at the node. Return None if the key has gone meanwhile; the counter that this creates expires at once."""
+        total = self.client.increment(name, delta, ttl=TTL_MINIMUM_S, ttl_on_create=True)
+        if total != delta or before == 0:
+            return total
+        time.sleep(10 * TTL_MINIMUM_S)
+        return total if self.client.exists(name) else None
+
+    @_with_serializer_errors
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return the keys that exist with their values."""
         names = {key: self._key(key, version) for key in keys}
         found = self.client.get_many(list(names.values()))
         return {key: found[name] for key, name in names.items() if name in found}
 
+    @_with_serializer_errors
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
@@ -146,7 +238,8 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
             self.delete_many(data, version)
             return []
         keys = {self._key(key, version): key for key in data}
-        calls = set_calls(self.client.requests, {name: data[key] for name, key in keys.items()}, ttl, None, None)
+        values = {name: _storable(data[key]) for name, key in keys.items()}
+        calls = set_calls(self.client.requests, values, ttl, None, None)
         self.client.run(calls)
         failed = [key for key, call in zip(keys.values(), calls, strict=True) if call.error is not None]
         if len(failed) == len(calls):
@@ -161,15 +254,15 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         """Flush the namespace, whatever the keys' prefix and version."""
         return self.client.flush()
 
-    aadd = _in_thread("add")
+    aadd = _in_thread("add", runs_user_code=True)
     aget = _in_thread("get")
-    aset = _in_thread("set")
+    aset = _in_thread("set", runs_user_code=True)
     atouch = _in_thread("touch")
     adelete = _in_thread("delete")
     ahas_key = _in_thread("has_key")
     aincr = _in_thread("incr")
     aget_many = _in_thread("get_many")
-    aset_many = _in_thread("set_many")
+    aset_many = _in_thread("set_many", runs_user_code=True)
     adelete_many = _in_thread("delete_many")
     aget_or_set = _in_thread("get_or_set", runs_user_code=True)
 

@@ -2,17 +2,27 @@
 
 import asyncio
 import collections
+import inspect
+import math
 import random
 import threading
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta
+from decimal import Decimal
+from zoneinfo import ZoneInfo
 
 import pytest
-from django.core.cache.backends.base import CacheKeyWarning
+from asgiref.sync import async_to_sync
+from django.core.cache.backends.base import BaseCache, CacheKeyWarning
+from django.core.cache.backends.filebased import FileBasedCache
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.exceptions import ImproperlyConfigured
+from django.utils.functional import Promise, SimpleLazyObject, lazystr
+from django.utils.safestring import mark_safe
 
 import dynacache
+from dynacache.client.values import VALUE_LIMIT_BYTES
 from dynacache.contrib.django import DynacacheCache
 from tests.processes.nodes import HOST, free_ports, until
 
@@ -33,6 +43,12 @@ def cache(servers, params):
     backend.client.close()
 
 
+@pytest.fixture
+def runner():
+    with asyncio.Runner() as made:
+        yield made
+
+
 def draw_call(chance):
     key, other = chance.choice("abc"), chance.choice("abc")
     value, timeout = chance.choice(VALUES), chance.choice([None, 0, -1, 1000, 10**12])
@@ -51,13 +67,21 @@ def draw_call(chance):
     return chance.choice(calls), chance.choice([None, 2])
 
 
-def outcome(method, arguments, version):
+def outcome(method, arguments, version, run=asyncio.run):
     try:
         result = method(*arguments, version=version)
-        result = asyncio.run(result) if asyncio.iscoroutine(result) else result
-    except (TypeError, ValueError) as error:
+        result = run(result) if asyncio.iscoroutine(result) else result
+    except Exception as error:
         return type(error)
-    return type(result), result
+    return described(result)
+
+
+def described(value):
+    if isinstance(value, Promise):
+        return Promise, str(value)
+    if isinstance(value, dict):
+        return type(value), {key: described(each) for key, each in value.items()}
+    return type(value), repr(value)
 
 
 def test_random_calls_give_the_results_of_djangos_backend(cache):
@@ -71,8 +95,110 @@ def test_random_calls_give_the_results_of_djangos_backend(cache):
         assert outcome(method, arguments, version) == expected, (step, name, arguments, version)
 
 
+class Serialized(dict):
+    """Pickles as a plain dict, as the data of a REST framework serializer does."""
+
+    def __reduce__(self):
+        return dict, (dict(self),)
+
+
+def refuse_to_load():
+    raise LookupError
+
+
+class Unloadable:
+    def __reduce__(self):
+        return refuse_to_load, ()
+
+
+ODD_VALUES = [
+    *(Serialized(a=1), {"page": Serialized(a=[1])}, lazystr("lazy"), {"a": lazystr("b")}, SimpleLazyObject(list)),
+    *(mark_safe("<b>"), "\udc80", "é", bytearray(b"a"), frozenset([1]), [1], range(3), 1j, True, math.nan, math.inf),
+    *(2**63 - 1, -(2**63), 2**64, Decimal("1.10"), datetime(2020, 1, 1, tzinfo=ZoneInfo("UTC")), timedelta(1)),
+    *(threading.Lock(), [lambda: 1], (each for each in ())),
+]
+ODD_DELTAS = [1, -1, 0, 0.5, True, 2**70, Decimal(1), timedelta(1), "a", None]
+ODD_KEYS = ["", "a b\n", "é", "\udc80", b"bytes", 7, None, (1, 2), lazystr("lazy"), "k" * 2000]
+ODD_TIMEOUTS = [100.5, False, -0.5, math.inf, timedelta(1)]
+
+
+def calls_on(key, value, timeout=None, deltas=(1,)):
+    reads = [("get", key), ("has_key", key), ("get_many", [key])]
+    yield from [("get_or_set", key, lambda: value, timeout), *reads, ("delete_many", [key])]
+    yield from [("get_or_set", key, value, timeout), ("delete_many", [key]), ("add", key, value, timeout), *reads]
+    yield from [("set_many", {key: value}, timeout), *reads, ("delete_many", [key])]
+    for delta in deltas:
+        yield from [("set", key, value, timeout), ("incr", key, delta), ("decr", key, delta), ("get", key)]
+    yield from [
+        ("set", key, value, None),
+        ("touch", key, timeout),
+        ("incr_version", key),
+        ("decr_version", key),
+        ("delete", key),
+    ]
+
+
+@pytest.mark.filterwarnings("ignore::django.core.cache.backends.base.CacheKeyWarning")
+@pytest.mark.parametrize("prefix", ["", pytest.param("a", marks=pytest.mark.slow)])
+def test_unusual_arguments_give_the_results_and_errors_of_djangos_backends(prefix, cache, tmp_path, runner):
+    """Where Django's backends differ from each other, either is right."""
+    models = [LocMemCache(uuid.uuid4().hex, {}), FileBasedCache(tmp_path, {})]
+    scripts = [calls_on(f"value{at}", value) for at, value in enumerate(ODD_VALUES)]
+    scripts += [calls_on(f"sum{at}", value, None, ODD_DELTAS) for at, value in enumerate([1, 1.5, "a", Decimal(2)])]
+    scripts += [calls_on(key, 1) for key in ODD_KEYS]
+    scripts += [calls_on(f"time{at}", 1, timeout) for at, timeout in enumerate(ODD_TIMEOUTS)]
+    compared, differences = {"clear", "close"}, []
+    for script in scripts:
+        for name, *arguments in script:
+            expected = [outcome(getattr(model, prefix + name), arguments, None, runner.run) for model in models]
+            if (found := outcome(getattr(cache, prefix + name), arguments, None, runner.run)) not in expected:
+                differences.append((name, arguments, found, expected))
+            compared.add(name)
+    assert not differences, "\n".join(map(repr, differences))
+    assert compared == {name[1:] for name, _ in inspect.getmembers(BaseCache, inspect.iscoroutinefunction)}
+
+
+def test_a_value_that_cannot_be_unpickled_raises_its_own_error(cache):
+    cache.set("k", Unloadable())
+    for read in (cache.get, cache.incr, lambda key: cache.get_many([key]), lambda key: cache.get_or_set(key, 1)):
+        with pytest.raises(LookupError):
+            read("k")
+    assert cache.get_or_set("k", lambda: "reloaded") == cache.get("k") == "reloaded"
+
+
+def test_other_sums_are_atomic_and_keep_the_timeout(cache):
+    cache.set("price", Decimal(0), 1000)
+    with ThreadPoolExecutor(4) as threads:
+        assert sorted(threads.map(lambda _: cache.incr("price"), range(20))) == list(range(1, 21))
+    assert 0 < cache.client.ttl(":1:price") <= 1001
+
+
+def test_get_or_set_returns_a_value_that_is_too_large_to_store(cache):
+    large = bytes(VALUE_LIMIT_BYTES + 1)
+    assert (cache.get_or_set("k", lambda: large) is large, "k" in cache) == (True, False)
+
+
+def test_async_writes_pickle_in_the_thread_of_the_request(cache):
+    threads = []
+
+    class Query:
+        def __reduce__(self):
+            threads.append(threading.get_ident())
+            return list, ()
+
+    async def view():
+        await cache.aset("a", Query())
+        await cache.aadd("b", Query())
+        await cache.aset_many({"c": Query()})
+
+    async_to_sync(view)()
+    assert threads == [threading.get_ident()] * 3
+
+
 def test_timeouts(cache):
     cache.set("default", 1)
+    cache.set("text", 1, "100")
+    assert 0 < cache.client.ttl(":1:text") <= 101
     cache.set("short", 1, 0.05)
     cache.incr("default")
     assert 0 < cache.client.ttl(":1:default") <= 301
