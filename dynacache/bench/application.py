@@ -5,28 +5,22 @@ dynacache runs three nodes at the default levels. Redis runs a primary with two 
 """
 
 import asyncio
-import contextlib
-import functools
 import importlib
 import importlib.util
 import itertools
-import statistics
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
-import attrs
-
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import start_redis
-from dynacache.cli.output import Result, Table
+from dynacache.bench.redis_servers import RedisServers, start_redis
+from dynacache.bench.report import Record, describe, table
+from dynacache.bench.rounds import Calls, compare, measure_calls, median_of, ratio_of
+from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
 from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import Child, ProcessGroup
-from dynacache.harness.resources import cpu_seconds
-
-__all__ = ["KEYS", "TARGETS", "measure_application", "our_calls"]
 
 KEYS: Final = [f"user:{number}" for number in range(2000)]
 _FIELDS: Final = {f"f{number}": "x" * 20 for number in range(20)}
@@ -50,13 +44,6 @@ TARGETS: Final = {
 _Calls = dict[str, Callable[[], object]]
 _Run = Callable[[float], tuple[int, float]]
 """Makes calls for some seconds, and returns their number and the seconds that they took."""
-
-
-@attrs.frozen
-class _Round:
-    calls_per_s: float
-    client_cpu_us: float
-    server_cpu_us: float
 
 
 def our_calls(cache: Client, value: bytes) -> _Calls:
@@ -98,37 +85,41 @@ def _redis_calls(redis: Any, value: bytes) -> _Calls:
     }
 
 
-def measure_application(options: BenchOptions, log: Callable[[str], None]) -> Result:
-    """Run the benchmark. Raises StartFailed, or ValueError without redis-py."""
-    if importlib.util.find_spec("redis") is None:
-        raise ValueError("--application needs redis-py: pip install 'dynacache[bench]'")
-    redis, redis_asyncio = importlib.import_module("redis"), importlib.import_module("redis.asyncio")
-    value = b"v" * (512 if options.value_bytes is None else options.value_bytes)
-    rows = []
-    with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        servers = start_redis(group)
-        cluster = stack.enter_context(running_cluster(options.nodes, "1GiB"))
-        place = {"host": "127.0.0.1", "port": servers.ports[0]}
-        ours = _runs(our_calls(stack.enter_context(cluster.connect()), value), lambda: connect(cluster.addresses))
-        theirs = _runs(
-            _redis_calls(stack.enter_context(redis.Redis(**place)), value), lambda: redis_asyncio.Redis(**place)
-        )
-        for name in TARGETS:
-            log(f"measuring {name}")
-            sides = (ours[name], cluster.children), (theirs[name], servers.children)
-            rounds = [
-                [_round(run, on, options.seconds or 0.3) for run, on in sides] for _ in range(options.rounds or 7)
-            ]
-            rows.append(_row(name, rounds))
-    has_hiredis = importlib.util.find_spec("hiredis") is not None
-    title = f"Redis {servers.version}, redis-py {redis.__version__} {'with' if has_hiredis else 'without'} hiredis"
-    columns = ("call", "calls/s", "Redis calls/s", "ratio", "target", "client CPU µs", "nodes' CPU µs")
-    table = Table(title, columns, tuple(tuple(map(str, row.values())) for row in rows))
-    return Result({"application": rows, "redis": servers.version, "hiredis": has_hiredis}, tables=(table,))
+def measure_application(options: BenchOptions) -> Result:
+    """Run the benchmark. Raises ValueError without redis-py."""
+    redis, value, rows = require("--application", "redis"), b"v" * options.value_size(), []
+    with running_cluster(options.nodes, "1GiB") as cluster, cluster.connect() as cache:
+        servers = start_redis(cluster.group)
+        with redis.Redis("127.0.0.1", servers.ports[0]) as client:
+            ours = _runs(our_calls(cache, value), partial(connect, cluster.addresses))
+            asynchronous = require("--application", "redis.asyncio").Redis
+            theirs = _runs(_redis_calls(client, value), partial(asynchronous, host="127.0.0.1", port=servers.ports[0]))
+            for name in TARGETS:
+                sides = {
+                    "dynacache": partial(measure_calls, partial(ours[name], options.seconds or 0.3), cluster.children),
+                    "redis": partial(measure_calls, partial(theirs[name], options.seconds or 0.3), servers.children),
+                }
+                rows.append(_row(name, *compare(name, sides, options.rounds or 7).values()))
+    versions = redis_versions(servers)
+    title = describe(versions | {"redis-py": redis.__version__})
+    return Result({"application": rows, **versions}, tables=(table(title, rows),))
+
+
+def require(flag: str, module: str) -> Any:
+    """Import a module of the ``bench`` extra. Raises ValueError if it is missing."""
+    try:
+        return importlib.import_module(module)
+    except ImportError as error:
+        raise ValueError(f"{flag} needs the package {error.name}: pip install 'dynacache[bench]'") from error
+
+
+def redis_versions(servers: RedisServers) -> Record:
+    """Return the server's version, and whether redis-py has its fast parser."""
+    return {"redis": servers.version, "hiredis": importlib.util.find_spec("hiredis") is not None}
 
 
 def _runs(calls: _Calls, opened: Callable[[], Any]) -> dict[str, _Run]:
-    runs: dict[str, _Run] = {name: functools.partial(_repeat, call) for name, call in calls.items()}
+    runs: dict[str, _Run] = {name: partial(_repeat, call) for name, call in calls.items()}
     runs[_ASYNCIO] = lambda seconds: asyncio.run(_in_tasks(opened(), seconds))
     return runs
 
@@ -157,25 +148,13 @@ async def _in_tasks(opened: Any, seconds: float) -> tuple[int, float]:
         return sum(await asyncio.gather(*(work() for _ in range(_TASKS)))), time.perf_counter() - began_s
 
 
-def _round(run: _Run, servers: Sequence[Child], seconds: float) -> _Round:
-    def used_s() -> tuple[float, float]:
-        return time.process_time(), sum(cpu_seconds(server.pid) or 0.0 for server in servers)
-
-    before = used_s()
-    count, spent_s = run(seconds)
-    client_us, server_us = ((end - start) * 1e6 / count for start, end in zip(before, used_s(), strict=True))
-    return _Round(count / spent_s, client_us, server_us)
-
-
-def _row(name: str, rounds: list[list[_Round]]) -> dict[str, object]:
-    """Return medians. Each ratio is of two rounds that were adjacent in time."""
-    median = statistics.median
+def _row(name: str, ours: list[Calls], theirs: list[Calls]) -> Record:
     return {
         "call": name,
-        "calls_per_s": round(median(ours.calls_per_s for ours, _ in rounds)),
-        "redis_calls_per_s": round(median(theirs.calls_per_s for _, theirs in rounds)),
-        "ratio": round(median(ours.calls_per_s / theirs.calls_per_s for ours, theirs in rounds), 2),
+        "calls_per_s": round(median_of(ours, "rate")),
+        "redis_calls_per_s": round(median_of(theirs, "rate")),
+        "ratio": round(ratio_of(ours, theirs).median, 2),
         "target": TARGETS[name],
-        "client_cpu_us": round(median(ours.client_cpu_us for ours, _ in rounds)),
-        "server_cpu_us": round(median(ours.server_cpu_us for ours, _ in rounds)),
+        "client_cpu_us": round(median_of(ours, "client_cpu_us")),
+        "server_cpu_us": round(median_of(ours, "server_cpu_us")),
     }

@@ -1,25 +1,28 @@
-"""A single node core in this process, with virtual time and no sockets.
+"""A node core or a storage engine in this process, with virtual time and no sockets.
 
 Measuring the core's own CPU time makes results independent of other load on the machine.
 """
 
-import gc
+import itertools
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from random import Random
 
 import attrs
 import msgpack
 
 from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config, StorageSettings
 from dynacache.events import Connected, Message
+from dynacache.harness.processes import StartFailed
 from dynacache.node import Node
+from dynacache.storage.engine import Engine
 from dynacache.types import Instant, Role
-
-__all__ = ["START_MS", "CoreNode", "still"]
+from dynacache.versioning import packed
+from dynacache.versioning.actors import ActorIssuer
+from dynacache.wire.messages import ERROR, PAYLOAD_RAW, SET
 
 START_MS = 1_700_000_000_000
 """The wall clock when a node starts."""
@@ -28,6 +31,8 @@ _NAME = "n1"
 _CLIENT = 7
 _BASE_BYTES = 256 * 2**20
 _BUDGET_BYTES = 400
+_FILL_BATCH = 100
+_TIMEOUT_S = 60
 
 
 @attrs.define(eq=False)
@@ -56,7 +61,7 @@ class CoreNode:
         return START_MS + int(self.now_s * 1000)
 
     def turn(self, *messages: Message) -> tuple[list[Message], float, float]:
-        """Let the node take one turn; return its answers, and its wall and processor time in milliseconds."""
+        """Run one turn. Return its replies, and its wall and CPU time in milliseconds."""
         instant = Instant(self.now_s, self.now_ms)
         received = [(_CLIENT, [msgpack.unpackb(msgpack.packb(each)) for each in messages])] if messages else []
         wall, cpu = time.perf_counter_ns(), time.thread_time_ns()
@@ -68,23 +73,51 @@ class CoreNode:
         """Go to the node's next deadline."""
         self.now_s = max(self.now_s + 0.0001, self.node.next_deadline())
 
+    def ask(self, *requests: Message) -> list[Message]:
+        """Send requests and wait for their replies, which may take several turns. Raises StartFailed on an error."""
+        replies, until_s = [*self.turn(*requests)[0]], self.now_s + _TIMEOUT_S
+        while len(replies) < len(requests):
+            if self.now_s > until_s:
+                raise StartFailed(f"a node did not reply within {_TIMEOUT_S} virtual seconds")
+            self.pass_time()
+            replies += self.turn()[0]
+        if errors := [reply for reply in replies if reply[0] == ERROR]:
+            raise StartFailed(f"a node refused a request: {errors[0]}")
+        return replies
+
+    def fill(self, entries: Iterable[tuple[bytes, bytes, int, list[bytes] | None]]) -> None:
+        """Write entries of key, value, TTL in milliseconds and tags."""
+        sets = (
+            (SET, 1, key, PAYLOAD_RAW, value, 0, 0, ttl_ms, 0, 0, None, None, tags)
+            for key, value, ttl_ms, tags in entries
+        )
+        while batch := list(itertools.islice(sets, _FILL_BATCH)):
+            self.ask(*batch)
+        self.settle()
+
     def settle(self) -> None:
         """Finish pending background cleanup."""
         while self.node.engine.collect(self.node.turn.now_ms, 10_000) >= 10_000:
             pass
 
 
-@contextmanager
-def still() -> Iterator[None]:
-    """Disable the garbage collector within the block."""
-    was_enabled, was_frozen = gc.isenabled(), gc.get_freeze_count()
-    gc.collect()
-    gc.freeze()
-    gc.disable()
-    try:
-        yield
-    finally:
-        if not was_frozen:
-            gc.unfreeze()
-        if was_enabled:
-            gc.enable()
+class Store:
+    """A storage engine that is read and written by key."""
+
+    def __init__(self, settings: StorageSettings, partitions: int, random: Random, actor: int = 1) -> None:
+        self.engine = Engine(settings, partitions, random)
+        self._partitions, self._issuer = partitions, ActorIssuer(actor)
+
+    def partition_of(self, key: bytes) -> int:
+        """Return a key's partition."""
+        return partition_of(key_hash(key), self._partitions)
+
+    def get(self, key: bytes, now_ms: int = START_MS) -> bytes | None:
+        """Return a key's record."""
+        return self.engine.get(self.partition_of(key), key, now_ms)
+
+    def put(self, key: bytes, value: bytes, hybrid_time: int, expire_ms: int = 0, old: bytes | None = None) -> bytes:
+        """Store a new version, and return the record to replicate."""
+        local, sent = packed.write(old, self._issuer, hybrid_time, expire_ms, packed.RAW, value, hybrid_time >> 16)
+        self.engine.put(self.partition_of(key), key, local)
+        return sent

@@ -1,24 +1,21 @@
 """`dynacache bench --near-cache`: a near-cache hit beside a redis-py ``get``, and the spread of a hot key's reads."""
 
 import asyncio
-import contextlib
-import importlib
-import importlib.util
 import statistics
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from dynacache.bench.application import redis_versions, require
 from dynacache.bench.options import BenchOptions
 from dynacache.bench.redis_servers import start_redis
-from dynacache.cli.output import Result, Table
+from dynacache.bench.report import describe, log, table
+from dynacache.bench.rounds import compare
+from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.near import NearCache
 from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import ProcessGroup
-
-__all__ = ["hot_key_shares", "measure_near_cache"]
 
 _KEYS: Final = [f"user:{number}" for number in range(1000)]
 _RECORD: Final = {"id": 7, "name": "Ada Lovelace", "email": "ada@example.org", "roles": ["admin", "author"]}
@@ -27,39 +24,29 @@ _SETTLE_S: Final = 0.3
 """The invalidations of the writes arrive within this time."""
 
 
-def measure_near_cache(options: BenchOptions, log: Callable[[str], None]) -> Result:
-    """Run the benchmark. Raises StartFailed, or ValueError without redis-py."""
-    if importlib.util.find_spec("redis") is None:
-        raise ValueError("--near-cache needs redis-py: pip install 'dynacache[bench]'")
-    redis = importlib.import_module("redis")
-    data = b"v" * (512 if options.value_bytes is None else options.value_bytes)
-    seconds, rounds = options.seconds or 0.3, options.rounds or 7
-    hits = []
-    with ProcessGroup() as group, contextlib.ExitStack() as stack:
-        servers = start_redis(group)
-        addresses = stack.enter_context(running_cluster(options.nodes, "1GiB")).addresses
-        theirs = stack.enter_context(redis.Redis("127.0.0.1", servers.ports[0]))
-        theirs.mset(dict.fromkeys(_KEYS, data))
-        cache = stack.enter_context(Client(addresses, near_cache=NearCache()))
+def measure_near_cache(options: BenchOptions) -> Result:
+    """Run the benchmark. Raises ValueError without redis-py."""
+    redis, data, seconds = require("--near-cache", "redis"), b"v" * options.value_size(), options.seconds or 0.3
+    with running_cluster(options.nodes, "1GiB") as cluster, Client(cluster.addresses, near_cache=NearCache()) as cache:
+        servers, addresses, hits = start_redis(cluster.group), cluster.addresses, []
         runs: dict[str, tuple[object, Callable[[], float]]] = {
             f"get, {len(data)} bytes": (data, lambda: _time_us(cache.get, seconds)),
             f"asyncio get, {len(data)} bytes": (data, lambda: asyncio.run(_time_async_us(addresses, seconds))),
             "get, a dict of 4 fields": (_RECORD, lambda: _time_us(cache.get, seconds)),
         }
-        for name, (value, run) in runs.items():
-            log(f"measuring {name}")
-            cache.set_many(dict.fromkeys(_KEYS, value))
-            time.sleep(_SETTLE_S)
-            hits.append(_hit_row(name, [(run(), _time_us(theirs.get, seconds)) for _ in range(rounds)]))
+        with redis.Redis("127.0.0.1", servers.ports[0]) as theirs:
+            theirs.mset(dict.fromkeys(_KEYS, data))
+            for name, (value, run) in runs.items():
+                cache.set_many(dict.fromkeys(_KEYS, value))
+                time.sleep(_SETTLE_S)
+                sides = {"dynacache": run, "redis": lambda: _time_us(theirs.get, seconds)}
+                hits.append(_hit_row(name, *compare(name, sides, options.rounds or 7).values()))
         log("measuring hot keys")
         hot = [hot_key_shares(addresses, _HOT_READS, every) for every in (0, 100)]
-    has_hiredis = importlib.util.find_spec("hiredis") is not None
-    title = f"Near-cache hits, and redis-py {redis.__version__} {'with' if has_hiredis else 'without'} hiredis"
-    tables = (
-        _table(title, ("call", "µs", "redis-py get µs", "times faster (target 50)"), hits),
-        _table("One hot key", ("reads", "own writes", "shares of the nodes", "largest (target at most 0.5)"), hot),
-    )
-    return Result({"near_cache": hits, "hot_key": hot, "redis": servers.version, "hiredis": has_hiredis}, tables=tables)
+    versions = redis_versions(servers)
+    title = f"Near-cache hits (target ratio 50), {describe(versions)}, redis-py {redis.__version__}"
+    tables = table(title, hits), table("One hot key (target for the largest share: at most 0.5)", hot)
+    return Result({"near_cache": hits, "hot_key": hot, **versions}, tables=tables)
 
 
 def hot_key_shares(addresses: Sequence[str], reads: int, write_every: int) -> dict[str, Any]:
@@ -107,15 +94,10 @@ async def _time_async_us(addresses: Sequence[str], seconds: float) -> float:
         return (time.perf_counter() - began_s) * 1e6 / (passes * len(_KEYS))
 
 
-def _hit_row(name: str, rounds: list[tuple[float, float]]) -> dict[str, Any]:
-    """Return medians. Each ratio is of two rounds that were adjacent in time."""
+def _hit_row(name: str, ours_us: list[float], theirs_us: list[float]) -> dict[str, Any]:
     return {
         "call": name,
-        "hit_us": round(statistics.median(ours for ours, _ in rounds), 2),
-        "redis_us": round(statistics.median(theirs for _, theirs in rounds), 1),
-        "ratio": round(statistics.median(theirs / ours for ours, theirs in rounds), 1),
+        "hit_us": round(statistics.median(ours_us), 2),
+        "redis_us": round(statistics.median(theirs_us), 1),
+        "ratio": round(statistics.median(theirs / ours for ours, theirs in zip(ours_us, theirs_us, strict=True)), 1),
     }
-
-
-def _table(title: str, columns: tuple[str, ...], rows: list[dict[str, Any]]) -> Table:
-    return Table(title, columns, tuple(tuple(map(str, row.values())) for row in rows))

@@ -8,8 +8,7 @@ from cyclopts import Group, Parameter
 
 from dynacache.cli.connection import Connection
 from dynacache.cli.options import DURATION, LEVEL, SIZE, Flag, LevelName, check_ranges
-
-__all__ = ["BenchOptions"]
+from dynacache.parsing import parse_size
 
 _Level = Annotated[LevelName, LEVEL]
 _SELECTORS = Group("Other benchmarks", sort_key=lambda *_: 1)
@@ -78,8 +77,8 @@ class BenchOptions:
     extra. Runs 7 --rounds of 0.3 --seconds for each call.
     """
     strong: _Benchmark = False
-    """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed, and 16 clients on
-    one key.
+    """Sets in a strong namespace beside quorum sets, with disk sync beside etcd if it is installed with its
+    `benchmark` tool, and 16 clients on one key.
     """
     replay: Annotated[Path | None, Parameter(group=_SELECTORS)] = None
     """Calls per second of a cached function with a near cache on this trace (its first --requests lines), beside
@@ -90,7 +89,9 @@ class BenchOptions:
     snapshot. Includes Redis with an append-only file if installed.
     """
     http: _Benchmark = False
-    """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each."""
+    """Throughput and latency of one node's HTTP API, with 1 and --connections connections for --seconds (3) each.
+    Needs wrk.
+    """
     tls: _Benchmark = False
     """Throughput with TLS, and with TLS and a token, against a plain cluster. Runs 3 --rounds of 1 --seconds."""
     resp: _Benchmark = False
@@ -104,7 +105,7 @@ class BenchOptions:
     entries: int = 1_000_000
     """Number of entries for --memory, --exchange, --expiry and --invalidate."""
     against: Literal["redis"] | None = None
-    """Also measure Redis, as one master and two replicas with WAIT 1 after each SET."""
+    """Also measure Redis, as one primary and two replicas with WAIT 1 after each SET."""
     connections: int = 50
     """Total number of client connections."""
     depth: Annotated[tuple[int, ...], Parameter(negative=(), show_default=False)] = ()
@@ -146,6 +147,15 @@ class BenchOptions:
     def read_secret(self) -> str:
         """Return the secret of the running cluster. A cluster started for the bench has none."""
         return Connection(self.server, self.secret_file).resolved().secret if self.server else ""
+
+    def value_size(self, default: int = 512) -> int:
+        """Return --value-bytes, or a benchmark's default."""
+        return default if self.value_bytes is None else self.value_bytes
+
+    @property
+    def limit_bytes(self) -> int:
+        """--limit as a number."""
+        return parse_size(self.limit, "--limit")
 
     @property
     def moves_data(self) -> bool:

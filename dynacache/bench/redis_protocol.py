@@ -2,105 +2,63 @@
 
 import csv
 import shutil
-import subprocess
-from collections.abc import Callable
-from typing import Any, Final
 
 import attrs
 
-from dynacache.bench.load.generator import run_generator
-from dynacache.bench.load.job import Job, Outcome
+from dynacache.bench.load.generator import fill, run_generator
+from dynacache.bench.load.job import Outcome
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import is_installed, start_server
-from dynacache.bench.targets import Target, with_targets
-from dynacache.bench.throughput.rounds import Case, ratio_of, run_rounds, summarise
-from dynacache.cli.output import Result, Table
+from dynacache.bench.redis_servers import has_redis, start_redis
+from dynacache.bench.report import Record, Target, log, table, with_targets
+from dynacache.bench.rounds import changed, job_for, ratio_of, run_rounds, without_errors
+from dynacache.bench.running import run_tool
+from dynacache.cli.output import Result
 from dynacache.harness.local_cluster import LocalCluster, running_cluster
-from dynacache.harness.processes import StartFailed, free_ports
 
-__all__ = ["measure_resp"]
-
-_HOST: Final = "127.0.0.1"
-_SLOWDOWN_LIMIT: Final = round(1 / 0.7, 2)
-_TOOL_TESTS: Final = "set,get,incr,lpush,hset"
-_TOOL_REQUESTS: Final = 20_000
-_TOOL_TIMEOUT_S: Final = 300
+_SLOWDOWN_LIMIT = round(1 / 0.7, 2)
+_TOOL_REQUESTS = 20_000
 
 
-def measure_resp(options: BenchOptions, log: Callable[[str], None]) -> Result:
-    """Start a cluster and measure its first node. Raises StartFailed, or ValueError if a request fails."""
+def measure_resp(options: BenchOptions) -> Result:
+    """Start a cluster and measure its first node. Raises ValueError if a request fails."""
+    options = attrs.evolve(options, seconds=options.seconds or 1.0, depth=options.depth or (1, 16))
     with running_cluster(options.nodes, "1GiB", resp=True) as cluster:
-        found = run_rounds(_cases(options, cluster), options.rounds_wanted, run_generator, log)
-        tool = _with_tool(options, cluster, log) if is_installed() and shutil.which("redis-benchmark") else []
-    compared = [_compared(name, outcomes["resp"], outcomes["native"]) for name, outcomes in found.items()]
-    columns = ("load", "RESP/s", "native/s", "ratio", "RESP CPU us", "native CPU us")
-    tables = [Table("Through one node, at the default levels", columns, _rows(compared))]
+        # Level 0 is the node's default, which is what RESP gets.
+        native = job_for(options, cluster.ports[0], cluster.children, read_level=0, write_level=0)
+        resp = job_for(options, cluster.resp_ports[0], cluster.children, dialect="redis", wait="none")
+        fill(native)
+        cases = {
+            f"{name}, depth {depth}": changed({"native": native, "resp": resp}, depth=depth, read_share=share)
+            for depth in options.depth
+            for name, share in (("GET", 1.0), ("SET", 0.0))
+        }
+        found = run_rounds(cases, options.rounds_wanted, run_generator)
+        tool = _with_tool(options, cluster) if has_redis() and shutil.which("redis-benchmark") else []
+    rows = [_row(name, sides["resp"], sides["native"]) for name, sides in found.items()]
+    tables = [table("Through one node, at the default levels", rows)]
     if tool:
-        tables.append(Table("redis-benchmark", ("command", "depth", "dynacache/s", "one Redis/s"), _rows(tool)))
-    targets = [
-        Target(f"native over RESP: {row['load']}", round(1 / row["ratio"], 2), _SLOWDOWN_LIMIT) for row in compared
-    ]
-    return with_targets({"resp": compared, "redis_benchmark": tool}, tables, targets)
+        tables.append(table("redis-benchmark, beside one Redis server", tool))
+    targets = [Target(f"native over RESP: {row['load']}", round(1 / row["ratio"], 2), _SLOWDOWN_LIMIT) for row in rows]
+    return with_targets({"resp": rows, "redis_benchmark": tool}, tables, targets)
 
 
-def _rows(records: list[dict[str, Any]]) -> tuple[tuple[str, ...], ...]:
-    return tuple(tuple(map(str, record.values())) for record in records)
-
-
-def _value_bytes(options: BenchOptions) -> int:
-    return 512 if options.value_bytes is None else options.value_bytes
-
-
-def _cases(options: BenchOptions, cluster: LocalCluster) -> list[Case]:
-    """Write every key, and return the loads. Level 0 is the node's default, which is what RESP gets."""
-    native = Job(
-        dialect="dynacache",
-        targets=((_HOST, cluster.ports[0]),),
-        connections=options.connections,
-        value_bytes=_value_bytes(options),
-        read_level=0,
-        write_level=0,
-        key_count=options.keys_wanted,
-        seconds=options.seconds or 1.0,
-        watch=tuple(child.pid for child in cluster.children),
-    )
-    jobs = {
-        "native": native,
-        "resp": attrs.evolve(native, dialect="redis", wait="none", targets=((_HOST, cluster.resp_ports[0]),)),
-    }
-    if run_generator(attrs.evolve(native, sequence=True, depth=16, warmup_s=0.0)).failures:
-        raise StartFailed("writes failed while filling the cluster")
-    return [
-        Case(
-            f"{name}, depth {depth}",
-            {key: attrs.evolve(job, depth=depth, read_share=share) for key, job in jobs.items()},
-        )
-        for depth in options.depth or (1, 16)
-        for name, share in (("GET", 1.0), ("SET", 0.0))
-    ]
-
-
-def _compared(name: str, resp: list[Outcome], native: list[Outcome]) -> dict[str, Any]:
-    ours, theirs, ratio = summarise(resp), summarise(native), ratio_of(resp, native, lambda outcome: outcome.rate)
-    if ratio is None or ours.failures or ours.misses or theirs.failures or theirs.misses:
-        raise ValueError(f"{name}: requests failed or missed")
+def _row(name: str, resp: list[Outcome], native: list[Outcome]) -> Record:
+    ours, theirs = without_errors(name, resp), without_errors(name, native)
     return {
         "load": name,
         "resp_per_s": round(ours.rate.median),
         "native_per_s": round(theirs.rate.median),
-        "ratio": round(ratio.median, 2),
+        "ratio": round(ratio_of(resp, native).median, 2),
         "resp_cpu_us": round(ours.server_cpu_us or 0, 1),
         "native_cpu_us": round(theirs.server_cpu_us or 0, 1),
     }
 
 
-def _with_tool(options: BenchOptions, cluster: LocalCluster, log: Callable[[str], None]) -> list[dict[str, Any]]:
-    (port,) = free_ports(1)
-    start_server(cluster.group, port)
-    rows = []
-    for depth in options.depth or (1, 16):
+def _with_tool(options: BenchOptions, cluster: LocalCluster) -> list[Record]:
+    ports, rows = (cluster.resp_ports[0], start_redis(cluster.group, replicas=0).ports[0]), []
+    for depth in options.depth:
         log(f"redis-benchmark, depth {depth}")
-        ours, theirs = (_run_tool(options, each, depth) for each in (cluster.resp_ports[0], port))
+        ours, theirs = (_redis_benchmark(options, port, depth) for port in ports)
         rows += [
             {"command": name, "depth": depth, "dynacache_per_s": rate, "redis_per_s": theirs[name]}
             for name, rate in ours.items()
@@ -108,12 +66,9 @@ def _with_tool(options: BenchOptions, cluster: LocalCluster, log: Callable[[str]
     return rows
 
 
-def _run_tool(options: BenchOptions, port: int, depth: int) -> dict[str, int]:
+def _redis_benchmark(options: BenchOptions, port: int, depth: int) -> dict[str, int]:
     """Return the requests per second by command. One list or hash takes all values, so they keep the tool's size."""
     requests = options.requests or _TOOL_REQUESTS * min(depth, 2)
-    command = ["redis-benchmark", "-h", _HOST, "-p", str(port), "--csv", "-t", _TOOL_TESTS, "-n", str(requests)]
-    command += ["-c", str(options.connections), "-P", str(depth), "-r", str(options.keys_wanted)]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=_TOOL_TIMEOUT_S, check=False)
-    if done.returncode:
-        raise ValueError(f"redis-benchmark failed: {done.stderr.strip()}")
-    return {row["test"]: round(float(row["rps"])) for row in csv.DictReader(done.stdout.splitlines())}
+    load = ("-t", "set,get,incr,lpush,hset", "-n", requests, "-c", options.connections, "-r", options.keys_wanted)
+    output = run_tool("redis-benchmark", "-h", "127.0.0.1", "-p", port, "--csv", "-P", depth, *load, timeout_s=300)
+    return {row["test"]: round(float(row["rps"])) for row in csv.DictReader(output.splitlines())}

@@ -4,31 +4,22 @@ import contextlib
 import shutil
 import socket
 import time
+from collections.abc import Iterable
 
 import attrs
 
 from dynacache.bench.load.resp import encode_command
-from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports
+from dynacache.bench.report import log
+from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports, wait_until
 
-__all__ = [
-    "NOT_INSTALLED",
-    "REPLICAS",
-    "RedisLink",
-    "RedisServers",
-    "is_installed",
-    "redis_version",
-    "start_redis",
-    "start_server",
-]
-
-REPLICAS = 2
-NOT_INSTALLED = "redis-server is not installed (Debian: apt-get install redis-server)"
+_REPLICAS = 2
+_NOT_INSTALLED = "redis-server is not installed (Debian: apt-get install redis-server)"
 _START_TIMEOUT_S = 20.0
 
 
 @attrs.frozen
 class RedisServers:
-    """Three servers, the master first."""
+    """A primary, followed by its replicas."""
 
     ports: tuple[int, ...]
     children: tuple[Child, ...]
@@ -36,20 +27,37 @@ class RedisServers:
 
 
 class RedisLink:
-    """A blocking connection that sends one command and reads one answer of a single line or bulk string."""
+    """A blocking connection to a local server."""
 
-    def __init__(self, port: int, timeout_s: float = 5.0) -> None:
-        """Connect to loopback; raises OSError."""
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=timeout_s)
+    def __init__(self, port: int) -> None:
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=60.0)
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self._lines = self._socket.makefile("rb")
 
     def ask(self, *words: str) -> str:
-        """Send a command, return its answer as text; an error answer comes back with its minus sign."""
+        """Send a command whose reply is one line or bulk string. A line keeps its type prefix."""
         self._socket.sendall(encode_command(*(word.encode() for word in words)))
         line = self._lines.readline()
         if line.startswith(b"$") and line != b"$-1\r\n":
             line = self._lines.read(int(line[1:]) + 2)
         return line.decode("utf-8", "replace").strip()
+
+    def info(self, name: str) -> str:
+        """Return a field of INFO."""
+        return dict(line.partition(":")[::2] for line in self.ask("INFO").splitlines()).get(name, "")
+
+    def pipeline(self, commands: Iterable[Iterable[bytes]], lines: int) -> tuple[float, int, bytes]:
+        """Send commands whose replies have this many lines. Return the seconds, the bytes sent and the replies."""
+        data, replies = b"".join([encode_command(*words) for words in commands]), b""
+        began_s = time.perf_counter()
+        self._socket.sendall(data)
+        while lines > 0:
+            received = self._socket.recv(262_144)
+            if not received or b"-" in received:  # only errors have a minus
+                raise StartFailed(f"redis-server refused a request: {received[:200]!r}")
+            replies += received
+            lines -= received.count(b"\n")
+        return time.perf_counter() - began_s, len(data), replies
 
     def close(self) -> None:
         """Close the connection."""
@@ -57,54 +65,50 @@ class RedisLink:
         self._socket.close()
 
 
-def is_installed() -> bool:
-    """Return whether redis-server is on the path."""
-    return shutil.which("redis-server") is not None
+def ask(port: int, *words: str) -> str:
+    """Send one command on a new connection. The reply is empty if the server is unreachable."""
+    with contextlib.suppress(OSError), contextlib.closing(RedisLink(port)) as link:
+        return link.ask(*words)
+    return ""
+
+
+def has_redis() -> bool:
+    """Return whether redis-server is on the path, and log it if not."""
+    if not (path := shutil.which("redis-server")):
+        log(f"skipping Redis: {_NOT_INSTALLED}")
+    return bool(path)
 
 
 def start_server(group: ProcessGroup, port: int, *options: str) -> Child:
     """Start one server without persistence and wait until it accepts connections. Raises StartFailed."""
-    if not is_installed():
-        raise StartFailed(NOT_INSTALLED)
+    if not shutil.which("redis-server"):
+        raise StartFailed(_NOT_INSTALLED)
     folder = group.folder / f"redis-{port}"
     folder.mkdir()
     command = ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--dir", str(folder)]
     child = group.start(folder.name, [*command, "--save", "", "--appendonly", "no", "--daemonize", "no", *options])
-    deadline = time.monotonic() + _START_TIMEOUT_S
-    while child.running and time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            RedisLink(port).close()
-            return child
-        time.sleep(0.05)
-    raise StartFailed(f"redis-server did not start: {child.said()}")
+    wait_until(lambda: not child.running or ask(port, "PING"), "redis-server did not start", _START_TIMEOUT_S, 0.05)
+    if not child.running:
+        raise StartFailed(f"redis-server did not start: {child.said()}")
+    return child
 
 
-def start_redis(group: ProcessGroup) -> RedisServers:
-    """Start a master with two replicas and wait until they are in sync. Raises StartFailed."""
-    ports = free_ports(1 + REPLICAS)
-    children = [start_server(group, ports[0], "--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")]
+def start_redis(group: ProcessGroup, *options: str, replicas: int = _REPLICAS) -> RedisServers:
+    """Start a primary with these options, and wait until its replicas are in sync. Raises StartFailed."""
+    ports = free_ports(1 + replicas)
+    sync_at_once = ("--repl-diskless-sync", "yes", "--repl-diskless-sync-delay", "0")
+    children = [start_server(group, ports[0], *sync_at_once, *options)]
     children += [start_server(group, port, "--replicaof", "127.0.0.1", str(ports[0])) for port in ports[1:]]
-    deadline = time.monotonic() + _START_TIMEOUT_S
     with contextlib.closing(RedisLink(ports[0])) as link:
-        while not _reaches_all_replicas(link):
-            if time.monotonic() > deadline:
-                raise StartFailed(f"the replicas of redis-server on port {ports[0]} did not get in sync")
-            time.sleep(0.05)
-        return RedisServers(tuple(ports), tuple(children), redis_version(link.ask("INFO", "server")))
+        if replicas:
+            wait_until(lambda: _is_in_sync(link, replicas), "the replicas of Redis did not sync", _START_TIMEOUT_S)
+        return RedisServers(tuple(ports), tuple(children), link.info("redis_version"))
 
 
-def _reaches_all_replicas(link: RedisLink) -> bool:
-    """Whether a write gets to every replica. WAIT alone says yes to a connection that has written nothing."""
-    if link.ask("INFO", "replication").count("state=online") != REPLICAS:
+def _is_in_sync(link: RedisLink, replicas: int) -> bool:
+    """Write first, because WAIT always succeeds on a connection that has written nothing."""
+    if link.ask("INFO", "replication").count("state=online") != replicas:
         return False
     link.ask("SET", "probe", "1")
     link.ask("DEL", "probe")
-    return link.ask("WAIT", str(REPLICAS), "500") == f":{REPLICAS}"
-
-
-def redis_version(report: str) -> str:
-    """The version in an INFO report; empty where it names none."""
-    for line in report.splitlines():
-        if line.startswith("redis_version:"):
-            return line.partition(":")[2].strip()
-    return ""
+    return link.ask("WAIT", str(replicas), "500") == f":{replicas}"

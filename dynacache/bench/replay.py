@@ -5,31 +5,28 @@ round starts with an empty cache that has room for every key.
 """
 
 import asyncio
-import contextlib
-import functools
 import importlib
 import importlib.metadata
-import importlib.util
 import statistics
 import time
 from collections.abc import Callable, Sequence
-from pathlib import Path
+from functools import partial
 from typing import Any, Final
 
 import attrs
 
+from dynacache.bench.application import require
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.redis_servers import RedisLink, redis_version, start_server
-from dynacache.cli.output import Result, Table
+from dynacache.bench.redis_servers import ask, start_redis
+from dynacache.bench.report import describe, table
+from dynacache.bench.rounds import compare, measure_calls
+from dynacache.cli.output import Result
 from dynacache.client.io.asynchronous.client import connect
 from dynacache.client.io.blocking.client import Client
 from dynacache.client.near import NearCache
 from dynacache.harness.local_cluster import running_cluster
-from dynacache.harness.processes import Child, ProcessGroup, free_ports
-from dynacache.harness.resources import cpu_seconds
+from dynacache.harness.processes import Child
 from dynacache.harness.traces import read_trace
-
-__all__ = ["measure_replay"]
 
 _TTL_S: Final = 3600
 _BASELINE: Final = "cashews"
@@ -68,10 +65,6 @@ class _Pages:
         return time.perf_counter() - began_s
 
 
-_Replay = Callable[[_Pages], float]
-"""Empties a cache, replays the trace through it, and returns the seconds that the replay took."""
-
-
 def _check(page: dict[str, str], key: str) -> None:
     if page["key"] != key:
         raise ValueError(f"the cache returned the page of {page['key']!r} for {key!r}")
@@ -102,58 +95,40 @@ def _cashews(port: int, client_side: bool, pages: _Pages) -> float:
         finally:
             await cache.close()
 
-    with contextlib.closing(RedisLink(port)) as link:
-        link.ask("FLUSHALL")
+    ask(port, "FLUSHALL")
     return asyncio.run(main())
 
 
-def measure_replay(trace: Path, options: BenchOptions, log: Callable[[str], None]) -> Result:
-    """Run the benchmark. Raises StartFailed, or ValueError without cashews."""
-    if not all(map(importlib.util.find_spec, ("cashews", "redis"))):
-        raise ValueError("--replay needs cashews and redis-py: pip install 'dynacache[bench]'")
-    keys = [key.decode("latin-1") for key in read_trace(trace, options.requests or None)]
-    body = "v" * (512 if options.value_bytes is None else options.value_bytes)
-    with ProcessGroup() as group, running_cluster(options.nodes, "1GiB") as cluster:
-        (port,) = free_ports(1)
-        redis = [start_server(group, port)]
-        with contextlib.closing(RedisLink(port)) as link:
-            version = redis_version(link.ask("INFO", "server"))
-        sides: dict[str, tuple[_Replay, Sequence[Child]]] = {
-            "dynacache, asyncio": (functools.partial(_ours_async, cluster.addresses), cluster.children),
-            _BASELINE: (functools.partial(_cashews, port, False), redis),
-            "dynacache, synchronous": (functools.partial(_ours, cluster.addresses), cluster.children),
-            "cashews, client-side cache": (functools.partial(_cashews, port, True), redis),
+def measure_replay(options: BenchOptions) -> Result:
+    """Run the benchmark. Raises ValueError without cashews."""
+    assert options.replay is not None
+    for module in ("cashews", "redis"):
+        require("--replay", module)
+    keys = [key.decode("latin-1") for key in read_trace(options.replay, options.requests or None)]
+
+    def run(replay: Callable[[_Pages], float], servers: Sequence[Child]) -> dict[str, float]:
+        pages = _Pages(keys, "v" * options.value_size())
+        figures = attrs.asdict(measure_calls(lambda: (len(keys), replay(pages)), servers))
+        return {"calls_per_s": figures.pop("rate"), "loads": pages.loads, **figures}
+
+    with running_cluster(options.nodes, "1GiB") as cluster:
+        redis = start_redis(cluster.group, replicas=0)
+        sides = {
+            "dynacache, asyncio": partial(run, partial(_ours_async, cluster.addresses), cluster.children),
+            _BASELINE: partial(run, partial(_cashews, redis.ports[0], False), redis.children),
+            "dynacache, synchronous": partial(run, partial(_ours, cluster.addresses), cluster.children),
+            "cashews, client-side cache": partial(run, partial(_cashews, redis.ports[0], True), redis.children),
         }
-        rounds: dict[str, list[dict[str, float]]] = {name: [] for name in sides}
-        for _ in range(options.rounds or 1):
-            for name, (replay, servers) in sides.items():
-                log(f"replaying {len(keys):,} calls through {name}")
-                rounds[name].append(_round(replay, _Pages(keys, body), servers))
+        rounds = compare(f"{len(keys):,} calls", sides, options.rounds or 1)
     medians = {
         name: {figure: statistics.median(one[figure] for one in taken) for figure in taken[0]}
         for name, taken in rounds.items()
     }
-    baseline = medians[_BASELINE]["calls_per_s"]
     rows = [
-        {"cache": name, "ratio": round(figures["calls_per_s"] / baseline, 2)}
+        {"cache": name, "ratio": round(figures["calls_per_s"] / medians[_BASELINE]["calls_per_s"], 2)}
         | {figure: round(value) for figure, value in figures.items()}
         for name, figures in sorted(medians.items())
     ]
-    cashews = importlib.metadata.version("cashews")
-    title = (
-        f"{len(keys):,} calls of {len(set(keys)):,} keys; nodes: {options.nodes}; cashews {cashews}, Redis {version}"
-    )
-    columns = ("cache", "ratio", "calls/s", "loads", "client CPU µs", "server CPU µs")
-    table = Table(title, columns, tuple(tuple(map(str, row.values())) for row in rows))
-    return Result({"replay": rows, "nodes": options.nodes, "cashews": cashews, "redis": version}, tables=(table,))
-
-
-def _round(replay: _Replay, pages: _Pages, servers: Sequence[Child]) -> dict[str, float]:
-    client_s, server_s = time.process_time(), sum(cpu_seconds(server.pid) or 0.0 for server in servers)
-    seconds, count = replay(pages), len(pages.keys)
-    return {
-        "calls_per_s": count / seconds,
-        "loads": pages.loads,
-        "client_cpu_us": (time.process_time() - client_s) * 1e6 / count,
-        "server_cpu_us": (sum(cpu_seconds(server.pid) or 0.0 for server in servers) - server_s) * 1e6 / count,
-    }
+    settings = {"nodes": options.nodes, "cashews": importlib.metadata.version("cashews"), "redis": redis.version}
+    title = f"{len(keys):,} calls of {len(set(keys)):,} keys; {describe(settings)}"
+    return Result({"replay": rows, **settings}, tables=(table(title, rows),))

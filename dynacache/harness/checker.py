@@ -11,14 +11,12 @@ import attrs
 
 from dynacache.harness.journal import Journal, Stamp, Write
 
-__all__ = ["Reading", "Verdict", "acknowledged_keys", "judge"]
-
 _EXAMPLES_LIMIT = 10
 
 
 @attrs.frozen
 class Reading:
-    """What one read of a key at `quorum` showed."""
+    """The result of reading one key at `quorum`."""
 
     stamps: tuple[Stamp, ...] = ()
     """The winner and its siblings."""
@@ -31,7 +29,7 @@ class Reading:
 
 @attrs.frozen
 class Verdict:
-    """What became of the acknowledged writes."""
+    """The result of checking the acknowledged writes."""
 
     acknowledged_writes: int
     keys_read: int
@@ -41,7 +39,7 @@ class Verdict:
     refused_but_applied: int
     """Values that were read although their write had been refused."""
     examples: tuple[str, ...]
-    """A sentence each for the first few losses."""
+    """Descriptions of the first few losses."""
 
 
 @attrs.define
@@ -69,7 +67,7 @@ def judge(journals: Sequence[Journal], keys: Sequence[bytes], readings: Mapping[
         acknowledged = [write for write in writes if write.acknowledged]
         if acknowledged:
             reading = readings.get(position, Reading(error="never read"))
-            _judge_key(keys[position], acknowledged, reading, journals, counts)
+            _check_key(keys[position], acknowledged, reading, journals, counts)
     return Verdict(
         acknowledged_writes=counts.acknowledged,
         keys_read=len(readings),
@@ -89,7 +87,7 @@ def _by_key(journals: Iterable[Journal]) -> dict[int, list[Write]]:
     return writes
 
 
-def _judge_key(
+def _check_key(
     key: bytes, acknowledged: list[Write], reading: Reading, journals: Sequence[Journal], counts: _Counts
 ) -> None:
     counts.acknowledged += len(acknowledged)
@@ -100,7 +98,7 @@ def _judge_key(
     known = [write for write in found if write is not None]
     counts.foreign += len(found) - len(known) + reading.foreign
     counts.contradicted += sum(write.refused for write in known)
-    # `<` is false against not-a-number and infinity: a refused or unknown write that shows may have come at any time.
+    # `<` is false for NaN and infinity, so a refused or unknown write may have been applied at any time.
     lost = [write for write in acknowledged if all(other.ended_at < write.began_at for other in known)]
     counts.lost += len(lost)
     if lost and len(counts.examples) < _EXAMPLES_LIMIT:

@@ -4,8 +4,6 @@ import math
 
 import attrs
 
-__all__ = ["Histogram"]
-
 _SMALLEST_S = 1e-6
 _GROWTH = 1.022
 _BUCKETS = 870
@@ -14,7 +12,7 @@ _PER_LOG = 1 / math.log(_GROWTH)
 
 @attrs.define
 class Histogram:
-    """Counts of durations by size."""
+    """Counts of durations by bucket."""
 
     counts: list[int] = attrs.field(factory=lambda: [0] * _BUCKETS)
 
@@ -25,19 +23,19 @@ class Histogram:
 
     @property
     def count(self) -> int:
-        """Durations counted."""
+        """The number of durations."""
         return sum(self.counts)
 
     def plus(self, other: "Histogram") -> "Histogram":
-        """Both together."""
+        """Return the sum of two histograms."""
         return Histogram([mine + theirs for mine, theirs in zip(self.counts, other.counts, strict=True)])
 
     def since(self, earlier: "Histogram") -> "Histogram":
-        """What has come after an earlier snapshot of the same histogram."""
+        """Return what was recorded after an earlier snapshot."""
         return Histogram([now - then for now, then in zip(self.counts, earlier.counts, strict=True)])
 
     def percentile_ms(self, share: float) -> float:
-        """Milliseconds that `share` of the durations did not exceed; 0 where nothing was counted."""
+        """Return a percentile, or 0 if the histogram is empty."""
         left = math.ceil(share * self.count)
         if left <= 0:
             return 0.0

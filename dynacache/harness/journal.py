@@ -9,12 +9,10 @@ from array import array
 
 import attrs
 
-__all__ = ["Journal", "Stamp", "Write", "read_stamp", "stamp"]
-
 
 @attrs.frozen
 class Stamp:
-    """Which write a value comes from."""
+    """Identifies the write that a value comes from."""
 
     key: bytes
     writer: int
@@ -23,7 +21,7 @@ class Stamp:
 
 @attrs.frozen
 class Write:
-    """One write as the verdict sees it."""
+    """One write, with its start and end times."""
 
     writer: int
     sequence: int
@@ -51,33 +49,33 @@ class Journal:
     ended: "array[float]" = attrs.field(factory=lambda: array("d"))
 
     def begin(self, key_position: int, now: float) -> int:
-        """Note a write that is about to be sent; return its sequence number."""
+        """Record a write that is about to be sent; return its sequence number."""
         self.key_positions.append(key_position)
         self.began.append(now)
         self.ended.append(math.inf)
         return len(self.began) - 1
 
     def acknowledge(self, sequence: int, now: float) -> None:
-        """The write is done."""
+        """Record that a write was acknowledged."""
         self.ended[sequence] = now
 
     def refuse(self, sequence: int) -> None:
-        """The write was not applied, by the cluster's own word."""
+        """Record that a write was definitely not applied."""
         self.ended[sequence] = math.nan
 
     def write(self, sequence: int) -> Write:
-        """One write."""
+        """Return one write."""
         return Write(self.writer, sequence, self.began[sequence], self.ended[sequence])
 
 
 def stamp(key: bytes, writer: int, sequence: int, size: int) -> bytes:
-    """A value of `size` bytes (or the few more that its stamp takes) which names the write it comes from."""
+    """Return a value that identifies its write, padded to `size` bytes."""
     head = b"%d %d %b\n" % (writer, sequence, key)
     return head + b"." * (size - len(head))
 
 
 def read_stamp(value: object) -> Stamp | None:
-    """Which write a value comes from; None for a value that no writer here made."""
+    """Return a value's stamp, or None if it has none."""
     if not isinstance(value, bytes):
         return None
     head, newline, _ = value.partition(b"\n")

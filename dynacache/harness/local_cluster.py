@@ -2,7 +2,6 @@
 
 import contextlib
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -10,14 +9,11 @@ import attrs
 
 from dynacache.client.io.blocking.client import Client
 from dynacache.errors import DynacacheError
-from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports
+from dynacache.harness.processes import Child, ProcessGroup, StartFailed, free_ports, wait_until
 from dynacache.parsing import format_address
-
-__all__ = ["LocalCluster", "agreed", "running_cluster"]
 
 _HOST = "127.0.0.1"
 _START_TIMEOUT_S = 30.0
-_PAUSE_S = 0.1
 _REPORT_TIMEOUT_S = 1.0
 
 
@@ -29,7 +25,7 @@ class LocalCluster:
     count: int
     memory: str = "256MiB"
     settings: Sequence[str] = ()
-    """``section.option=value``, for every node."""
+    """``section.option=value``, for every node. ``{port}`` stands for the node's port."""
     http: bool = False
     """Whether the first node serves HTTP, on `http_port`."""
     resp: bool = False
@@ -54,7 +50,7 @@ class LocalCluster:
 
     @property
     def url(self) -> str:
-        """Where the first node serves HTTP."""
+        """The URL of the first node's HTTP server."""
         return f"http://{format_address(_HOST, self.http_port)}/"
 
     def start(self) -> None:
@@ -64,13 +60,14 @@ class LocalCluster:
             self.children.append(self._start(position, ["--founders", str(self.count)], others))
 
     def _start(self, position: int, options: Sequence[str], seeds: Sequence[str]) -> Child:
-        command = [sys.executable, "-m", "dynacache", "serve", "--host", _HOST, "--port", str(self.ports[position])]
+        port = str(self.ports[position])
+        command = [sys.executable, "-m", "dynacache", "serve", "--host", _HOST, "--port", port]
         command += [*options, "--memory", self.memory]
         command += ["--http-port", str(self.http_port)] if self.http and position == 0 else []
         command += ["--resp-port", str(self.resp_ports[position])] if self.resp else []
-        command += [word for setting in self.settings for word in ("--set", setting)]
+        command += [word for setting in self.settings for word in ("--set", setting.replace("{port}", port))]
         command += [word for seed in seeds for word in ("--seed", seed)]
-        return self.group.start(f"node-{self.ports[position]}", command)
+        return self.group.start(f"node-{port}", command)
 
     def kill(self, position: int) -> None:
         """SIGKILL one node."""
@@ -82,7 +79,7 @@ class LocalCluster:
         self.children[position] = self._start(position, [], [seed])
 
     def terminate(self, position: int, timeout_s: float = _START_TIMEOUT_S) -> int:
-        """SIGTERM one node and wait for its end; return its exit code. Raises subprocess.TimeoutExpired."""
+        """SIGTERM one node and return its exit code. Raises subprocess.TimeoutExpired."""
         process = self.children[position].process
         process.terminate()
         return process.wait(timeout_s)
@@ -121,7 +118,7 @@ class LocalCluster:
         return self._client
 
     def report(self, position: int, topic: str) -> Mapping[str, Any]:
-        """What one node reports (``status`` or ``statistics``); empty where it does not answer."""
+        """Return a report of one node, such as ``status``. It is empty if the node does not reply."""
         try:
             report: Mapping[str, Any] = self._opened().report(topic, address=self.addresses[position])
         except (DynacacheError, OSError):
@@ -130,14 +127,12 @@ class LocalCluster:
 
     def wait_until_agreed(self, timeout_s: float = _START_TIMEOUT_S) -> float:
         """Wait until all nodes agree; return the seconds that took. Raises StartFailed."""
-        began = time.monotonic()
-        while (elapsed := time.monotonic() - began) < timeout_s:
+
+        def is_agreed() -> bool:
             self.check_running()
-            reports = [self.report(position, "status") for position in range(self.count)]
-            if agreed(reports, self.count):
-                return elapsed
-            time.sleep(_PAUSE_S)
-        raise StartFailed(f"the {self.count} nodes did not agree on their members within {timeout_s:g} s")
+            return agreed([self.report(position, "status") for position in range(self.count)], self.count)
+
+        return wait_until(is_agreed, f"the {self.count} nodes did not agree on their members", timeout_s)
 
     def check_running(self) -> None:
         """Raise StartFailed, with the end of its log, if a node has exited."""
@@ -146,7 +141,7 @@ class LocalCluster:
                 raise StartFailed(f"{child.name} exited with code {child.process.returncode}: {child.said()}")
 
     def close(self) -> None:
-        """Close the connections that reports came over; the nodes belong to the group."""
+        """Close the client used for reports. The process group stops the nodes."""
         if self._client is not None:
             with contextlib.suppress(DynacacheError, OSError):
                 self._client.close()

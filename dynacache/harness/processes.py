@@ -14,13 +14,11 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from types import TracebackType
 
 import attrs
-
-__all__ = ["PORTS", "Child", "ProcessGroup", "StartFailed", "child_environment", "free_ports", "terminate_as_exit"]
 
 PORTS = range(20_000, 32_000)
 """Where `free_ports` looks."""
@@ -34,7 +32,7 @@ class StartFailed(Exception):
 
 @attrs.define(eq=False)
 class Child:
-    """One child process and the file that holds what it wrote."""
+    """A child process and its log file."""
 
     name: str
     process: "subprocess.Popen[bytes]"
@@ -51,12 +49,12 @@ class Child:
         return self.process.poll() is None
 
     def kill(self) -> None:
-        """End it at once (SIGKILL), as a crash would, and wait until it is gone."""
+        """Send SIGKILL and wait until the process exits."""
         self.process.kill()
         self.process.wait()
 
     def said(self) -> str:
-        """The end of what it wrote."""
+        """Return the end of the log."""
         with contextlib.suppress(OSError), self.log.open("rb") as log:
             log.seek(max(0, log.seek(0, os.SEEK_END) - _LOG_TAIL_BYTES))
             return log.read().decode("utf-8", "replace").strip()
@@ -64,7 +62,7 @@ class Child:
 
 
 class ProcessGroup:
-    """Children that end with this ``with`` block; see the module's docstring."""
+    """Child processes that are stopped when the ``with`` block exits."""
 
     def __init__(self, stop_timeout_s: float = 5.0) -> None:
         """Children still running `stop_timeout_s` after SIGTERM are killed."""
@@ -94,11 +92,11 @@ class ProcessGroup:
         return child
 
     def release(self) -> None:
-        """Let the children and their folder live on after the block."""
+        """Keep the children and their folder after the block exits."""
         self._released = True
 
     def stop(self) -> None:
-        """End every child: SIGTERM, then SIGKILL for those that are still there at the deadline."""
+        """Send SIGTERM to every child, then SIGKILL to those still running at the deadline."""
         alive = [child for child in self.children if child.running]
         for child in alive:
             child.process.terminate()
@@ -117,7 +115,7 @@ class ProcessGroup:
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        """End the children and remove their folder, unless released."""
+        """Stop the children and remove their folder, unless released."""
         if self._released and error is None:
             return
         try:
@@ -128,8 +126,18 @@ class ProcessGroup:
             shutil.rmtree(self.folder, ignore_errors=True)
 
 
+def wait_until(is_done: Callable[[], object], failure: str, timeout_s: float, interval_s: float = 0.1) -> float:
+    """Poll a condition, and return the seconds until it held. Raises StartFailed at the timeout."""
+    began_s = time.monotonic()
+    while not is_done():
+        if time.monotonic() - began_s > timeout_s:
+            raise StartFailed(f"{failure} within {timeout_s:g} s")
+        time.sleep(interval_s)
+    return time.monotonic() - began_s
+
+
 def child_environment() -> dict[str, str]:
-    """Ours, with what this process can import importable there too, and without settings that would reach nodes."""
+    """Return this process's environment and import path, without the variables that configure a node."""
     kept = {name: value for name, value in os.environ.items() if not name.startswith("DYNACACHE_")}
     kept["PYTHONPATH"] = os.pathsep.join(path or os.getcwd() for path in sys.path)
     return kept
@@ -138,7 +146,7 @@ def child_environment() -> dict[str, str]:
 def free_ports(count: int, source: random.Random | None = None) -> list[int]:
     """Return `count` different ports of the loopback address that were free a moment ago, for TCP and UDP.
 
-    Raises StartFailed when none are to be found.
+    Raises StartFailed if there are too few.
     """
     source = source or random.Random()
     found: list[int] = []
@@ -163,7 +171,7 @@ def _bindable(port: int) -> bool:
 
 @contextlib.contextmanager
 def terminate_as_exit() -> Iterator[None]:
-    """Within the block SIGTERM and SIGHUP raise SystemExit, so that ``with`` blocks end children before we end."""
+    """Within the block SIGTERM and SIGHUP raise SystemExit, so that ``with`` blocks stop their children first."""
 
     def leave(number: int, _: object) -> None:
         raise SystemExit(128 + number)

@@ -14,26 +14,24 @@ from dynacache.harness.checker import Reading
 from dynacache.harness.journal import Stamp, read_stamp
 from dynacache.types import MissReason
 
-__all__ = ["read_back", "read_key"]
-
 _THREADS = 8
-_ASKED_COUNT = 20
+_ATTEMPTS = 20
 _PAUSE_S = 0.5
 _UNDECIDED = (MissReason.UNKNOWN, MissReason.UNREPAIRED)
 
 
 def read_back(client: Client, keys: Sequence[bytes], positions: Sequence[int]) -> Mapping[int, Reading]:
-    """One reading for each position in `keys`."""
+    """Read the keys at these positions."""
     with ThreadPoolExecutor(_THREADS, "read back") as pool:
         readings = pool.map(lambda position: read_key(client, keys[position]), positions, chunksize=64)
         return dict(zip(positions, readings, strict=True))
 
 
 def read_key(client: Client, key: bytes, wait: Callable[[float], None] = time.sleep) -> Reading:
-    """Read one key with its siblings; ``wait`` passes the seconds until it is asked again."""
+    """Read one key with its siblings; ``wait`` sleeps between attempts."""
     try:
         fetched = client.fetch(key, level="quorum", siblings=True)
-        for _ in range(_ASKED_COUNT - 1):
+        for _ in range(_ATTEMPTS - 1):
             if fetched.found or fetched.miss_reason not in _UNDECIDED:
                 break
             wait(_PAUSE_S)

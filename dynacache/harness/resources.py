@@ -10,8 +10,6 @@ import sys
 import time
 from pathlib import Path
 
-__all__ = ["TICK_S", "cpu_seconds", "cpu_seconds_from_ticks", "resident_bytes"]
-
 _PROCESS_CLOCK_KIND = 2
 _COARSE_CLOCK = 6
 """``CLOCK_MONOTONIC_COARSE``, for which the module ``time`` has no name."""
@@ -31,7 +29,7 @@ def cpu_seconds(pid: int, root: Path = Path("/proc")) -> float | None:
 
 
 def cpu_seconds_from_ticks(pid: int, root: Path = Path("/proc")) -> float | None:
-    """The same in the resolution of the kernel's ticks."""
+    """Return the CPU seconds from /proc, in whole ticks."""
     try:
         fields = (root / str(pid) / "stat").read_text(encoding="ascii", errors="replace").rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

@@ -11,8 +11,6 @@ from typing import Any
 from dynacache.server.text_files import as_text
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
-__all__ = ["read_sized_trace", "read_trace"]
-
 _OPENERS: dict[str, Callable[[Path, str], Any]] = {".xz": lzma.open, ".gz": gzip.open}
 
 

@@ -17,14 +17,12 @@ from dynacache.harness.histogram import Histogram
 from dynacache.harness.journal import Journal, read_stamp, stamp
 from dynacache.harness.zipf import KeySampler
 
-__all__ = ["Counts", "Shape", "Worker", "Workload"]
-
 _DRAWS = 512
 
 
 @attrs.frozen
 class Shape:
-    """What is asked of the cluster."""
+    """The keys, mix and rate of a workload."""
 
     keys: tuple[bytes, ...]
     trace: tuple[int, ...] = ()
@@ -33,14 +31,14 @@ class Shape:
     read_share: float = 0.8
     value_bytes: int = 1024
     rate: float = 0.0
-    """Requests a second of all workers together; 0 for as many as they can."""
+    """Requests per second of all workers together; 0 for no limit."""
     workers: int = 8
     seed: int = 1
 
 
 @attrs.define
 class Counts:
-    """What became of the requests."""
+    """Requests by outcome."""
 
     requests: int = 0
     reads: int = 0
@@ -52,7 +50,7 @@ class Counts:
     latencies: Histogram = attrs.field(factory=Histogram)
 
     def plus(self, other: "Counts") -> "Counts":
-        """Both together."""
+        """Return the sum of two counts."""
         return Counts(
             self.requests + other.requests,
             self.reads + other.reads,
@@ -90,7 +88,7 @@ class Worker:
     """The unexpected exception that stopped this worker, if any."""
 
     def __attrs_post_init__(self) -> None:
-        """Take the worker's own number for its writes."""
+        """Create the worker's journal."""
         self.journal = Journal(self.number)
 
     def run(self, stopped: Callable[[], bool]) -> None:
@@ -129,7 +127,7 @@ class Worker:
             self._write(position)
 
     def _read(self, position: int) -> bool:
-        """Read a key; return whether there is no need to fill it."""
+        """Read a key. Return False for a miss."""
         key = self.shape.keys[position]
         counts = self.counts
         began = self.clock()
@@ -201,7 +199,7 @@ class Workload:
         return not any(thread.is_alive() for thread in self._threads)
 
     def counts(self) -> Counts:
-        """The sum so far."""
+        """Return the counts of all workers so far."""
         total = Counts()
         for worker in self.workers:
             total = total.plus(worker.counts)
@@ -209,5 +207,5 @@ class Workload:
 
     @property
     def journals(self) -> Sequence[Journal]:
-        """What each worker has written, by its number."""
+        """The journal of each worker, by its number."""
         return [worker.journal for worker in self.workers]

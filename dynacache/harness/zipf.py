@@ -5,8 +5,6 @@ import random
 
 import attrs
 
-__all__ = ["KeySampler"]
-
 
 @attrs.define
 class KeySampler:

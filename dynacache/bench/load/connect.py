@@ -9,28 +9,22 @@ from typing import Any
 import attrs
 
 from dynacache.bench.load.job import Job
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberTable
+from dynacache.errors import UnavailableError
+from dynacache.parsing import format_address
 from dynacache.security.tls.contexts import client_context
 from dynacache.types import Role
-from dynacache.wire.codec import Message, frame_of_messages
+from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import NONCE_BYTES, Initiator
 from dynacache.wire.messages import TOPOLOGY
 
-__all__ = ["Connection", "greeted", "open_connections"]
-
 _RECEIVE_BYTES = 65_536
 
 
-@attrs.frozen(eq=False)
-class Connection:
-    """One open connection and the position of its server among the targets."""
-
-    socket: socket.socket
-    target: int
-
-
 class _TlsSocket(ssl.SSLSocket):
-    """Says that it would block as a plain socket does."""
+    """Reports that it would block in the way that a plain socket does."""
 
     def recv(self, buflen: int = 1024, flags: int = 0) -> bytes:
         try:
@@ -45,51 +39,40 @@ class _TlsSocket(ssl.SSLSocket):
             return 0
 
 
-def open_connections(job: Job, stack: contextlib.ExitStack) -> list[Connection]:
-    """Connect as the job says; the stack closes everything.
-
-    Raises OSError if a server is unreachable, or DynacacheError if the handshake fails.
-    """
-    opened = []
-    for position in range(job.connections):
-        target = position % len(job.targets)
-        if job.dialect == "dynacache":
-            connected, _ = greeted(job.targets[target], job.secret, job.timeout_s, stack, job.tls_ca)
-        else:
-            connected = _connect(job.targets[target], job.timeout_s, stack)
-        connected.setblocking(False)
-        opened.append(Connection(connected, target))
-    return opened
+def connect(job: Job, target: int, stack: contextlib.ExitStack) -> socket.socket:
+    """Open a blocking connection, which the stack closes. Raises OSError, or DynacacheError if the handshake fails."""
+    return _open(job, target, stack)[0]
 
 
-def greeted(
-    address: tuple[str, int], secret: str, timeout_s: float, stack: contextlib.ExitStack, tls_ca: str = ""
-) -> tuple[socket.socket, Message]:
-    """Connect to a node and go through the hello; return the socket and the TOPOLOGY message that followed."""
-    connected = _connect(address, timeout_s, stack)
-    if tls_ca:
-        context = client_context(tls_ca)
-        context.sslsocket_class = _TlsSocket
-        connected = stack.enter_context(context.wrap_socket(connected, server_hostname=address[0]))
-    hello = Initiator(Role.CLIENT, b"", "", secret or None, os.urandom(NONCE_BYTES))
-    connected.sendall(frame_of_messages([hello.first()]))
-    reader = FrameReader()
-    while True:
-        data = connected.recv(_RECEIVE_BYTES)
-        if not data:
-            raise ConnectionError("the node closed the connection during the handshake")
-        for message in reader.feed(data):
-            if hello.done:
-                if message[0] == TOPOLOGY:
-                    return connected, message
-                continue
-            answer = hello.receive(message)
-            if answer:
-                connected.sendall(frame_of_messages(answer))
+def routed(job: Job) -> Job:
+    """Ask the job's first target for the topology, and route each partition to its first replica, as clients do."""
+    with contextlib.ExitStack() as stack:
+        try:
+            table = MemberTable.from_wire(_open(job, 0, stack)[1])
+        except OSError as error:
+            raise UnavailableError(f"cannot reach {format_address(*job.targets[0])}: {error}") from error
+    by_partition = Placement.from_table(table).owners_by_partition
+    names = sorted({node_id for owners in by_partition for node_id in owners})
+    targets = tuple((table.entries[node_id].host, table.entries[node_id].port) for node_id in names)
+    return attrs.evolve(job, targets=targets, owners=tuple(names.index(owners[0]) for owners in by_partition))
 
 
-def _connect(address: tuple[str, int], timeout_s: float, stack: contextlib.ExitStack) -> socket.socket:
-    connected = socket.create_connection(address, timeout=timeout_s)
-    stack.callback(connected.close)
+def _open(job: Job, target: int, stack: contextlib.ExitStack) -> tuple[socket.socket, object]:
+    """Return a connection, and the member table that a node sends after the handshake."""
+    connected = stack.enter_context(socket.create_connection(job.targets[target], job.timeout_s))
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return connected
+    if job.dialect == "redis":
+        return connected, None
+    if job.tls_ca:
+        context = client_context(job.tls_ca)
+        context.sslsocket_class = _TlsSocket
+        connected = stack.enter_context(context.wrap_socket(connected, server_hostname=job.targets[target][0]))
+    hello, reader = Initiator(Role.CLIENT, b"", "", job.secret or None, os.urandom(NONCE_BYTES)), FrameReader()
+    connected.sendall(frame_of_messages([hello.first()]))
+    while data := connected.recv(_RECEIVE_BYTES):
+        for message in reader.feed(data):
+            if hello.done and message[0] == TOPOLOGY:
+                return connected, message[2]
+            if not hello.done and (reply := hello.receive(message)):
+                connected.sendall(frame_of_messages(reply))
+    raise ConnectionError("the node closed the connection during the handshake")

@@ -1,85 +1,54 @@
 """Encode requests and classify replies, for the dynacache protocol and for RESP.
 
-The Redis equivalent of a quorum write is SET followed by WAIT 1: the master and one replica have the value.
+The Redis equivalent of a quorum write is SET followed by WAIT 1: the primary and one replica have the value.
 """
 
 from collections.abc import Sequence
-from typing import Protocol
-
-import attrs
 
 from dynacache.bench.load.job import Batch, Job
+from dynacache.bench.load.requests import Request, payload_of
 from dynacache.bench.load.resp import CONFIRMATION, READ, UNCONFIRMED, WRITE, RespReader, encode_command
-from dynacache.bench.load.stream import Request, payload_of
 from dynacache.wire.codec import LENGTH_BYTES, frame_of_messages, pack_message
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import DONE, ERROR, GET, MISS, PAYLOAD_RAW, REPORTED, SET, TOPOLOGY, VALUE
 
-__all__ = ["DEPTH_LIMIT", "Dialect", "DynacacheDialect", "FramesReader", "Reader", "RedisDialect", "dialect_of"]
-
 DEPTH_LIMIT = 127
-"""Requests on their way on one connection: request ids stay below 128, where msgpack spends one byte on them."""
+"""Most requests in flight on one connection, so that a request id is one byte of msgpack."""
 _SHORT_VALUE_BYTES = 300
 _ERROR_BYTE = bytes((ERROR,))
 _MISS_BYTE = bytes((MISS,))
 _FALSE_BYTE = b"\xc2"
 
 
-class Reader(Protocol):
-    """Parses the answers of one connection; keeps what is incomplete."""
-
-    def expect(self, batch: Batch) -> None:
-        """Announce the batch whose answers come next."""
-
-    def feed(self, data: bytes) -> list[tuple[int, str]]:
-        """Return (request id or 0, ``ok``, ``miss`` or ``failed``) for each request that is answered now."""
-
-
-class Dialect(Protocol):
-    """How one system is spoken to."""
-
-    def batch(self, requests: Sequence[Request]) -> Batch:
-        """Encode requests to be sent together, with request ids 1, 2, ..."""
-
-    def odd(self, data: bytes) -> bool:
-        """Whether answers of exactly the expected length need a closer look all the same."""
-
-    def reader(self) -> Reader:
-        """A reader for one connection."""
-
-
-@attrs.define
 class FramesReader:
-    """Answers of a node."""
+    """Parses the replies of a node on one connection."""
 
-    _frames: FrameReader = attrs.field(factory=FrameReader)
+    def __init__(self) -> None:
+        self._frames = FrameReader()
 
     def expect(self, batch: Batch) -> None:
-        """Nothing: answers name their requests."""
+        """Do nothing, because replies carry their request id."""
 
     def feed(self, data: bytes) -> list[tuple[int, str]]:
-        """See `Reader`."""
-        answers = []
+        """Return the request id and the outcome of each complete reply: ok, miss, unchanged or failed."""
+        replies = []
         for message in self._frames.feed(data):
             kind = message[0]
-            if VALUE <= kind <= REPORTED:
-                answers.append((message[1], _outcome(message)))
+            if kind == DONE:
+                replies.append((message[1], "ok" if message[2] else "unchanged"))
+            elif VALUE <= kind <= REPORTED:
+                replies.append((message[1], "ok" if kind == VALUE else "miss" if kind == MISS else "failed"))
             elif kind != TOPOLOGY:
-                raise ValueError(f"a message of kind {kind} among the answers")
-        return answers
-
-
-def _outcome(message: Sequence[object]) -> str:
-    if message[0] == VALUE or (message[0] == DONE and message[2]):
-        return "ok"
-    return "miss" if message[0] == MISS else "failed"
+                raise ValueError(f"a message of kind {kind} among the replies")
+        return replies
 
 
 class DynacacheDialect:
-    """Frames of messages; levels travel with each request."""
+    """The native protocol."""
+
+    reader = FramesReader
 
     def __init__(self, job: Job) -> None:
-        """Encode what every request of the job has in common."""
         self._payload = payload_of(job)
         self._read_level = job.read_level
         self._write_level = job.write_level
@@ -88,42 +57,38 @@ class DynacacheDialect:
         self._short = job.value_bytes < _SHORT_VALUE_BYTES
 
     def batch(self, requests: Sequence[Request]) -> Batch:
-        """See `Dialect`."""
+        """Encode requests with the ids 1, 2, and so on."""
         data = frame_of_messages([self._message(rid, request) for rid, request in enumerate(requests, 1)])
         reads = sum(request.is_read for request in requests)
         body = reads * self._value_bytes + (len(requests) - reads) * self._done_bytes
         header = 1 if len(requests) < 16 else 3
-        return Batch(data, len(requests), LENGTH_BYTES + header + body, "")
+        return Batch(data, len(requests), LENGTH_BYTES + header + body)
 
     def _message(self, rid: int, request: Request) -> list[object]:
         if request.is_read:
             return [GET, rid, request.key, self._read_level]
         return [SET, rid, request.key, PAYLOAD_RAW, self._payload, self._write_level]
 
-    def odd(self, data: bytes) -> bool:
-        """An error, a miss or a refusal that happens to be as long as the answers expected.
+    def is_suspect(self, data: bytes) -> bool:
+        """Whether replies of the expected length may hide an error, a miss or a refusal.
 
-        Values are lower-case letters, so a byte that is the kind ERROR or MISS or the boolean false gives it away. It
-        may as well be part of a length or a request id; then the closer look finds nothing.
+        Values are lower-case letters, so these bytes stand out. A false alarm only costs parsing the replies.
         """
         return _ERROR_BYTE in data or _FALSE_BYTE in data or (self._short and _MISS_BYTE in data)
 
-    def reader(self) -> Reader:
-        """See `Dialect`."""
-        return FramesReader()
-
 
 class RedisDialect:
-    """RESP; a write waits for one replica, as the job says."""
+    """RESP."""
+
+    reader = RespReader
 
     def __init__(self, job: Job) -> None:
-        """Encode what every request of the job has in common."""
         self._payload = payload_of(job)
         self._wait = job.wait
         self._value_bytes = len(f"${job.value_bytes}\r\n") + job.value_bytes + 2
 
     def batch(self, requests: Sequence[Request]) -> Batch:
-        """See `Dialect`."""
+        """Encode requests, with the WAIT commands that the job asks for."""
         parts, kinds, reply_bytes = [], [], 0
         for position, request in enumerate(requests, 1):
             if request.is_read:
@@ -140,21 +105,9 @@ class RedisDialect:
                 reply_bytes += len(b":1\r\n")
         return Batch(b"".join(parts), len(requests), reply_bytes, "".join(kinds))
 
-    def odd(self, data: bytes) -> bool:
-        """An error starts with a minus, a write that no replica confirmed ends in `:0`; values have neither."""
+    def is_suspect(self, data: bytes) -> bool:
+        """Whether replies may hide an error, or a WAIT that no replica confirmed. Values are lower-case letters."""
         return b"-" in data or b":0" in data
 
-    def reader(self) -> Reader:
-        """See `Dialect`."""
-        return RespReader()
 
-
-def dialect_of(job: Job) -> Dialect:
-    """The dialect that a job names; raises ValueError for an unknown one."""
-    dialects: dict[str, type[DynacacheDialect] | type[RedisDialect]] = {
-        "dynacache": DynacacheDialect,
-        "redis": RedisDialect,
-    }
-    if job.dialect not in dialects:
-        raise ValueError(f"dialect: got {job.dialect!r}, expected one of {', '.join(sorted(dialects))}")
-    return dialects[job.dialect](job)
+DIALECTS: dict[str, type[DynacacheDialect | RedisDialect]] = {"dynacache": DynacacheDialect, "redis": RedisDialect}

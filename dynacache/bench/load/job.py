@@ -3,9 +3,9 @@
 A job determines every byte that is sent, so two systems see the same keys and values in the same order.
 """
 
-import attrs
+from collections.abc import Sequence
 
-__all__ = ["Batch", "Job", "Latencies", "Outcome", "percentile"]
+import attrs
 
 
 @attrs.frozen
@@ -26,13 +26,12 @@ class Job:
     wait: str = "each"
     """Redis only: WAIT 1 after ``each`` SET, after each ``batch`` of them, or ``none``."""
     key_count: int = 10_000
-    key_bytes: int = 16
     namespace: str = attrs.field(default="", kw_only=True)
     zipf_exponent: float = 0.0
     trace: str = ""
     """Path of a trace; empty draws keys by the exponent."""
-    owners: tuple[tuple[int, ...], ...] | None = None
-    """For each partition the targets that own it; None: every target owns everything."""
+    owners: tuple[int, ...] = (0,)
+    """For each partition, the position of the target that gets its requests."""
     sequence: bool = False
     """Send every key once, in order, then stop (filling before a measurement)."""
     seed: int = 1
@@ -41,74 +40,53 @@ class Job:
     requests: int = 0
     """Stop after this many measured requests; 0 to stop after `seconds`."""
     rate: float = 0.0
-    """Requests a second, sent on schedule whatever is answered; 0: closed loop."""
+    """Requests per second of an open loop; 0 for a closed loop."""
     timeout_s: float = 5.0
-    """Silence of every server for so long ends the run."""
+    """The run fails if no server replies for this long."""
     watch: tuple[int, ...] = ()
-    """Process ids whose processor time is read at both ends of the window."""
+    """Ids of the processes whose CPU time is measured."""
     secret: str = attrs.field(default="", repr=False)
     tls_ca: str = ""
     """Path of the CA file; empty for no TLS."""
 
 
 @attrs.frozen
-class Latencies:
-    """Milliseconds: how long requests took. Closed loop: from sending a batch to its last answer."""
-
-    count: int = 0
-    p50_ms: float = 0.0
-    p90_ms: float = 0.0
-    p99_ms: float = 0.0
-    p999_ms: float = 0.0
-    longest_ms: float = 0.0
-
-    @classmethod
-    def of(cls, seconds: list[float]) -> "Latencies":
-        """Summarise; the list is sorted in place."""
-        if not seconds:
-            return cls()
-        seconds.sort()
-        p50, p90, p99, p999 = (percentile(seconds, share) * 1000 for share in (0.5, 0.9, 0.99, 0.999))
-        return cls(len(seconds), p50, p90, p99, p999, seconds[-1] * 1000)
-
-
-@attrs.frozen
 class Outcome:
-    """What one run measured."""
+    """What one run measured after its warm-up. In a closed loop, a latency is that of a whole batch."""
 
     requests: int
     failures: int
     misses: int
     seconds: float
-    latencies: Latencies
-    read_latencies: Latencies
-    write_latencies: Latencies
-    server_cpu_s: tuple[float, ...]
-    """CPU seconds of each watched process; empty if unavailable."""
+    p50_ms: float
+    p99_ms: float
+    p999_ms: float
+    server_cpu_s: float
+    """Of all watched processes; 0 if unavailable."""
     generator_cpu_s: float
     late_ms: float = 0.0
     """Open loop: 99th percentile of how late the generator itself sent. Latencies include it."""
     unanswered: int = 0
-    """Open loop: requests still without an answer when the run ended."""
+    """Open loop: requests without a reply at the end."""
 
     @property
     def rate(self) -> float:
-        """Requests a second."""
+        """Requests per second."""
         return self.requests / self.seconds if self.seconds else 0.0
 
 
-def percentile(ordered: list[float], share: float) -> float:
-    """The value below which `share` of an ascending, non-empty list lies (nearest rank)."""
-    return ordered[min(len(ordered) - 1, int(share * len(ordered)))]
+def percentile(values: Sequence[float], share: float) -> float:
+    """Return a percentile by nearest rank, or 0 without values."""
+    return sorted(values)[min(len(values) - 1, int(share * len(values)))] if values else 0.0
 
 
 @attrs.frozen
 class Batch:
-    """Pipelined requests, encoded before the measurement starts."""
+    """Encoded requests that are sent together."""
 
     data: bytes
     count: int
     reply_bytes: int
     """Length of the replies if every read hits and every write succeeds."""
-    kinds: str
+    kinds: str = ""
     """The kind of each expected reply, for dialects whose replies carry no request id."""

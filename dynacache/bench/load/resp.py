@@ -6,34 +6,32 @@ import attrs
 
 from dynacache.bench.load.job import Batch
 
-__all__ = ["CONFIRMATION", "READ", "UNCONFIRMED", "WRITE", "RespReader", "encode_command"]
-
 READ = "r"
-"""The answer to a GET."""
+"""The reply to a GET."""
 WRITE = "w"
-"""The answer to a SET, which ends the request."""
+"""The reply to a SET, which completes the request."""
 UNCONFIRMED = "u"
-"""The answer to a SET that a WAIT will confirm."""
+"""The reply to a SET that a WAIT will confirm."""
 CONFIRMATION = "c"
-"""The answer to a WAIT: it ends every unconfirmed SET before it."""
+"""The reply to a WAIT: it completes every unconfirmed SET before it."""
 
 
 @attrs.define
 class RespReader:
-    """Parses the answers of one connection."""
+    """Parses the replies of one connection."""
 
     _rest: bytes = b""
     _expected: deque[str] = attrs.field(factory=deque)
     _unconfirmed: list[str] = attrs.field(factory=list)
 
     def expect(self, batch: Batch) -> None:
-        """Announce the answers that come next."""
+        """Announce the replies that come next."""
         self._expected.extend(batch.kinds)
 
     def feed(self, data: bytes) -> list[tuple[int, str]]:
         """Return (0, outcome) for each request that is answered now; raises ValueError for anything unexpected."""
         data = self._rest + data
-        answers: list[tuple[int, str]] = []
+        replies: list[tuple[int, str]] = []
         start = 0
         while (end := data.find(b"\r\n", start)) >= 0:
             head, word = data[start : start + 1], data[start + 1 : end]
@@ -42,24 +40,24 @@ class RespReader:
                 end += int(word) + 2
                 if end > len(data):
                     break
-            self._take(head, word, answers)
+            self._take(head, word, replies)
             start = end
         self._rest = data[start:]
-        return answers
+        return replies
 
-    def _take(self, head: bytes, word: bytes, answers: list[tuple[int, str]]) -> None:
+    def _take(self, head: bytes, word: bytes, replies: list[tuple[int, str]]) -> None:
         if head not in (b"+", b"-", b":", b"$") or not self._expected:
-            raise ValueError(f"unexpected answer {(head + word)[:60]!r}")
+            raise ValueError(f"unexpected reply {(head + word)[:60]!r}")
         kind = self._expected.popleft()
         outcome = "failed" if head == b"-" else "miss" if head + word == b"$-1" else "ok"
         if kind == UNCONFIRMED:
             self._unconfirmed.append(outcome)
         elif kind == CONFIRMATION:
             confirmed = head == b":" and word != b"0"
-            answers.extend((0, each if confirmed else "failed") for each in self._unconfirmed)
+            replies.extend((0, each if confirmed else "failed") for each in self._unconfirmed)
             self._unconfirmed.clear()
         else:
-            answers.append((0, outcome))
+            replies.append((0, outcome))
 
 
 def encode_command(*words: bytes) -> bytes:

@@ -14,8 +14,6 @@ from dynacache.client.io.blocking.client import Client
 from dynacache.client.io.pipelines import Pipeline
 from dynacache.errors import DynacacheError
 
-__all__ = ["Counts", "Workload"]
-
 _MIX = {"read": 45, "set": 5, "delete": 1, "invalidate": 1, "expiring": 20, "session": 15, "hash": 5, "list": 3}
 _STEPS_PER_BATCH = 64
 _MEAN_PAGE_BYTES = 4096

@@ -1,16 +1,12 @@
-"""Two replicas in one process: real engines and anti-entropy cores, virtual time, and a lossless link that counts
-bytes.
-"""
+"""Two replicas in one process: real engines and anti-entropy cores, virtual time, and a link that counts bytes."""
 
 import time
-from collections import Counter
 from heapq import heappop, heappush
 from random import Random
-from typing import Any
 
 import attrs
 
-from dynacache.cluster.placement.partitions import key_hash, partition_of
+from dynacache.bench.core_node import START_MS, Store
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import RepairConfig, StorageSettings
@@ -20,17 +16,12 @@ from dynacache.repair.ports import Waiter
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.versioning import packed
-from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import RECORDS, WRITE_ACK
 
-__all__ = ["PARTITIONS", "SKEW_MS", "START_MS", "Replica", "ReplicaPair"]
-
 PARTITIONS = 1024
 SKEW_MS = 20
-START_MS = 1_700_000_000_000
-_RAW = packed.RAW
 _DELAY_S = 0.0005
 _TICK_S = 0.5
 _LEAST_TICK_S = 0.05
@@ -40,12 +31,12 @@ _RECORDS_FIELD = 4
 
 @attrs.define(eq=False)
 class Replica:
-    """One of the two, and the port of its exchange core."""
+    """One replica, which is also the port of its anti-entropy core."""
 
     pair: "ReplicaPair"
     node_id: NodeId
     engine: Engine
-    issuer: ActorIssuer
+    store: Store
     random: Random
     placement: Placement
     skew_ms: int
@@ -75,48 +66,39 @@ class Replica:
         return self.placement.digest
 
     def is_up(self, node_id: NodeId) -> bool:
-        """Always."""
+        """Return True."""
         return True
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send a question to the other replica."""
+        """Send a request to the other replica."""
         rid = self.pair.number()
         self.waiting[rid] = waiter
         self.pair.carry((kind, rid, self.hybrid, *fields), self, is_answer=False)
 
     def reply(self, connection: ConnectionId, message: Message) -> None:
-        """Send an answer; there is one connection."""
+        """Send a reply; there is one connection."""
         self.pair.carry(message, self, is_answer=True)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
-        """Nobody reads notes here."""
+        """Discard a log event."""
 
-    def write(self, key: bytes, value: bytes, ttl_ms: int = 0) -> tuple[int, bytes]:
-        """Write here; return the partition and the record that would travel."""
-        partition = partition_of(key_hash(key), PARTITIONS)
-        expire_ms = self.now_ms + ttl_ms if ttl_ms else 0
-        old = self.engine.get(partition, key, self.now_ms)
-        local, sent = packed.write(old, self.issuer, self.hybrid, expire_ms, _RAW, value, self.now_ms)
-        self.engine.put(partition, key, local)
-        return partition, sent
+    def write(self, key: bytes, value: bytes, ttl_ms: int = 0) -> bytes:
+        """Write on this replica, and return the record to replicate."""
+        old = self.store.get(key, self.now_ms)
+        return self.store.put(key, value, self.hybrid, self.now_ms + ttl_ms if ttl_ms else 0, old)
 
-    def take(self, partition: int, key: bytes, record: bytes) -> None:
-        """Take a record from a coordinator, as a replica does."""
-        fresh = self.fresh(partition, key, record)
-        if fresh is not None:
+    def take(self, key: bytes, record: bytes) -> None:
+        """Merge a record from the other replica."""
+        partition = self.store.partition_of(key)
+        if (fresh := self.fresh(partition, key, record)) is not None:
             self.engine.merge(partition, key, fresh, self.now_ms)
 
     def fresh(self, partition: int, key: bytes, record: bytes) -> bytes | None:
-        """What of a record is not superseded by what is remembered here."""
+        """Return the part of a record that no evicted or deleted version supersedes."""
         if self.engine.peek(partition, key) is not None:
             return record
         remembered = self.engine.superseded_before(partition, key)
         return packed.since(record, remembered) if remembered else record
-
-    @property
-    def counters(self) -> Any:
-        """What the exchange core has counted."""
-        return self.exchange.ground.counters
 
 
 @attrs.define(eq=False)
@@ -126,11 +108,11 @@ class ReplicaPair:
     limit_bytes: int
     repair: RepairConfig = attrs.field(factory=RepairConfig)
     now_s: float = 100.0
-    messages: "Counter[int]" = attrs.field(factory=Counter)
-    """Messages by kind, and their bytes below, since `forget`."""
+    messages: int = 0
+    """This and the next three count from the last `reset`."""
     message_bytes: int = 0
     record_bytes: int = 0
-    """Keys and records among the bytes: what has to travel."""
+    """The part of the bytes that is keys and records."""
     cpu_s: float = 0.0
     replicas: list[Replica] = attrs.field(factory=list)
     _heap: list[tuple[float, int, Replica, bool, bytes]] = attrs.field(factory=list)
@@ -143,10 +125,10 @@ class ReplicaPair:
         placement = Placement.from_table(MemberTable.of(b"c" * 16, PARTITIONS, 3, entries))
         storage = StorageSettings(limit_bytes=self.limit_bytes)
         for position, name in enumerate(names):
-            engine = Engine(storage, PARTITIONS, Random(name))
+            store = Store(storage, PARTITIONS, Random(name), position + 1)
+            engine = store.engine
             engine.set_hash_seed(_HASH_SEED)
-            issuer = ActorIssuer(position + 1)
-            replica = Replica(self, name, engine, issuer, Random(f"r{name}"), placement, position * SKEW_MS)
+            replica = Replica(self, name, engine, store, Random(f"r{name}"), placement, position * SKEW_MS)
             replica.exchange = Exchange(replica, self.repair, engine, replica.fresh, storage.gc_grace_max_ms)
             engine.tombstones.confirmed = replica.exchange.is_clean
             self.replicas.append(replica)
@@ -154,13 +136,11 @@ class ReplicaPair:
     def write_both(self, key: bytes, value: bytes, ttl_ms: int = 0) -> None:
         """Write at the first replica; the record reaches the second at once."""
         first, second = self.replicas
-        partition, record = first.write(key, value, ttl_ms)
-        second.take(partition, key, record)
+        second.take(key, first.write(key, value, ttl_ms))
 
-    def forget(self) -> None:
-        """Count messages, bytes and processor time anew."""
-        self.messages.clear()
-        self.message_bytes = self.record_bytes = 0
+    def reset(self) -> None:
+        """Reset the counts of messages, bytes and CPU time."""
+        self.messages = self.message_bytes = self.record_bytes = 0
         self.cpu_s = 0.0
 
     def run(self, seconds: float) -> None:
@@ -183,14 +163,14 @@ class ReplicaPair:
         self.cpu_s += time.process_time() - began_s
 
     def settle(self) -> None:
-        """Let stores do what they do in the turns of an idle hour: trees grow as deep as the data want them."""
+        """Run background work until the Merkle trees have their final depth."""
         for replica in self.replicas:
             turns = 2 * PARTITIONS + replica.engine.statistics().entries // 1000
             for _ in range(turns):
                 replica.engine.collect(replica.now_ms, 2_000)
 
     def equal(self) -> bool:
-        """Whether both have witnessed the same."""
+        """Whether both have the same Merkle roots."""
         for replica in self.replicas:
             while not replica.engine.sweep(replica.now_ms):
                 pass
@@ -198,18 +178,18 @@ class ReplicaPair:
         return first.engine.roots == second.engine.roots
 
     def total(self, counter: str) -> int:
-        """A counter of both exchange cores."""
-        return sum(getattr(replica.counters, counter) for replica in self.replicas)
+        """Return the sum of a counter of both anti-entropy cores."""
+        return sum(getattr(replica.exchange.ground.counters, counter) for replica in self.replicas)
 
     def number(self) -> int:
-        """A number that was not used before."""
+        """Return a new sequence number."""
         self._number += 1
         return self._number
 
     def carry(self, message: Message, sender: Replica, *, is_answer: bool) -> None:
         """Put a message on the wire to the other replica."""
         frame = frame_of_messages([message])
-        self.messages[message[0]] += 1
+        self.messages += 1
         self.message_bytes += len(frame)
         if message[0] in (RECORDS, WRITE_ACK):
             self.record_bytes += sum(map(len, message[_RECORDS_FIELD]))

@@ -10,23 +10,20 @@ from collections.abc import Callable, Mapping, Sequence
 
 import attrs
 
-from dynacache.bench.availability.churn_load import Counts, Workload
+from dynacache.bench.churn_load import Counts, Workload
 from dynacache.bench.options import BenchOptions
-from dynacache.bench.sampler import sampling
-from dynacache.bench.targets import Target, with_targets
-from dynacache.cli.output import Result, Table
+from dynacache.bench.report import Record, Target, describe, log, table, with_targets
+from dynacache.bench.running import sampling
+from dynacache.cli.output import Result
 from dynacache.client.io.blocking.client import Client
 from dynacache.harness.local_cluster import LocalCluster, running_cluster
 from dynacache.harness.processes import StartFailed
 from dynacache.harness.resources import resident_bytes
 
-__all__ = ["Period", "churn", "churn_report"]
-
 _SECONDS = 600.0
 _RATE = 2000.0
 _NODES_UP = (3, 3, 3, 2, 2, 2, 3, 3, 3, 3)
 _NO_ROOM = ("OutOfMemory", "ReplicasFull", "Overloaded")
-_COLUMNS = ("period", "nodes up", "requests/s", "hit ratio", "errors", "older values", "peak memory/limit")
 
 
 @attrs.frozen
@@ -41,11 +38,11 @@ class Period:
     counts: Counts
 
 
-def churn(options: BenchOptions, limit_bytes: int, log: Callable[[str], None]) -> Result:
+def measure_churn(options: BenchOptions) -> Result:
     """Run the benchmark and return its report. Raises StartFailed if a node does not start, or exits."""
     if resident_bytes() is None:
         raise StartFailed("--churn needs /proc to measure resident memory")
-    period_s = (options.seconds or _SECONDS) / len(_NODES_UP)
+    limit_bytes, period_s = options.limit_bytes, (options.seconds or _SECONDS) / len(_NODES_UP)
     rate = options.rate[0] if options.rate else _RATE
     with (
         running_cluster(3, str(limit_bytes)) as cluster,
@@ -61,7 +58,7 @@ def churn(options: BenchOptions, limit_bytes: int, log: Callable[[str], None]) -
             elif nodes_up > periods[-1].nodes_up:
                 cluster.restart(2)
             periods.append(_measure(str(number), cluster, lambda counts: _pace(workload, counts, period_s, rate)))
-            log(", ".join(map(" ".join, zip(_COLUMNS, _row(periods[-1], limit_bytes), strict=True))))
+            log(describe(_row(periods[-1], limit_bytes)))
             if periods[-1].nodes_up != nodes_up:
                 cluster.check_running()
     return churn_report(periods, limit_bytes, workload.examples)
@@ -88,17 +85,17 @@ def _pace(workload: Workload, counts: Counts, seconds: float, rate: float) -> No
         time.sleep(max(0.0, started + min(seconds, counts.requests / rate) - time.monotonic()))
 
 
-def _row(period: Period, limit_bytes: int) -> tuple[str, ...]:
+def _row(period: Period, limit_bytes: int) -> Record:
     counts = period.counts
-    return (
-        period.name,
-        str(period.nodes_up),
-        f"{counts.requests / period.seconds:.0f}",
-        f"{counts.hit_ratio:.1%}" if counts.page_reads else "-",
-        str(counts.errors.total()),
-        str(counts.older_values),
-        f"{period.peak_resident_bytes / limit_bytes:.1%}",
-    )
+    return {
+        "period": period.name,
+        "nodes up": period.nodes_up,
+        "requests/s": round(counts.requests / period.seconds),
+        "hit ratio": f"{counts.hit_ratio:.1%}" if counts.page_reads else None,
+        "errors": counts.errors.total(),
+        "older values": counts.older_values,
+        "peak memory/limit": f"{period.peak_resident_bytes / limit_bytes:.1%}",
+    }
 
 
 def churn_report(periods: Sequence[Period], limit_bytes: int, examples: Mapping[str, str]) -> Result:
@@ -118,8 +115,7 @@ def churn_report(periods: Sequence[Period], limit_bytes: int, examples: Mapping[
         "errors": errors,
         "examples": examples,
     }
-    rows = tuple(_row(period, limit_bytes) for period in periods)
-    table = Table(f"three nodes of {limit_bytes / 2**20:g} MiB", _COLUMNS, rows)
+    shown = table(f"three nodes of {limit_bytes / 2**20:g} MiB", [_row(period, limit_bytes) for period in periods])
     notes = ["errors: " + (", ".join(f"{count:,} {kind}" for kind, count in errors.most_common()) or "none")]
     notes += [f"first {kind}: {text}" for kind, text in examples.items()]
-    return attrs.evolve(with_targets(record, [table], targets), notes=tuple(notes))
+    return attrs.evolve(with_targets(record, [shown], targets), notes=tuple(notes))

@@ -1,1 +1,0 @@
-"""Hit ratios of the eviction policies on request traces."""

@@ -1,1 +1,0 @@
-"""The cost and promptness of mass expiry."""

@@ -1,1 +1,0 @@
-"""Memory overhead per entry, and adherence to the memory limit."""

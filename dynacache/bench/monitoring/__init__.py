@@ -1,1 +1,0 @@
-"""The cost of metrics, scraping and an open dashboard."""

@@ -1,1 +1,0 @@
-"""The traffic and CPU cost of anti-entropy."""

@@ -1,1 +1,0 @@
-"""`dynacache bench --strong`: strong namespaces beside quorum writes and etcd."""

@@ -1,1 +1,0 @@
-"""Throughput and latency of GET and SET, compared with Redis."""
