@@ -1,6 +1,6 @@
 """A node in a thread, for the load generator: a real socket, the real hello, and answers from a dictionary.
 
-What: `FakeNode` accepts connections, goes through the hello, pushes a topology, and hands each frame's messages to
+`FakeNode` accepts connections, goes through the hello, pushes a topology, and hands each frame's messages to
 `answer`, whose replies go back in one frame. Tests subclass it to answer wrongly, slowly, or not at all.
 """
 
@@ -14,8 +14,6 @@ from dynacache.wire.codec import Message, frame_of_messages
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Acceptor
 from dynacache.wire.messages import DONE, GET, MISS, PROOF, SET, TOPOLOGY, VALUE
-
-__all__ = ["FakeNode", "table_of"]
 
 CLUSTER_ID = bytes(16)
 

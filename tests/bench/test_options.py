@@ -1,4 +1,4 @@
-"""Options of the bench: ranges, rounds, and a sentence for what is outside them."""
+"""Defaults and ranges of the options."""
 
 from typing import Any
 
@@ -28,6 +28,6 @@ def test_comparisons_take_at_least_seven_rounds() -> None:
         ("rounds", 0),
     ],
 )
-def test_what_is_out_of_range_is_named(name: str, value: Any) -> None:
+def test_an_option_out_of_range_is_named(name: str, value: Any) -> None:
     with pytest.raises(InvalidOption, match=f"--{name.replace('_', '-')}: got .* expected"):
         BenchOptions(**{name: value})

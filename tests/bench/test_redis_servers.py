@@ -1,27 +1,22 @@
-"""Redis for comparison: really started, really replicated, really driven by the generator."""
+"""Redis starts with replicas, and the load generator drives it."""
 
 import attrs
 import pytest
 
 from dynacache.bench.load.generator import run_job
 from dynacache.bench.load.job import Job
-from dynacache.bench.redis_servers import RedisLink, redis_version, start_redis
+from dynacache.bench.redis_servers import RedisLink, start_redis
 from dynacache.harness.processes import ProcessGroup, StartFailed
 
 
-def test_the_version_is_in_the_report() -> None:
-    assert redis_version("# Server\r\nredis_version:7.0.15\r\nx:1") == "7.0.15"
-    assert redis_version("") == ""
-
-
-def test_without_redis_that_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_missing_server_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "/does/not/exist")
     with ProcessGroup() as group, pytest.raises(StartFailed, match="not installed"):
         start_redis(group)
 
 
 @pytest.mark.slow
-def test_a_master_and_two_replicas(redis_server_path: str) -> None:
+def test_a_primary_and_two_replicas(redis_server_path: str) -> None:
     with ProcessGroup() as group:
         servers = start_redis(group)
         assert servers.version

@@ -11,8 +11,6 @@ from contextlib import ExitStack, suppress
 import pytest
 
 import dynacache
-from dynacache.bench.http_api import measure_http
-from dynacache.bench.options import BenchOptions
 from dynacache.errors import AddressInUse, InvalidOption
 from dynacache.server.settings import load_config
 from tests.gateway.web import Web
@@ -267,15 +265,3 @@ def test_schemathesis_finds_nothing(nodes, tmp_path) -> None:
     operations = sum(map(len, json.loads(description)["paths"].values()))
     assert f"Tested: {operations - 1}\n" in ran.stdout
     assert process.log("http.failed") == []
-
-
-@pytest.mark.slow
-def test_the_benchmark_runs() -> None:
-    rounds = measure_http(BenchOptions(nodes=1, connections=3, seconds=0.1), lambda _: None).record["http"]
-    assert [(each["operation"], each["connections"]) for each in rounds] == [
-        ("set", 1),
-        ("set", 3),
-        ("get", 1),
-        ("get", 3),
-    ]
-    assert all(0 < each["p50_ms"] <= each["p99_ms"] for each in rounds)

@@ -11,8 +11,6 @@ import pytest
 
 import dynacache
 from dynacache import NearCache
-from dynacache.bench import near_cache as benchmark
-from dynacache.bench.options import BenchOptions
 from dynacache.cluster.placement.partitions import key_hash
 from tests.processes.nodes import HOST, free_ports, until
 
@@ -118,15 +116,6 @@ def test_nothing_is_served_once_the_node_is_silent(nodes):
             cache.get("k", timeout=0.1)
         node.popen.send_signal(signal.SIGCONT)
         hold(cache, "k", 1)
-
-
-@pytest.mark.slow
-def test_the_benchmark_runs(redis_server_path, monkeypatch):
-    monkeypatch.setattr(benchmark, "_KEYS", ["a", "b"])
-    monkeypatch.setattr(benchmark, "_HOT_READS", 200)
-    record = benchmark.measure_near_cache(BenchOptions(nodes=1, seconds=0.1, rounds=1), lambda _: None).record
-    assert all(row["hit_us"] > 0 for row in record["near_cache"])
-    assert [(row["writes"], row["shares"]) for row in record["hot_key"]] == [(0, [1.0]), (2, [1.0])]
 
 
 def test_a_hot_key_is_read_from_every_replica(servers):

@@ -1,13 +1,13 @@
-"""Dialects: what is sent is what the protocols say, and the short cut never hides an answer that is not "served"."""
+"""Requests are encoded correctly, and skipping the parser never hides a failure or a miss."""
 
 import attrs
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.load.dialects import DynacacheDialect, FramesReader, RedisDialect, dialect_of
+from dynacache.bench.load.dialects import DynacacheDialect, FramesReader, RedisDialect
 from dynacache.bench.load.job import Job
-from dynacache.bench.load.stream import Request, payload_of
+from dynacache.bench.load.requests import Request, payload_of
 from dynacache.wire.codec import frame_of_messages, pack_message
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import DONE, ERROR, GET, MISS, PAYLOAD_RAW, SET, TOPOLOGY, VALUE, WRITE
@@ -57,14 +57,14 @@ def test_no_bad_answer_passes_as_served(requests: list[Request], size: int, at: 
     }
     replies[at] = bad[kind]
     data = frame_of_messages(replies)
-    assert len(data) != dialect.batch(requests).reply_bytes or dialect.odd(data)
+    assert len(data) != dialect.batch(requests).reply_bytes or dialect.is_suspect(data)
 
 
 def test_frames_are_counted_by_what_they_hold() -> None:
     reader = FramesReader()
     frame = frame_of_messages([[TOPOLOGY, 0, [], {}], [VALUE, 3, 1, b""], [MISS, 4, 0], [DONE, 5, False]])
     assert reader.feed(frame[:7]) == []
-    assert reader.feed(frame[7:]) == [(3, "ok"), (4, "miss"), (5, "failed")]
+    assert reader.feed(frame[7:]) == [(3, "ok"), (4, "miss"), (5, "unchanged")]
     with pytest.raises(ValueError, match="kind 1"):
         reader.feed(frame_of_messages([[WRITE, 0]]))
 
@@ -91,7 +91,7 @@ def test_the_expected_length_of_redis(requests: list[Request], size: int, wait: 
     by_kind = {"r": value, "w": b"+OK\r\n", "u": b"+OK\r\n", "c": b":2\r\n"}
     data = b"".join(by_kind[kind] for kind in batch.kinds)
     assert batch.reply_bytes == len(data)
-    assert not dialect.odd(data)
+    assert not dialect.is_suspect(data)
     reader = dialect.reader()
     reader.expect(batch)
     assert reader.feed(data) == [(0, "ok")] * len(requests)
@@ -99,9 +99,4 @@ def test_the_expected_length_of_redis(requests: list[Request], size: int, wait: 
 
 @pytest.mark.parametrize("data", [b"+OK\r\n:0\r\n", b"-ERR\r\n:1\r\n", b"$-1\r\n"])
 def test_redis_answers_that_need_a_closer_look(data: bytes) -> None:
-    assert RedisDialect(REDIS).odd(data)
-
-
-def test_an_unknown_dialect_is_named() -> None:
-    with pytest.raises(ValueError, match="'esperanto'"):
-        dialect_of(attrs.evolve(JOB, dialect="esperanto"))
+    assert RedisDialect(REDIS).is_suspect(data)

@@ -1,4 +1,4 @@
-"""Answers of Redis: counted once, as what they are, however the bytes are cut."""
+"""Replies of Redis are classified correctly, however the bytes are split."""
 
 import pytest
 from hypothesis import given
@@ -18,7 +18,7 @@ def reader_for(kinds: str) -> RespReader:
 
 
 @given(st.data())
-def test_any_cut_gives_the_same_outcomes(data: st.DataObject) -> None:
+def test_any_split_gives_the_same_outcomes(data: st.DataObject) -> None:
     kinds = data.draw(st.text("rw", min_size=1, max_size=8))
     replies = [data.draw(st.sampled_from(REPLIES[kind])) for kind in kinds]
     stream = b"".join(replies)
@@ -51,10 +51,10 @@ def test_one_wait_ends_all_writes_before_it() -> None:
 
 @pytest.mark.parametrize("data", [b"*1\r\n", b"hello\r\n", b"\r\n"])
 def test_other_forms_are_refused(data: bytes) -> None:
-    with pytest.raises(ValueError, match="unexpected answer"):
+    with pytest.raises(ValueError, match="unexpected reply"):
         reader_for("r").feed(data)
 
 
 def test_an_answer_too_many_is_refused() -> None:
-    with pytest.raises(ValueError, match="unexpected answer"):
+    with pytest.raises(ValueError, match="unexpected reply"):
         reader_for("w").feed(b"+OK\r\n+OK\r\n")

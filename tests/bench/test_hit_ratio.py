@@ -1,15 +1,13 @@
-"""Reference caches do what they say, our policies hold what they may, and the measurement covers every case."""
+"""The reference caches are exact, and the eviction policies lie between them."""
 
 import random
 from itertools import combinations
-from pathlib import Path
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.bench.eviction.hit_ratio import POLICIES, Request, exact_lru, measure, optimum, play_engine
-from tests.traces import generated_trace
+from dynacache.bench.hit_ratio import POLICIES, Request, exact_lru, optimum, play_engine
 
 
 def of(text: str) -> list[Request]:
@@ -40,12 +38,12 @@ def _best(keys: tuple[str, ...], capacity: int) -> int:
 
 
 @given(st.lists(st.sampled_from("abcde"), max_size=14), st.integers(1, 3))
-def test_the_optimum_is_what_no_choice_can_beat(keys: list[str], capacity: int) -> None:
+def test_the_optimum_matches_exhaustive_search(keys: list[str], capacity: int) -> None:
     assert optimum(of("".join(keys)), capacity) == _best(tuple(keys), capacity)
 
 
 @pytest.mark.parametrize("policy", POLICIES)
-def test_our_policies_reach_what_is_to_be_expected(policy: str) -> None:
+def test_a_policy_is_near_exact_lru_and_below_the_optimum(policy: str) -> None:
     draws = random.Random(3)
     keys = [b"hot%d" % (draws.random() ** 2 * 30) if draws.random() < 0.6 else b"%d" % n for n in range(3_000)]
     requests = [(key, 1) for key in keys]
@@ -58,23 +56,3 @@ def test_our_policies_reach_what_is_to_be_expected(policy: str) -> None:
 def test_everything_fits() -> None:
     requests = of("abcabcabc")
     assert play_engine(requests, 3, "s3fifo") == exact_lru(requests, 3) == optimum(requests, 3) == 6
-
-
-def test_a_measurement_covers_traces_units_and_systems(tmp_path: Path) -> None:
-    sized = tmp_path / "sized.txt"
-    sized.write_text("".join(f"{number * 7 % 50} {number % 50 + 1}\n" for number in range(400)))
-    told: list[str] = []
-    (tmp_path / "web.txt").write_bytes(b"\n".join(generated_trace(400)))
-    found = measure([tmp_path / "web.txt", sized], told.append, limit=400, shares=(0.1,))
-    cases = {(each.trace, each.unit) for each in found}
-    assert cases == {("web", "entries"), ("sized", "entries"), ("sized", "bytes")}
-    assert len(told) == 3
-    for trace, unit in cases:
-        systems = {each.system for each in found if (each.trace, each.unit) == (trace, unit)}
-        assert {"optimum", "exact lru", *POLICIES} <= systems
-    assert all(0 <= each.hit_ratio <= 1 and each.ns_per_access > 0 for each in found)
-
-
-def test_what_is_no_trace_is_said(tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="cannot read"):
-        measure([tmp_path / "missing.txt"], lambda _: None)

@@ -5,8 +5,8 @@ from collections import Counter
 
 import pytest
 
-from dynacache.bench.availability.churn import Period, churn_report
-from dynacache.bench.availability.churn_load import Counts, Workload
+from dynacache.bench.churn import Period, churn_report
+from dynacache.bench.churn_load import Counts, Workload
 from dynacache.bench.command import bench
 from dynacache.bench.options import BenchOptions
 from dynacache.errors import OutOfMemory
