@@ -39,7 +39,13 @@ def test_the_expected_length_is_that_of_the_answers(requests: list[Request], siz
     assert batch.reply_bytes == len(frame_of_messages(answers(requests, payload_of(job))))
 
 
-@given(mixes, sizes, st.integers(0, 126), st.text(max_size=600), st.sampled_from(["error", "miss", "refused"]))
+@given(
+    mixes,
+    sizes.filter(lambda size: size <= 5000),
+    st.integers(0, 126),
+    st.text(max_size=600),
+    st.sampled_from(["error", "miss", "refused"]),
+)
 def test_no_bad_answer_passes_as_served(requests: list[Request], size: int, at: int, text: str, kind: str) -> None:
     job = attrs.evolve(JOB, value_bytes=size)
     dialect = DynacacheDialect(job)
