@@ -17,10 +17,11 @@ import trio
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.errors import InvalidRequest
 
-__all__ = ["Background"]
+__all__ = ["Background", "current_loop"]
 
 
-def _current_loop() -> Any:
+def current_loop() -> Any:
+    """Return what identifies the running event loop."""
     return trio.lowlevel.current_trio_token() if trio.lowlevel.in_trio_task() else asyncio.get_running_loop()
 
 
@@ -30,7 +31,7 @@ class Background:
 
     _main: Callable[[anyio.abc.TaskGroup], Awaitable[None]]
     finished: anyio.Event = attrs.field(factory=anyio.Event, init=False)
-    _loop: Any = attrs.field(factory=_current_loop, init=False)
+    _loop: Any = attrs.field(factory=current_loop, init=False)
     _scope: anyio.CancelScope = attrs.field(factory=anyio.CancelScope, init=False)
     _task: Any = attrs.field(init=False)
     """Asyncio keeps only weak references to tasks."""
@@ -46,12 +47,12 @@ class Background:
 
     def check_loop(self) -> None:
         """Raise InvalidRequest in any other event loop, where waiting for these tasks would hang."""
-        if _current_loop() is not self._loop:
+        if current_loop() is not self._loop:
             raise InvalidRequest("this client was opened in another event loop; open one client in each loop")
 
     async def stop(self) -> None:
         """Cancel the tasks and wait for them. From another event loop, only ask their own loop to cancel them."""
-        if _current_loop() is not self._loop:
+        if current_loop() is not self._loop:
             is_trio = isinstance(self._loop, trio.lowlevel.TrioToken)
             with contextlib.suppress(RuntimeError):  # that loop has shut down
                 (self._loop.run_sync_soon if is_trio else self._loop.call_soon_threadsafe)(self._scope.cancel)

@@ -31,6 +31,7 @@ from dynacache.client.settings import Settings, parse_settings
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
+from dynacache.patterns import cache_aside
 from dynacache.types import KeyChange, Level
 
 __all__ = ["AsyncCacheSession", "AsyncClient", "AsyncNamespace", "AsyncOperations", "connect"]
@@ -172,7 +173,8 @@ class AsyncOperations(Typed[Awaited]):
     set_many = _bulk(many.set_many)
     delete_many = _bulk(many.delete_many)
     get_or_load = patterns.get_or_load
-    cached = patterns.cached
+    cached = cache_aside.cached
+    _driver_for = patterns.driver_for
     backed_by = patterns.backed_by
 
     def scan(

@@ -1,14 +1,18 @@
 """Runs the asynchronous client's calls in the caller's task, in rounds: route, send, wait, settle."""
 
+import threading
 import time
 from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, Final, Self
 
+import attrs
+
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
 from dynacache.client.io.asynchronous.link import AsyncLink
 from dynacache.client.io.asynchronous.pool import AsyncPool
+from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.pool import connect_error, requests_for
 from dynacache.client.io.shortcuts import shortcuts_for
 from dynacache.client.routing import Router
@@ -19,6 +23,8 @@ __all__ = ["AsyncSession"]
 
 _FLUSH_AT_ONCE: Final = 8
 """A batch of this size is sent without waiting for other tasks to join it."""
+_BLOCKING_CONNECTIONS: Final = 16
+_NOT_OPEN: Final = "the client is not open, or was closed: use `async with` or `await client.open()`"
 
 
 class AsyncSession:
@@ -33,6 +39,25 @@ class AsyncSession:
         self._pool: AsyncPool | None = None
         self._opens_on_use = settings.lazy
         """True for a lazy client until `open` or `aclose` is called."""
+        self._blocking: BlockingSession | None = None
+        self._blocking_lock = threading.Lock()
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the client is open, or will open itself on first use."""
+        pool = self._pool
+        return self._opens_on_use or (pool is not None and not pool.closed)
+
+    @property
+    def blocking(self) -> BlockingSession:
+        """The connections of cached functions that are not async. Raises UnavailableError unless open."""
+        with self._blocking_lock:
+            if not self.is_open:
+                raise UnavailableError(_NOT_OPEN)
+            self._blocking = self._blocking or BlockingSession(
+                attrs.evolve(self.config, lazy=True, near_cache=None, connections_per_node=_BLOCKING_CONNECTIONS)
+            )
+            return self._blocking
 
     @property
     def pool(self) -> AsyncPool:
@@ -40,9 +65,7 @@ class AsyncSession:
         pool = self._pool
         if pool is None or pool.closed:
             if not self._opens_on_use:
-                raise UnavailableError(
-                    "the client is not open, or was closed: use `async with` or `await client.open()`"
-                )
+                raise UnavailableError(_NOT_OPEN)
             self._pool = pool = AsyncPool(self.config, self.router, self.requests)
         pool.background.check_loop()
         return pool
@@ -83,6 +106,10 @@ class AsyncSession:
                 await uninterrupted(self._pool.runtime.finish)
         finally:
             pool, self._pool, self._opens_on_use = self._pool, None, False
+            with self._blocking_lock:
+                blocking, self._blocking = self._blocking, None
+            if blocking is not None:
+                blocking.close()
             if pool is not None:
                 await pool.close()
 
