@@ -226,6 +226,7 @@ class SimulatedClient(Typed[AtOnce]):
     ping = _carried_out(Requests.ping)
     get_or_load = cache_aside.get_or_load
     cached = cache_aside.cached
+    _driver_for = cache_aside.driver_for
 
     def __repr__(self) -> str:
         return f"<simulated client {self.name}>"

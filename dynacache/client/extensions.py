@@ -15,9 +15,11 @@ from zoneinfo import ZoneInfo
 
 from dynacache.errors import ProtocolError
 
-__all__ = ["CUSTOM", "EXTENDED_TYPES", "JSON", "PICKLE", "decode_extension", "encode_extension"]
+__all__ = ["CUSTOM", "EXTENDED_TYPES", "JSON", "PICKLE", "TYPED", "decode_extension", "encode_extension"]
 
 JSON, PICKLE, CUSTOM = 16, 17, 18
+TYPED: Final = 19
+"""A result that only its function's return annotation can decode (`dynacache.patterns.typed`)."""
 
 _Clock = TypeVar("_Clock", datetime, time)
 _TIMEDELTA: Final = struct.Struct(">iii")
@@ -75,6 +77,8 @@ def decode_extension(code: int, data: bytes, serializer: tuple[int, Callable[[by
     if code in (PICKLE, CUSTOM):
         needed = 'serializer="pickle"' if code == PICKLE else "a custom serializer"
         raise ProtocolError(f"the value was written with {needed}, which this client does not use")
+    if code == TYPED:
+        raise ProtocolError("the value holds objects that only the function that returned it can read")
     if code not in _TYPES:
         raise ValueError(f"unknown extension type {code}")
     try:

@@ -5,6 +5,7 @@ Above 0, a read returns what a ``strict_quorum`` read returned at most that long
 Level ``strong`` ignores it.
 """
 
+import contextlib
 import math
 from datetime import timedelta
 from typing import Any, Final
@@ -13,6 +14,7 @@ import attrs
 
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.settings import NEVER_MS
+from dynacache.parsing import parse_duration
 from dynacache.types import Level, WriteCondition
 
 __all__ = [
@@ -29,8 +31,8 @@ __all__ = [
     "ttl_ms_of",
 ]
 
-Duration = float | timedelta
-"""Seconds, or a `datetime.timedelta`."""
+Duration = float | timedelta | str
+"""Seconds, a `datetime.timedelta`, or text such as ``"250ms"``, ``"10m"`` or ``"1h30m"``."""
 
 LEVEL_DEFAULT: Final = 0
 """On the wire: the namespace's own default level."""
@@ -40,7 +42,10 @@ _BY_NAME: Final = {level.name.lower(): int(level) for level in Level} | {"eventu
 
 
 def seconds_of(duration: object) -> Any:
-    """Convert a timedelta to seconds; return anything else unchanged, for the caller to check."""
+    """Convert a timedelta or a text such as "10m" to seconds. Return anything else for the caller to check."""
+    if isinstance(duration, str):
+        with contextlib.suppress(InvalidRequest):
+            return parse_duration(duration, "duration", InvalidRequest)
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 

@@ -37,7 +37,7 @@ from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.strong import exactly_once
-from dynacache.client.tags import appendix, pattern_bytes, tag_bytes
+from dynacache.client.tags import appendix, pattern_bytes, shortened, tag_bytes
 from dynacache.client.values import Key, encode_key, encode_value
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, check_name, prefix
@@ -127,6 +127,8 @@ class Requests:
     """The strong namespaces, kept current by the router."""
     near_store: NearStore | None = attrs.field(default=None, repr=False, kw_only=True)
     is_of_session: bool = attrs.field(default=False, kw_only=True)
+    functions: dict[Any, Any] = attrs.field(factory=dict, repr=False, kw_only=True)
+    """What is known of the client's cached functions (`dynacache.patterns.namesakes`)."""
     head: bytes = attrs.field(init=False, repr=False)
     near: NearView | None = attrs.field(init=False, repr=False)
     """The near cache, for this namespace."""
@@ -549,7 +551,7 @@ class Requests:
         written after it returns are stored. ``strict=False`` saves one round trip between the nodes, but may miss a
         value that a node with a fast clock has written just before.
         """
-        return self._invalidation(TAG, tag_bytes(tag), strict, level, timeout)
+        return self._invalidation(TAG, tag_bytes(shortened(tag)), strict, level, timeout)
 
     def invalidate_pattern(
         self, pattern: Key, *, strict: bool = True, level: LevelName | None = None, timeout: Duration | None = None

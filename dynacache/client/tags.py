@@ -1,5 +1,7 @@
 """Checks and encodes the tags, patterns and fill tokens used for invalidation."""
 
+import hashlib
+import re
 from collections.abc import Iterable
 from typing import Any
 
@@ -8,7 +10,23 @@ from dynacache.errors import InvalidRequest
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
-__all__ = ["appendix", "pattern_bytes", "tag_bytes", "tags_field"]
+__all__ = ["appendix", "pattern_bytes", "shortened", "tag_bytes", "tags_field"]
+
+
+def shortened(name: Key, limit_bytes: int = TAG_LIMIT_BYTES) -> Key:
+    """Return a tag or key whose end is replaced by a digest if it is too long.
+
+    One that already looks shortened gets a digest too, so that no text can be chosen to stand for another.
+    """
+    given: object = name  # its user checks the type
+    if not isinstance(given, str | bytes) or 4 * len(name) < limit_bytes:
+        return name
+    encoded = name.encode(errors="surrogatepass") if isinstance(name, str) else name
+    size = len(encoded)
+    if size < limit_bytes or (size == limit_bytes and not re.fullmatch(b"#[0-9a-f]{64}", encoded[-65:])):
+        return name
+    start = encoded[: limit_bytes - 65].decode(errors="ignore").encode().ljust(limit_bytes - 65, b"#")
+    return f"{start.decode()}#{hashlib.sha256(encoded).hexdigest()}"
 
 
 def tag_bytes(tag: object) -> bytes:

@@ -1,20 +1,20 @@
-"""``get_or_load`` and ``cached`` as methods of the synchronous client and of the simulator's."""
+"""``cached`` as a method of every client, and ``get_or_load`` as one of the synchronous and the simulated client."""
 
+import functools
 import inspect
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.decorator import CachedDecorator, CachedFunction, Wrapping
-from dynacache.patterns.invocations import Invocation
+from dynacache.patterns.decorator import CachedDecorator, CachedFunction, Driver, decorated
 from dynacache.patterns.keys import KeySpec, TagsSpec
 from dynacache.patterns.loading import MISSING, checked_load, peek
 from dynacache.patterns.policy import LoadOptions, Policy
 
-__all__ = ["cached", "get_or_load"]
+__all__ = ["cached", "driver_for", "get_or_load"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -28,6 +28,10 @@ class _Cache(Protocol):
     def carry_load(self, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any: ...
 
 
+class _Decorating(Protocol):
+    def _driver_for(self, function: Any) -> Driver: ...
+
+
 def get_or_load(
     self: _Cache, key: Key, loader: Callable[[], T], *, tags: Iterable[Key] = (), **options: Unpack[LoadOptions]
 ) -> T:
@@ -38,18 +42,25 @@ def get_or_load(
     those of `LoadOptions`.
     """
     policy, checked_tags = checked_load(loader, tags, options)
-    value: T = peek(self.requests, key, policy)
+    value: T = peek(self.requests, key, policy, loader)
     return self.carry_load(key, loader, policy, checked_tags) if value is MISSING else value
 
 
 @overload
-def cached(self: _Cache, function: Callable[P, T], /) -> CachedFunction[P, T, None]:
+def cached(  # type: ignore[overload-overlap]
+    self: _Decorating, function: Callable[P, Awaitable[T]], /
+) -> CachedFunction[P, Coroutine[Any, Any, T], Coroutine[Any, Any, None]]:
+    """Without parentheses, on an async function."""
+
+
+@overload
+def cached(self: _Decorating, function: Callable[P, T], /) -> CachedFunction[P, T, None]:
     """Without parentheses."""
 
 
 @overload
 def cached(
-    self: _Cache,
+    self: _Decorating,
     /,
     *,
     key: KeySpec = None,
@@ -61,7 +72,7 @@ def cached(
 
 
 def cached(
-    self: _Cache,
+    self: _Decorating,
     function: Any = None,
     /,
     *,
@@ -70,30 +81,22 @@ def cached(
     ignore: Iterable[str] = (),
     **options: Unpack[LoadOptions],
 ) -> Any:
-    """Return a decorator that caches the results of a function or method, as `get_or_load` does.
+    """Return a decorator that caches the results of a function or method, async or not, as `get_or_load` does.
 
     The key is made from the function's name and its arguments, except those named in ``ignore``. ``key`` and ``tags``
     can be templates over the parameters, such as ``"user:{user_id}"``. The result is a `CachedFunction`.
     """
-    wrapping = Wrapping(self.requests, key, tags, ignore, Policy(**options))
+    Policy(**options)
+    decorate = functools.partial(decorated, self._driver_for, key, tags, ignore, options)
+    return decorate if function is None else decorate(function)
+
+
+def driver_for(self: _Cache, function: object) -> Driver:
+    """Return the driver of functions that are not async. Raises InvalidRequest for one that is."""
+    if inspect.iscoroutinefunction(function):
+        raise InvalidRequest("cached: this client cannot run an async function")
 
     def remove(call: Call[Any]) -> None:
         self.carry(call)
 
-    def decorate(function: Any) -> Any:
-        keys, requests, policy = wrapping.keys_of(function), self.requests, wrapping.policy
-        if inspect.iscoroutinefunction(function):
-            raise InvalidRequest("cached: an async function needs the asynchronous client, from dynacache.connect")
-
-        def wrapper(*args: Any, **kwargs: Any) -> Any:
-            name = keys.key(args, kwargs)
-            value = peek(requests, name, policy)
-            if value is MISSING:
-                return self.carry_load(
-                    name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs)
-                )
-            return value
-
-        return wrapping.finish(function, wrapper, keys, remove)
-
-    return decorate if function is None else decorate(function)
+    return Driver(self.requests, self.carry_load, remove)

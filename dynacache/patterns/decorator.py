@@ -1,9 +1,9 @@
-"""The types of ``@cache.cached``, and the part of it that is the same for both clients."""
+"""The types of ``@cache.cached``, and the decorator itself, which is the same for every client."""
 
 import functools
 import inspect
 import re
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 
 import attrs
@@ -12,10 +12,14 @@ from dynacache.client.calls import Call
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
+from dynacache.patterns.invocations import Invocation
 from dynacache.patterns.keys import KeyMaker, KeySpec, TagsSpec
-from dynacache.patterns.policy import Policy
+from dynacache.patterns.loading import MISSING, peek
+from dynacache.patterns.methods import as_method
+from dynacache.patterns.namesakes import claim_name
+from dynacache.patterns.policy import LoadOptions, Policy
 
-__all__ = ["AsyncCachedDecorator", "CachedDecorator", "CachedFunction", "Wrapping"]
+__all__ = ["CachedDecorator", "CachedFunction", "Driver", "decorated"]
 
 P = ParamSpec("P")
 Q = ParamSpec("Q")
@@ -25,7 +29,7 @@ Done = TypeVar("Done", covariant=True)
 
 
 class CachedFunction(Protocol[P, R, Done]):
-    """A function or method decorated with ``cached``. With the asynchronous client, await its invalidations."""
+    """A function or method decorated with ``cached``. If it is async, await its invalidations."""
 
     __name__: str
 
@@ -54,70 +58,70 @@ class CachedFunction(Protocol[P, R, Done]):
 
 
 class CachedDecorator(Protocol):
-    """What the synchronous client's ``cached`` returns."""
+    """What ``cached`` returns."""
 
-    def __call__(self, function: Callable[P, T], /) -> CachedFunction[P, T, None]:
-        """Wrap a function."""
-
-
-class AsyncCachedDecorator(Protocol):
-    """What the asynchronous client's ``cached`` returns."""
-
-    def __call__(
+    @overload
+    def __call__(  # type: ignore[overload-overlap]
         self, function: Callable[P, Awaitable[T]], /
-    ) -> CachedFunction[P, Coroutine[Any, Any, T], Coroutine[Any, Any, None]]:
-        """Wrap an async function."""
+    ) -> CachedFunction[P, Coroutine[Any, Any, T], Coroutine[Any, Any, None]]: ...
+    @overload
+    def __call__(self, function: Callable[P, T], /) -> CachedFunction[P, T, None]: ...
+
+
+def _wrap(key_of: Callable[..., Key], near: Callable[[Key], Any], load: Callable[..., Any]) -> Any:
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        value = near(name := key_of(args, kwargs))
+        return load(name, args, kwargs) if value is MISSING else value
+
+    return wrapper
 
 
 @attrs.frozen
-class Wrapping:
-    """The arguments of ``cached``."""
+class Driver:
+    """How a client serves one kind of function. For async functions, ``load``, ``remove`` and the wrapper are async."""
 
     requests: Requests
-    key: KeySpec
-    tags: TagsSpec
-    ignore: Iterable[str]
-    policy: Policy
-
-    def keys_of(self, function: Any) -> KeyMaker:
-        """Check a function, and return what makes its keys."""
-        if isinstance(function, classmethod | staticmethod | property):
-            raise InvalidRequest(f"cached: put @{type(function).__name__} above @cached, not below it")
-        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) or not callable(function):
-            raise InvalidRequest(f"cached: got {function!r:.80}, expected a function that returns its result")
-        return KeyMaker(function, self.key, self.tags, self.ignore)
-
-    def finish(self, function: Any, wrapper: Any, keys: KeyMaker, remove: Callable[[Call[Any]], Any]) -> Any:
-        """Make a `CachedFunction`. It is a real function where it can be, because frameworks inspect it."""
-        requests = self.requests
-
-        def invalidate_all() -> Any:
-            if not keys.prefix:
-                raise InvalidRequest(
-                    "invalidate_all: this function has its own key; give it a tag, and invalidate that"
-                )
-            return remove(requests.invalidate_pattern(re.sub(r"([*?\[\\])", r"\\\1", keys.prefix) + "*"))
-
-        functools.update_wrapper(wrapper, function)
-        wrapper.key = lambda *args, **kwargs: keys.key_of_some(*args, **kwargs)
-        wrapper.invalidate = lambda *args, **kwargs: remove(requests.delete(keys.key_of_some(*args, **kwargs)))
-        wrapper.invalidate_all = invalidate_all
-        return functools.update_wrapper(_Method(wrapper), wrapper) if keys.is_method else wrapper
+    load: Callable[[Key, Invocation, Policy, Sequence[Key]], Any]
+    remove: Callable[[Call[Any]], Any]
+    warn: Callable[[str], None] = lambda text: None
+    wrap: Callable[..., Any] = _wrap
 
 
-class _Method(functools.partial[Any]):
-    """A cached method. Binding it binds ``invalidate`` and ``key`` too, which a plain function would not do."""
+def decorated(
+    driver_for: Callable[[Any], Driver],
+    key: KeySpec,
+    tags: TagsSpec,
+    ignore: Iterable[str],
+    options: LoadOptions,
+    function: Any,
+) -> Any:
+    """Return a `CachedFunction`. It is a real function unless it is a method, because frameworks inspect it."""
+    if isinstance(function, classmethod | staticmethod | property):
+        raise InvalidRequest(f"cached: put @{type(function).__name__} above @cached, not below it")
+    if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) or not callable(function):
+        raise InvalidRequest(f"cached: got {function!r:.80}, expected a function that returns its result")
+    keys, driver = KeyMaker(function, key, tags, ignore), driver_for(function)
+    policy = Policy(**{"background": not keys.omits_arguments, **options})  # type: ignore[arg-type]
+    requests = policy.applied_to(driver.requests)
+    if key is None:
+        claim_name(requests.functions, requests.namespace, function, keys.ignored)
+    for warning in keys.warnings():
+        driver.warn(warning)
 
-    __module__ = "functools"  # Pydantic takes any other descriptor in a model for a field without a type
+    def load(name: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        return driver.load(name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs))
 
-    def __get__(self, instance: object, owner: type | None = None) -> Any:
-        if instance is None:
-            return self
-        wrapper: Any = self.func
-        bound: Any = functools.partial(wrapper, instance)
-        bound.__name__, bound.__qualname__, bound.__doc__ = wrapper.__name__, wrapper.__qualname__, wrapper.__doc__
-        bound.__wrapped__ = wrapper.__wrapped__.__get__(instance)
-        bound.key = functools.partial(wrapper.key, instance)
-        bound.invalidate = functools.partial(wrapper.invalidate, instance)
-        bound.invalidate_all = wrapper.invalidate_all
-        return bound
+    def invalidate_all() -> Any:
+        if not keys.prefix:
+            raise InvalidRequest("invalidate_all: this function has its own key; give it a tag, and invalidate that")
+        return driver.remove(requests.invalidate_pattern(re.sub(r"([*?\[\\])", r"\\\1", keys.prefix) + "*"))
+
+    def equip(target: Any, *instance: object) -> Any:
+        target.key = key_of = functools.partial(keys.key_of_some, instance)
+        target.invalidate = lambda *args, **kwargs: driver.remove(requests.delete(key_of(*args, **kwargs)))
+        target.invalidate_all = invalidate_all
+        return target
+
+    wrapper = driver.wrap(keys.key, lambda name: peek(requests, name, policy, function), load)
+    wrapper = equip(functools.update_wrapper(wrapper, function))
+    return as_method(wrapper, equip, keys.owner) if keys.is_method or keys.owner else wrapper

@@ -4,7 +4,8 @@ Every caller returns either a value that it read from the cache or the result of
 handed from one caller to another, so a caller that arrives after an invalidation cannot get a value loaded before it.
 
 While another caller holds the lease, one caller per process and key polls the cluster and the rest wait for that one.
-A load never fails because the cache is unavailable. After a timeout, loads skip the cache until a node answers a ping.
+If the holder's loader fails, all of them load at once. A load never fails because the cache is unavailable: see
+`dynacache.patterns.exchanges`.
 """
 
 import functools
@@ -14,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.near import NearView
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.tags import tags_field
@@ -24,15 +26,15 @@ from dynacache.errors import (
     LevelNotAvailable,
     ProtocolError,
     RequestError,
-    UnavailableError,
-    UncertainError,
     WrongType,
 )
 from dynacache.patterns.exact import set_exactly
+from dynacache.patterns.exchanges import exchange
 from dynacache.patterns.invocations import detached, fits_its_key
 from dynacache.patterns.leases import Lease, keep_renewed
 from dynacache.patterns.policy import TIMEOUT_S, Policy
 from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
+from dynacache.patterns.typed import decode_result, typed_requests
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, MISS, VALUE
 
@@ -45,7 +47,7 @@ REFRESHES_LIMIT: Final = 32
 """Loaders that one client runs in the background at a time."""
 
 _POLL_SHORTEST_S, _POLL_LONGEST_S = 0.005, 0.1
-_PING_PAUSE_S: Final = 0.2
+_SLEEP_LIMIT_S: Final = 60.0
 _FLAGS_AT: Final = 5
 _ALWAYS: Final = 1.0
 """The refresh share that asks for the lease whatever the value's age."""
@@ -66,12 +68,22 @@ def checked_load(loader: object, tags: Iterable[Key], options: Mapping[str, Any]
     return policy, () if tags == () else tags_field(tags) or ()
 
 
-def peek(requests: Requests, key: Key, policy: Policy) -> Any:
+def peek(requests: Requests, key: Key, policy: Policy, loader: object = None) -> Any:
     """Return a fresh value from the near cache, or `MISSING`."""
     near = requests.near
     if near is None or policy.level is not None:
         return MISSING
-    return near.peek(key, MISSING, policy.refresh_s)
+    codec = policy.codec or requests.codec
+    if codec is requests.codec:
+        try:
+            return near.peek(key, MISSING, policy.refresh_s)
+        except ProtocolError:
+            pass  # it may need the loader's annotation
+    try:
+        view = NearView(near.store, near.head, functools.partial(decode_result, codec, loader))
+        return view.peek(key, MISSING, policy.refresh_s)
+    except ProtocolError:
+        return MISSING
 
 
 @attrs.define(eq=False)
@@ -104,23 +116,35 @@ class Load:
     """The call has returned, and its loader runs in the background."""
     _share: float | None = attrs.field(init=False)
     """The refresh share to ask with; None for a node of a release without leases."""
+    _may_hold: bool = attrs.field(default=False, init=False)
+    """The lease has been granted, or asked for without an answer."""
+    _has_waited: bool = attrs.field(default=False, init=False)
 
     def __attrs_post_init__(self) -> None:
         """Check the key."""
-        requests, policy = self.requests, self.policy
+        policy = self.policy
+        self.requests = requests = policy.applied_to(self.requests)
         timeout_s = policy.timeout_s or min(TIMEOUT_S, requests.options.timeout_s)
         self.loader.key = encode_key(self.key, requests.head)
         self.lease = Lease(self.loader.key, requests.next_id(), policy.lease_ms, timeout_s)
         self._share = policy.refresh_share
 
     def run(self) -> Steps[Any]:
-        """Return the cached or the loaded value."""
+        """Return the cached or the loaded value. A caller that is cancelled leaves the lease to the next one."""
+        try:
+            return (yield from self._run())
+        except BaseException as error:
+            if self._may_hold and not isinstance(error, Exception | GeneratorExit):
+                self.runtime.start(exchange(self.runtime, self.requests, [self.lease.release()]))
+            raise
+
+    def _run(self) -> Steps[Any]:
         runtime = self.runtime
         found = _Found() if runtime.is_loading(self.lease.key) else (yield from self._look_up())
         if found.value is MISSING:
             return (yield from self._load(found))
         if found.is_holder and found.is_pending:
-            yield [self.lease.release()]
+            yield from self._send(self.lease.release())
         elif found.is_holder:
             if not self.policy.background or (function := detached(self.loader.function)) is None:
                 return (yield from self._reload(found))
@@ -132,7 +156,7 @@ class Load:
                 self.is_refreshing = True
                 runtime.start(self._refresh(found))
             else:
-                yield [self.lease.release()]
+                yield from self._send(self.lease.release())
         return found.value
 
     def _look_up(self) -> Steps[_Found]:
@@ -149,12 +173,12 @@ class Load:
                 left_s = self.policy.max_wait_s - waited_s
                 if left_s <= 0:
                     return found
-                own = own or runtime.new_event()
+                own, self._has_waited = own or runtime.new_event(), True
                 poller = runtime.pollers.setdefault(key, own)
                 if poller is own:
                     yield Sleep(min(max(waited_s / 4, _POLL_SHORTEST_S), _POLL_LONGEST_S, left_s))
                 else:
-                    yield Sleep(min(left_s, self.policy.lease_ms / 1000), poller)
+                    yield Sleep(min(left_s, _SLEEP_LIMIT_S), poller)
         finally:
             if own is not None and runtime.pollers.get(key) is own:
                 del runtime.pollers[key]
@@ -169,28 +193,25 @@ class Load:
         if self._share is not None:
             self.lease.attach(call, self._share)
             call.message[_FLAGS_AT] |= FLAG_MAY_MISS if self.may_miss else 0
-        try:
-            yield (call,)
-        except BaseException as error:  # the node may have granted the lease
-            if not isinstance(error, Exception | GeneratorExit):
-                self.runtime.start(_send(self.lease.release()))
-            raise
+        self._may_hold = True
+        yield from exchange(self.runtime, self.requests, (call,))
         if isinstance(call.error, InvalidRequest) and self._share is not None:
             self._share = None
             return (yield from self._read())
         if isinstance(call.error, RequestError | AuthenticationFailed):
             raise call.error
         if call.error is not None:
-            self._failed("the cache is unavailable, so the loader runs without it", call)
+            self.runtime.warn("the cache is unavailable, so the loader runs without it", call.error)
             return _Found()
         assert call.reply is not None
         metadata = _metadata(call.reply)
         grant = None if self._share is None else metadata.get("l", False)
         found = _Found(MISSING, metadata.get("f"), grant is True, grant is False)
+        self._may_hold = found.is_holder
         if call.reply[0] == VALUE:
             found.is_pending = found.is_holder and any(tag.startswith(PENDING) for tag in metadata.get("g", ()))
             try:
-                found.value = self.requests.codec.decode(call.reply[2], call.reply[3])
+                found.value = decode_result(self.requests.codec, self.loader.function, call.reply[2], call.reply[3])
             except ProtocolError as error:
                 self.runtime.warn("a cached value cannot be decoded, so it is loaded again", error)
                 if self._share not in (None, _ALWAYS):
@@ -209,24 +230,25 @@ class Load:
                 fill = self._fill(value, found)
             finally:
                 runtime.renewals.pop(lease.holder, None)
-        except BaseException as error:
+        except Exception:
             # A failed refresh keeps its lease until that expires, which spaces out the attempts.
             if found.is_holder and found.value is MISSING:
-                if isinstance(error, Exception):
-                    yield [lease.release()]
-                elif not isinstance(error, GeneratorExit):
-                    runtime.start(_send(lease.release()))
+                yield from self._send(lease.share())
             raise
-        if runtime.is_down:
-            return value
         if fill is not None:
-            yield [fill, lease.release()] if fill.message[0] == DELETE else [fill]
-            if fill.error is None:
+            yield from self._send(fill, *([lease.release()] if fill.message[0] == DELETE else []))
+            if fill.error is not None:
+                runtime.warn("a loaded value was not stored", fill.error)
+            elif not self._has_waited or fill.result(0):
+                # After one overtaken load the next caller takes over. After two, waiting is unlikely to pay.
                 return value
-            self._failed("a loaded value was not stored", fill)
-        if found.is_holder and not runtime.is_down:
-            yield [lease.share()]
+        if found.is_holder:
+            yield from self._send(lease.share())
         return value
+
+    def _send(self, *calls: Call[Any]) -> Steps[None]:
+        """Run calls that other callers wait for."""
+        return exchange(self.runtime, self.requests, calls, is_urgent=True)
 
     def _reload(self, found: _Found) -> Steps[Any]:
         """Return a new value, or the old one if the loader fails."""
@@ -259,7 +281,7 @@ class Load:
         level = self.policy.level or Level(min(self.requests.options.write_level or Level.ONE, Level.ALL))
         options = {"ttl": ttl_s, "tags": self.tags, "fill": found.token, "level": level, "timeout": timeout_s}
         try:
-            call = set_exactly(self.requests, self.key, value, **options)
+            call = self._set(value, options)
         except InvalidRequest as error:
             if not is_too_large(error):
                 raise
@@ -270,16 +292,14 @@ class Load:
             self.lease.attach(call)
         return call
 
-    def _failed(self, text: str, call: Call[Any]) -> None:
-        runtime = self.runtime
-        assert call.error is not None
-        runtime.warn(text, call.error)
-        # A refusal is quick, so only silence is a reason to skip the cache.
-        if call.reply is None and runtime.now_s() > call.deadline_s - self.lease.timeout_s / 2:
-            with runtime.lock:
-                was_down, runtime.is_down = runtime.is_down, True
-            if not was_down:
-                runtime.start(_ping_until_answered(runtime, self.requests))
+    def _set(self, value: Any, options: Mapping[str, Any]) -> Call[Any]:
+        """Store a value as any client can read it or, failing that, as the loader's return annotation describes it."""
+        try:
+            return set_exactly(self.requests, self.key, value, **options)
+        except InvalidRequest as error:
+            if is_too_large(error):
+                raise
+            return typed_requests(self.requests, self.loader.function, error).set(self.key, value, **options)
 
 
 def _metadata(reply: Reply) -> dict[str, Any]:
@@ -291,19 +311,3 @@ def _metadata(reply: Reply) -> dict[str, Any]:
     if reply[0] == MISS and "f" not in metadata:
         raise LevelNotAvailable("a strong namespace cannot cache loaded values; use another namespace")
     return metadata
-
-
-def _send(call: Call[Any]) -> Steps[None]:
-    yield [call]
-
-
-def _ping_until_answered(runtime: Runtime, requests: Requests) -> Steps[None]:
-    try:
-        while not runtime.closed:
-            ping = requests.ping(timeout=TIMEOUT_S)
-            yield [ping]
-            if not isinstance(ping.error, UnavailableError | UncertainError):
-                return
-            yield Sleep(_PING_PAUSE_S)
-    finally:
-        runtime.is_down = False

@@ -2,10 +2,13 @@
 
 import math
 from random import Random
-from typing import Final, TypedDict
+from typing import Final, Literal, TypedDict
+
+import attrs
 
 from dynacache.client.options import Duration, level_of, optional_timeout_s, seconds_of, ttl_ms_of
-from dynacache.client.requests import LevelName
+from dynacache.client.requests import LevelName, Requests
+from dynacache.client.serializers import Serializer, codec_of
 from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE_LIMIT_MS
@@ -17,7 +20,7 @@ TIMEOUT_S: Final = 1.5
 
 
 class LoadOptions(TypedDict, total=False):
-    """The options of ``get_or_load``, ``cached`` and ``backed_by``. Durations are seconds or timedeltas."""
+    """The options of ``get_or_load``, ``cached`` and ``backed_by``. Durations are seconds, or like ``"10m"``."""
 
     ttl: Duration | None
     """How long a loaded value is fresh. By default, the namespace's default TTL."""
@@ -26,8 +29,9 @@ class LoadOptions(TypedDict, total=False):
     early_refresh: Duration
     """Reload a value if it is read this close to the end of ``ttl``."""
     background: bool
-    """Whether a reload runs after its call has returned the old value. The default for ``cached`` and ``backed_by`` is
-    True. For ``get_or_load`` it is False, because its loader may refer to objects that the caller goes on to change."""
+    """Whether a reload runs after its call has returned the old value. The default is True, except where the loader
+    may use objects that belong to the caller: in ``get_or_load``, and if ``cached`` leaves an argument out of the key.
+    """
     jitter: float
     """Shorten each TTL by a random share up to this, such as 0.1, so that values loaded together expire apart."""
     negative_ttl: Duration | None
@@ -40,6 +44,8 @@ class LoadOptions(TypedDict, total=False):
     """The consistency level of the read and of the write."""
     timeout: Duration | None
     """How long to wait for the cache before going on without it. The default is 1.5 seconds."""
+    serializer: Serializer | Literal["json", "pickle"] | None
+    """How to store these results, instead of the client's serializer."""
 
 
 def checked_seconds(name: str, given: object, low: float = 0.0, high: float = 2.0**29) -> float:
@@ -56,6 +62,7 @@ class Policy:
 
     __slots__ = (
         "background",
+        "codec",
         "jitter",
         "lease_ms",
         "level",
@@ -80,6 +87,7 @@ class Policy:
         max_wait: Duration = 60,
         level: LevelName | None = None,
         timeout: Duration | None = None,
+        serializer: object = None,
         **unknown: object,
     ) -> None:
         if unknown:
@@ -110,6 +118,12 @@ class Policy:
             raise LevelNotAvailable("level: a loaded value cannot be stored at level strong; use strict_quorum")
         self.level = level
         self.timeout_s = optional_timeout_s(timeout)
+        self.codec = None if serializer is None else codec_of(serializer)
+
+    def applied_to(self, requests: Requests) -> Requests:
+        """Return a request builder that uses this policy's serializer."""
+        codec = self.codec or requests.codec
+        return requests if codec is requests.codec else attrs.evolve(requests, codec=codec)
 
     def ttl_of(self, value: object, chance: Random) -> float | None:
         """Return the TTL to store a value with: None for the namespace's default, 0 to not store it."""

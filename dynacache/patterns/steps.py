@@ -4,6 +4,7 @@ A pattern is a generator that yields steps. The synchronous client, the asynchro
 a `Runtime` that performs them, sends back the result of an `Invoke`, and throws in any exception.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Generator, Sequence
 from contextlib import AbstractContextManager
 from random import Random
@@ -77,6 +78,10 @@ class Runtime:
         self.is_renewing = False
         self.pollers: dict[bytes, Event] = {}
         """The keys for which one caller polls the cluster on behalf of the others."""
+        self.sending: set[object] = set()
+        self.sending_limit = 256
+        self.to_send: OrderedDict[object, Event] = OrderedDict()
+        """The loads that have requests in flight, their limit, and those that wait for their turn."""
         self.refreshes = 0
         """Loaders that run in the background."""
         self.is_down = False

@@ -268,7 +268,7 @@ def test_a_value_too_large_is_not_kept(cluster, other):
 
 def test_settings_are_checked():
     assert NearCache(timedelta(seconds=2)).max_staleness == 2.0
-    for bad in (0, -1, math.nan, math.inf, "1", None, True):
+    for bad in (0, -1, math.nan, math.inf, "soon", None, True):
         with pytest.raises(InvalidRequest, match="max_staleness"):
             NearCache(bad)
     with pytest.raises(InvalidRequest, match="max_entries"):

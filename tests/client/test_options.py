@@ -32,13 +32,13 @@ def test_ttl(ttl: float | None, expected: int) -> None:
     assert ttl_ms_of(ttl) == expected
 
 
-@pytest.mark.parametrize("ttl", [0, -1, math.nan, -math.inf, 2**31, "1"])
+@pytest.mark.parametrize("ttl", [0, -1, math.nan, -math.inf, 2**31, "soon", "-1s"])
 def test_bad_ttl(ttl: Any) -> None:
     with pytest.raises(InvalidRequest, match="ttl"):
         ttl_ms_of(ttl)
 
 
-@pytest.mark.parametrize("timeout", [0, -1, math.nan, math.inf, 3601, "1", None])
+@pytest.mark.parametrize("timeout", [0, -1, math.nan, math.inf, 3601, "2h", "soon", None])
 def test_bad_timeout(timeout: Any) -> None:
     with pytest.raises(InvalidRequest, match="timeout"):
         checked_timeout_s(timeout)
@@ -46,7 +46,7 @@ def test_bad_timeout(timeout: Any) -> None:
         Options(timeout_s=timeout)
 
 
-@pytest.mark.parametrize("max_staleness", [-1, math.nan, "1"])
+@pytest.mark.parametrize("max_staleness", [-1, math.nan, "soon"])
 def test_bad_staleness(max_staleness: Any) -> None:
     with pytest.raises(InvalidRequest, match="max_staleness"):
         Options(max_staleness=max_staleness)
@@ -80,3 +80,8 @@ def test_staleness_above_zero_starts_at_strict_quorum(
 
 def test_a_read_without_bound_goes_where_writes_go() -> None:
     assert Options().read(None, None) == (LEVEL_DEFAULT, False)
+
+
+def test_a_duration_can_be_text() -> None:
+    assert [ttl_ms_of(text) for text in ("10m", "1h30m", "250ms", "60")] == [600_000, 5_400_000, 250, 60_000]
+    assert Options(timeout_s="2s", max_staleness="1m") == Options(timeout_s=2, max_staleness=60)

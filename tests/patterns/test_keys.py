@@ -16,7 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache import InvalidRequest
-from dynacache.patterns.keys import KeyMaker, describe
+from dynacache.patterns.descriptions import describe
+from dynacache.patterns.keys import KeyMaker
 
 
 def pair(a, b=None):

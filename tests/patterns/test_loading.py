@@ -213,7 +213,8 @@ def test_decorated_methods(cache, count):
     "options",
     [
         {"ttl": 0},
-        {"ttl": "60"},
+        {"ttl": "soon"},
+        {"serializer": "yaml"},
         {"ttl": [1]},
         {"stale_while_revalidate": 1},
         {"ttl": 1, "early_refresh": 1},

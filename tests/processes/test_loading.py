@@ -111,8 +111,6 @@ def test_async_functions_and_methods(backend, servers):
         await Shop("a").price.invalidate("tea")
         assert [await Shop(name).price("tea") for name in "ab"] == ["a tea 6", "b tea 5"]
         assert await cache.get_or_load("plain", lambda: 5) == 5
-        with pytest.raises(dynacache.InvalidRequest, match="synchronous"):
-            cache.cached()(os.getcwd)
 
     run(backend, servers, test)
 
@@ -165,14 +163,12 @@ def test_a_loader_may_ask_for_its_own_key(cache):
     assert cache.get_or_load("k", lambda: cache.get_or_load("k", lambda: 1, max_wait=600, **PATIENT), **PATIENT) == 1
 
 
-def test_an_async_function_needs_the_async_client(cache):
+def test_an_async_loader_needs_the_async_client(cache):
     async def load():
         return 1
 
     with pytest.raises(dynacache.InvalidRequest, match=r"dynacache\.connect"):
         cache.get_or_load("k", load, **PATIENT)
-    with pytest.raises(dynacache.InvalidRequest, match=r"dynacache\.connect"):
-        cache.cached()(load)
 
 
 def test_an_unreadable_value_is_replaced(cache, servers):

@@ -166,6 +166,7 @@ class Operations(Typed[AtOnce]):
     delete_many = _bulk(many.delete_many)
     get_or_load = cache_aside.get_or_load
     cached = cache_aside.cached
+    _driver_for = patterns.driver_for
     carry_load = patterns.carry_load
     backed_by = patterns.backed_by
 

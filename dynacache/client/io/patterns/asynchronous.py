@@ -4,41 +4,43 @@ Writes are the exception: see `dynacache.client.io.patterns.lasting`.
 """
 
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+import weakref
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from types import TracebackType
-from typing import Any, Generic, ParamSpec, Protocol, Self, TypeVar, Unpack, overload
+from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
 
 import anyio
-import anyio.to_thread
+import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.client.io.asynchronous.session import AsyncSession
+from dynacache.client.io.patterns.blocking import load_through
 from dynacache.client.io.patterns.lasting import Lasting
-from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
+from dynacache.client.io.patterns.runtime import LOG
+from dynacache.client.io.patterns.tasks import Run, TaskRuntime, drive, invoke, perform_in_task, take_step, wrap_async
 from dynacache.client.options import Duration
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
-from dynacache.errors import InvalidRequest, UncertainError
+from dynacache.entropy import wall_ms_now
+from dynacache.errors import InvalidRequest, UnavailableError, UncertainError
 from dynacache.patterns.backing import Backing
-from dynacache.patterns.decorator import AsyncCachedDecorator, CachedFunction, Wrapping
-from dynacache.patterns.invocations import Invocation
-from dynacache.patterns.keys import KeySpec, TagsSpec
+from dynacache.patterns.decorator import Driver
 from dynacache.patterns.loading import MISSING, Load, checked_load, peek
 from dynacache.patterns.policy import LoadOptions, Policy
-from dynacache.patterns.steps import Invoke, Sleep, Step, Steps
+from dynacache.patterns.steps import Invoke, Step, Steps
 from dynacache.patterns.stores import AsyncStore, Store
 from dynacache.patterns.write_behind import WriteBehind
 
-__all__ = ["AsyncBackedCache", "AsyncRuntime", "backed_by", "cached", "get_or_load"]
+__all__ = ["AsyncBackedCache", "AsyncRuntime", "backed_by", "driver_for", "get_or_load"]
 
 K = TypeVar("K")
 V = TypeVar("V")
-P = ParamSpec("P")
 T = TypeVar("T")
 
-_Run = Callable[[Sequence[Call[Any]]], Awaitable[None]]
 _POLL_S = 0.01
+_warned: "weakref.WeakSet[AsyncSession]" = weakref.WeakSet()
 
 
 class _Cache(Protocol):
@@ -52,12 +54,12 @@ class _Cache(Protocol):
     async def carry(self, call: Call[T]) -> T: ...
 
 
-class AsyncRuntime(RealRuntime):
-    """Performs steps in the calling task."""
+class AsyncRuntime(TaskRuntime):
+    """The runtime of an asynchronous client, whose writes outlast their callers."""
 
     def __init__(self, session: AsyncSession) -> None:
-        super().__init__(session.pool)
-        self._session, self._spawn = session, session.pool.spawn
+        super().__init__(session.pool, session.run, session.pool.spawn)
+        self._session = session
         self._lasting = partial(Lasting, session.pool)
         self._is_guarded = False
         self._drains: set[Lasting] = set()
@@ -73,23 +75,14 @@ class AsyncRuntime(RealRuntime):
         runtime: AsyncRuntime = pool.runtime
         return runtime
 
-    def new_event(self) -> anyio.Event:
-        """Return an event for `Sleep`."""
-        return anyio.Event()
-
-    def start(self, steps: Steps[Any]) -> None:
-        """Run steps in a new task."""
-        if not self.closed:
-            self._spawn(partial(self._perform_alone, steps))
-
     def start_writing(self, steps: Steps[None]) -> None:
         """Run steps in a new task, which is cancelled only after the queues have been finished."""
-        lasting = self._lasting(partial(_take, self._session.run))
+        lasting = self._lasting(partial(take_step, self._session.run))
 
         async def work() -> None:
             try:
                 with lasting.scope:
-                    await _drive(lasting.take, steps)
+                    await drive(lasting.take, steps)
             except Exception:
                 LOG.exception("a background task failed")
             finally:
@@ -98,16 +91,16 @@ class AsyncRuntime(RealRuntime):
         self._drains.add(lasting)
         self._spawn(work)
 
-    async def complete(self, run: _Run, steps: Steps[None]) -> None:
+    async def complete(self, run: Run, steps: Steps[None]) -> None:
         """Run steps to their end, even if the caller is cancelled. An error that it cannot get is then logged."""
-        done, lasting, is_awaited = anyio.Event(), self._lasting(partial(_take, run)), True
+        done, lasting, is_awaited = anyio.Event(), self._lasting(partial(take_step, run)), True
         errors: list[Exception] = [UncertainError("the write was interrupted")]
 
         async def work() -> None:
             self._writes[done] = True
             try:
                 with lasting.scope:
-                    await _drive(lasting.take, steps)
+                    await drive(lasting.take, steps)
                 errors.clear()
             except Exception as error:
                 errors[0] = error
@@ -137,12 +130,12 @@ class AsyncRuntime(RealRuntime):
 
     async def finish(self) -> None:
         """Wait for the writes that have begun, and flush the write-behind queues."""
-        await self._finish(partial(_take, self._session.run))
+        await self._finish(partial(take_step, self._session.run))
 
     async def _finish(self, take: Callable[[Step], Awaitable[Any]]) -> None:
         with anyio.CancelScope(shield=True):
             await self.wait_for_writes()
-            await _drive(take, self.finish_queues())
+            await drive(take, self.finish_queues())
 
     async def _guard(self) -> None:
         """Finish when the client's tasks are cancelled, as they are at the end of the event loop."""
@@ -150,7 +143,7 @@ class AsyncRuntime(RealRuntime):
             await anyio.sleep_forever()
         except anyio.get_cancelled_exc_class():
             try:
-                await self._finish(self._lasting(partial(_take, self._session.run)).take)
+                await self._finish(self._lasting(partial(take_step, self._session.run)).take)
             except Exception as error:
                 LOG.error("write-behind could not finish at exit: %r", error)
             finally:
@@ -158,59 +151,19 @@ class AsyncRuntime(RealRuntime):
                     drain.scope.cancel()
             raise
 
-    async def _perform_alone(self, steps: Steps[Any]) -> None:
-        try:
-            await _perform(self._session.run, steps)
-        except Exception:
-            if not self.closed:
-                LOG.exception("a background task failed")
 
-
-def _perform(run: _Run, steps: Steps[T]) -> Awaitable[T]:
-    return _drive(partial(_take, run), steps)
-
-
-async def _drive(take: Callable[[Step], Awaitable[Any]], steps: Steps[T]) -> T:
-    resume: Callable[[Any], Step] = steps.send
-    outcome: Any = None
-    while True:
-        try:
-            step = resume(outcome)
-        except StopIteration as ended:
-            result: T = ended.value
-            return result
-        try:
-            resume, outcome = steps.send, await take(step)
-        except BaseException as error:
-            resume, outcome = steps.throw, error
-
-
-async def _take(run: _Run, step: Step) -> Any:
-    if isinstance(step, Invoke):
-        return await _invoke(step)
-    if not isinstance(step, Sleep):
-        await run(step)
-    elif step.event is None:
-        await anyio.sleep(step.seconds)
-    else:
-        with anyio.move_on_after(step.seconds):
-            await step.event.wait()
-    return None
-
-
-async def _invoke(step: Invoke) -> Any:
-    outer = LOADING.get()
-    LOADING.set((*outer, step.key))
-    try:
-        in_thread = step.blocks and not inspect.iscoroutinefunction(step.function)
-        result = await anyio.to_thread.run_sync(step.function) if in_thread else step.function()
-        return await result if inspect.isawaitable(result) else result
-    finally:
-        LOADING.set(outer)
+def _warn_not_open(session: AsyncSession) -> None:
+    if session not in _warned:
+        _warned.add(session)
+        LOG.warning("the client is not open, so loaders run without the cache; use `async with` or lazy=True")
 
 
 def _load(cache: _Cache, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Awaitable[Any]:
-    return _perform(cache.run, Load(AsyncRuntime.of(cache), cache.requests, key, Invoke(loader), policy, tags).run())
+    if not cache.carrier.is_open:
+        _warn_not_open(cache.carrier)
+        return invoke(Invoke(loader))
+    load = Load(AsyncRuntime.of(cache), cache.requests, key, Invoke(loader), policy, tags)
+    return perform_in_task(cache.run, load.run())
 
 
 @overload
@@ -242,67 +195,40 @@ async def get_or_load(
     those of `LoadOptions`. A loader that is not async runs in the event loop, so it must not block.
     """
     policy, checked_tags = checked_load(loader, tags, options)
-    value = peek(self.requests, key, policy)
+    value = peek(self.requests, key, policy, loader)
     return await _load(self, key, loader, policy, checked_tags) if value is MISSING else value
 
 
-@overload
-def cached(
-    self: _Cache, function: Callable[P, Awaitable[T]], /
-) -> CachedFunction[P, Coroutine[Any, Any, T], Coroutine[Any, Any, None]]:
-    """Without parentheses."""
-
-
-@overload
-def cached(
-    self: _Cache,
-    /,
-    *,
-    key: KeySpec = None,
-    tags: TagsSpec = (),
-    ignore: Iterable[str] = (),
-    **options: Unpack[LoadOptions],
-) -> AsyncCachedDecorator:
-    """With options."""
-
-
-def cached(
-    self: _Cache,
-    function: Any = None,
-    /,
-    *,
-    key: KeySpec = None,
-    tags: TagsSpec = (),
-    ignore: Iterable[str] = (),
-    **options: Unpack[LoadOptions],
-) -> Any:
-    """Return a decorator that caches the results of an async function or method, as `get_or_load` does.
-
-    The key is made from the function's name and its arguments, except those named in ``ignore``. ``key`` and ``tags``
-    can be templates over the parameters, such as ``"user:{user_id}"``. The result is a `CachedFunction`.
-    """
-    wrapping = Wrapping(self.requests, key, tags, ignore, Policy(**options))
+def driver_for(self: _Cache, function: Any) -> Driver:
+    """Return the driver of a cached function. One that is not async uses blocking connections, from any thread."""
 
     async def remove(call: Call[Any]) -> None:
         await self.carry(call)
 
-    def decorate(function: Any) -> Any:
-        keys, requests, policy = wrapping.keys_of(function), self.requests, wrapping.policy
-        if not inspect.iscoroutinefunction(function) and not inspect.iscoroutinefunction(inspect.unwrap(function)):
-            raise InvalidRequest("cached: a function that is not async needs the synchronous dynacache.Client")
+    if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function)):
+        return Driver(self.requests, partial(_load, self), remove, LOG.warning, wrap_async)
+    if self.requests.is_of_session:
+        raise InvalidRequest("cached: a session of the asynchronous client decorates only async functions")
+    session, namespace = self.carrier, self.requests.namespace
 
-        async def wrapper(*args: Any, **kwargs: Any) -> Any:
-            name = keys.key(args, kwargs)
-            value = peek(requests, name, policy)
-            if value is MISSING:
-                return await _load(
-                    self, name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs)
-                )
-            return value
+    def load(key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
+        try:
+            blocking = session.blocking
+        except UnavailableError:
+            blocking = None
+        if blocking is None:
+            _warn_not_open(session)
+            return loader()
+        return load_through(blocking, blocking.requests.of_namespace(namespace), key, loader, policy, tags)
 
-        return wrapping.finish(function, wrapper, keys, remove)
+    def remove_at_once(call: Call[Any]) -> None:
+        try:
+            session.blocking.run((call,))
+        finally:
+            session.shortcuts.wrote((call,))
+        call.result(wall_ms_now())
 
-    return decorate if function is None else decorate(function)
+    return Driver(attrs.evolve(self.requests, near_store=None), load, remove_at_once, LOG.warning)
 
 
 def backed_by(
@@ -318,7 +244,8 @@ def backed_by(
     Reads load missing rows as `get_or_load` does. Writes go to the store before they return, or through a queue if
     ``write_behind`` is given. A `Store` is called in worker threads.
     """
-    return AsyncBackedCache(self, Backing(self.requests, store, prefix, Policy(**options), write_behind))
+    policy = Policy(**options)
+    return AsyncBackedCache(self, Backing(policy.applied_to(self.requests), store, prefix, policy, write_behind))
 
 
 class AsyncBackedCache(Generic[K, V]):
@@ -339,7 +266,7 @@ class AsyncBackedCache(Generic[K, V]):
     async def get(self, key: K, default: T) -> V | T: ...
     async def get(self, key: K, default: Any = None) -> Any:
         """Return a row's value, or ``default`` if there is no such row."""
-        return await _perform(self._cache.run, self._backing.get(AsyncRuntime.of(self._cache), key, default))
+        return await perform_in_task(self._cache.run, self._backing.get(AsyncRuntime.of(self._cache), key, default))
 
     async def set(self, key: K, value: V) -> None:
         """Write a row. Raises the store's error with write-through, and Overloaded if a write-behind queue stays full.
@@ -358,14 +285,17 @@ class AsyncBackedCache(Generic[K, V]):
 
     async def flush(self, timeout: Duration | None = None) -> None:
         """Wait until the changes made so far are in the database. After TimedOut they stay queued."""
-        await _perform(self._cache.run, self._backing.flush(AsyncRuntime.of(self._cache), timeout))
+        await perform_in_task(self._cache.run, self._backing.flush(AsyncRuntime.of(self._cache), timeout))
 
     async def aclose(self) -> None:
         """Finish all writes, and refuse more. After TimedOut, the rows that were left have gone to ``on_failure``."""
         runtime = AsyncRuntime.of(self._cache)
-        with anyio.CancelScope(shield=True):
+
+        async def close() -> None:
             await runtime.wait_for_writes()
-            await _perform(self._cache.run, self._backing.close(runtime))
+            await perform_in_task(self._cache.run, self._backing.close(runtime))
+
+        await uninterrupted(close)
 
     async def __aenter__(self) -> Self:
         return self

@@ -7,7 +7,9 @@ import os
 import sys
 import threading
 import time
+import weakref
 from collections.abc import Callable, Sequence
+from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
 
@@ -17,18 +19,21 @@ from dynacache.client.calls import Call
 from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
+from dynacache.client.io.patterns.tasks import LoopRuntime, perform_in_task, wrap_async
 from dynacache.client.options import Duration
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
+from dynacache.patterns import cache_aside
 from dynacache.patterns.backing import Backing
+from dynacache.patterns.decorator import Driver
 from dynacache.patterns.loading import Load
 from dynacache.patterns.policy import LoadOptions, Policy
 from dynacache.patterns.steps import Invoke, Sleep, Step, Steps, perform
 from dynacache.patterns.stores import Store
 from dynacache.patterns.write_behind import WriteBehind
 
-__all__ = ["BackedCache", "BlockingRuntime", "backed_by", "carry_load"]
+__all__ = ["BackedCache", "BlockingRuntime", "backed_by", "carry_load", "driver_for", "load_through"]
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -45,6 +50,8 @@ class _Cache(Protocol):
 
     def carry(self, call: Call[T]) -> T: ...
 
+    def carry_load(self, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any: ...
+
 
 class BlockingRuntime(RealRuntime):
     """Performs steps in the calling thread."""
@@ -54,6 +61,9 @@ class BlockingRuntime(RealRuntime):
         self._session = session
         self._process = os.getpid()
         pool = session.pool
+        self.sending_limit = pool.settings.connections_per_node
+        self.in_loops: weakref.WeakKeyDictionary[Any, Any] = weakref.WeakKeyDictionary()
+        """The runtimes of this client's async functions, by event loop."""
         self.subscription_pool = BlockingPool(
             attrs.evolve(pool.settings, connections_per_node=sys.maxsize), pool.router
         )
@@ -124,7 +134,35 @@ def _invoke(step: Invoke) -> Any:
 
 def carry_load(self: _Cache, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
     """Return a key's cached or loaded value."""
-    return _perform(self.run, Load(BlockingRuntime.of(self), self.requests, key, Invoke(loader), policy, tags).run())
+    return load_through(self, self.requests, key, loader, policy, tags)
+
+
+def load_through(
+    cache: _Cache | BlockingSession,
+    requests: Requests,
+    key: Key,
+    loader: Callable[[], Any],
+    policy: Policy,
+    tags: Sequence[Key],
+) -> Any:
+    """Like `carry_load`, for any namespace."""
+    return _perform(cache.run, Load(BlockingRuntime.of(cache), requests, key, Invoke(loader), policy, tags).run())
+
+
+def driver_for(self: _Cache, function: object) -> Driver:
+    """Return the driver of a cached function. An async one runs in its task, and its requests in worker threads."""
+    if not inspect.iscoroutinefunction(function):
+        return attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
+
+    def load(key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
+        runtime = LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops)
+        steps = Load(runtime, self.requests, key, Invoke(loader), policy, tags).run()
+        return perform_in_task(partial(runtime.in_thread, self.run), steps)
+
+    async def remove(call: Call[Any]) -> None:
+        await LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops).in_thread(self.carry, call)
+
+    return Driver(self.requests, load, remove, LOG.warning, wrap_async)
 
 
 def backed_by(
@@ -140,7 +178,8 @@ def backed_by(
     Reads load missing rows as `get_or_load` does. Writes go to the store before they return, or through a queue if
     ``write_behind`` is given.
     """
-    return BackedCache(self, Backing(self.requests, store, prefix, Policy(**options), write_behind))
+    policy = Policy(**options)
+    return BackedCache(self, Backing(policy.applied_to(self.requests), store, prefix, policy, write_behind))
 
 
 class BackedCache(Generic[K, V]):

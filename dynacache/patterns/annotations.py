@@ -1,0 +1,49 @@
+"""Reads the annotations of the application's functions and classes, one at a time, because others may not resolve."""
+
+import contextlib
+import inspect
+import sys
+from types import SimpleNamespace
+from typing import Any, Final, get_type_hints
+
+__all__ = ["cells_of", "evaluated", "field_annotation", "signature_of"]
+
+
+_LENIENT: Final[Any] = 3
+"""``annotationlib.Format.FORWARDREF``. From Python 3.14, a name that is not defined yet would otherwise raise."""
+_IS_LAZY: Final = sys.version_info >= (3, 14)
+
+
+def signature_of(function: Any) -> inspect.Signature:
+    """Return a function's signature."""
+    return inspect.signature(function, **{"annotation_format": _LENIENT} if _IS_LAZY else {})
+
+
+def evaluated(annotation: Any, owner: Any) -> Any:
+    """Return an annotation of a function or class with its strings evaluated. Raises what they raise."""
+    if isinstance(owner, type):
+        outer, inner = getattr(sys.modules.get(owner.__module__), "__dict__", {}), {owner.__name__: owner}
+        inner |= {name: value for name, value in vars(owner).items() if isinstance(value, type)}
+    else:
+        owner = inspect.unwrap(owner)
+        outer, inner = getattr(owner, "__globals__", {}), {}
+        for name, cell in cells_of(owner).items():
+            with contextlib.suppress(ValueError):  # not assigned yet
+                inner[name] = cell.cell_contents
+    inner |= {each.__name__: each for each in getattr(owner, "__type_params__", ())}
+    return get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), outer, inner)["it"]
+
+
+def cells_of(function: Any) -> dict[str, Any]:
+    """Return the variables that a function takes from enclosing functions."""
+    if not inspect.isfunction(function):
+        return {}
+    return dict(zip(function.__code__.co_freevars, function.__closure__ or (), strict=True))
+
+
+def field_annotation(kind: type, name: str) -> Any:
+    """Return the annotation of a class's field, or Any if it has none that resolves."""
+    for base in kind.__mro__:
+        with contextlib.suppress(Exception):
+            return evaluated(inspect.get_annotations(base, **{"format": _LENIENT} if _IS_LAZY else {})[name], base)
+    return Any

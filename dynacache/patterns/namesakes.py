@@ -1,0 +1,134 @@
+"""Refuses a function or class whose name already stands for a different one in keys.
+
+A factory, or a decorator without ``functools.wraps``, makes many functions of one name. What tells them apart cannot go
+into the key: a factory that runs once may capture values that differ between processes, whose keys must agree. Nor can
+they be numbered, because processes may create them in any order. So a second function is compared with the first, by
+its code and by the data that it has captured. Objects that are not data, such as connections, prove no difference.
+"""
+
+import contextlib
+import dis
+import functools
+import hashlib
+import weakref
+from collections.abc import Iterable, Iterator
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
+from typing import Any, Final
+
+import attrs
+
+from dynacache.errors import InvalidRequest
+from dynacache.patterns.annotations import cells_of
+from dynacache.patterns.descriptions import PLAIN, describe, name_of
+
+__all__ = ["ClassNames", "claim_name"]
+
+_DEPTH_LIMIT: Final = 6
+_Trait = tuple[str, Any, Any]
+"""What it is called, its value, and the variable or object that holds it."""
+
+
+@attrs.define(eq=False)
+class _Snapshot:
+    """The traits of the first function or class of a name. It keeps only data alive."""
+
+    traits: dict[str, tuple[Any, Any, bytes]]
+    module: object = None
+
+    @classmethod
+    def of(cls, traits: Iterable[_Trait], module: object = None) -> "_Snapshot":
+        digests = [(path, value, holder, _digest(value)) for path, value, holder in traits]
+        return cls({path: (value, holder, digest) for path, value, holder, digest in digests if digest}, module)
+
+    def difference(self, traits: Iterable[_Trait]) -> str | None:
+        for path, value, holder in traits:
+            first, first_holder, digest = self.traits.get(path, (value, None, b""))
+            is_shared = value is first or (holder is not None and holder is first_holder)
+            if not is_shared and _digest(value) not in (digest, b""):
+                return path
+        return None
+
+
+def claim_name(known: dict[Any, Any], namespace: str, function: Any, ignored: Iterable[str]) -> None:
+    """Note a function that has default keys. Raises InvalidRequest if they would be those of a different one.
+
+    A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
+    """
+    inner = function
+    while hasattr(inner, "__wrapped__"):
+        inner = inner.__wrapped__
+    file = getattr(getattr(inner, "__code__", None), "co_filename", "")
+    module = getattr(inner, "__globals__", {}).get("__spec__")
+    traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
+    name = namespace, name_of(function), file
+    if name not in known or known[name].module is not module or file == "<stdin>":
+        known[name] = _Snapshot.of(traits, module)
+    elif path := known[name].difference(traits):
+        raise InvalidRequest(
+            f"cached: another function is also named {name[1]} but differs in {path}, so they would return each "
+            "other's results; give each its own name or key= template, and use functools.wraps in decorators"
+        )
+
+
+def _traits(value: Any, path: str, keyed: object, depth: int, holder: object = None) -> Iterator[_Trait]:
+    """Yield the code and data that a value holds. The defaults of the function ``keyed`` are part of its keys."""
+    kind = type(value)
+    parts: list[_Trait]
+    if kind is FunctionType:
+        yield f"the code of {path}" if path else "its code", (name_of(value), *_code(value.__code__)), None
+        steps = dis.get_instructions(value.__code__)
+        assigned = {step.argval for step in steps if step.opname == "STORE_DEREF"}  # state, such as a counter
+        parts = [] if value is keyed else [("defaults", (value.__defaults__, value.__kwdefaults__), None)]
+        for name, cell in cells_of(value).items():
+            with contextlib.suppress(ValueError):  # not assigned yet
+                parts += [] if name in assigned else [(name, cell.cell_contents, cell)]
+    elif kind in (MethodType, BuiltinFunctionType):
+        parts = [("name", value.__qualname__, None), ("self", value.__self__, None)]
+    elif issubclass(kind, functools.partial):
+        parts = [(name, getattr(value, name), None) for name in ("func", "args", "keywords")]
+    elif kind is tuple and not PLAIN.issuperset(map(type, value)):
+        parts = [(str(index), each, holder) for index, each in enumerate(value)]
+    elif any("__class__" in vars(base) for base in kind.__mro__[:-1]):  # a lazy proxy, which must not be evaluated
+        return
+    elif callable(value) and "__wrapped__" in getattr(value, "__dict__", ()):
+        parts = [("wrapped", value.__wrapped__, None)]
+    else:
+        yield path or "its attributes", value.__name__ if kind is ModuleType else value, holder
+        return
+    for name, part, cell in parts if depth < _DEPTH_LIMIT else ():
+        yield from _traits(part, f"{path}.{name}".lstrip("."), keyed, depth + 1, cell)
+
+
+def _code(code: CodeType) -> tuple[Any, ...]:
+    constants = [_code(each) if isinstance(each, CodeType) else ascii(each) for each in code.co_consts]
+    return code.co_code, code.co_names, constants
+
+
+def _digest(value: Any) -> bytes:
+    """Return the digest of data, and nothing for any other object."""
+    try:
+        return hashlib.sha256(describe(value, is_self=True).encode()).digest()
+    except Exception:
+        return b""
+
+
+@attrs.define(eq=False)
+class ClassNames:
+    """The classes of one function's arguments. A factory can make several of one name, with different attributes."""
+
+    _accepted: "weakref.WeakSet[type]" = attrs.field(factory=weakref.WeakSet)
+    _first: dict[str, _Snapshot] = attrs.field(factory=dict)
+
+    def check(self, values: Iterable[Any]) -> None:
+        """Raise InvalidRequest for a class, or an instance of one, whose name has stood for a different class."""
+        for value in values:
+            kind = value if isinstance(value, type) else type(value)
+            if kind in PLAIN or kind in self._accepted:
+                continue
+            public = [(name, each, None) for name, each in vars(kind).items() if name[:1] != "_" or name == "_fields"]
+            if path := self._first.setdefault(name_of(kind), _Snapshot.of(public)).difference(public):
+                raise InvalidRequest(
+                    f"cannot make a key from {name_of(kind)}, because another class of that name differs in {path}; "
+                    "give each class its own __qualname__, or the decorator a key= template"
+                )
+            self._accepted.add(kind)

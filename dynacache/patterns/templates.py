@@ -1,0 +1,84 @@
+"""Keys and tags from templates such as ``"user:{user_id}"``.
+
+A field shows a string, a number or a date as its text, and anything else as its description. In a key, a string is put
+in quotes if it could be taken for one of the others, as "None" could.
+"""
+
+import enum
+import inspect
+import re
+import string
+from collections.abc import Mapping
+from typing import Any, Final
+
+from dynacache.errors import InvalidRequest
+from dynacache.patterns.descriptions import PRINTABLE, describe, zone_of
+
+__all__ = ["Template"]
+
+_QUOTED: Final = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
+_CLASS: Final = r"\w++(?:\.(?:\w++|<locals>))++"
+_TOKEN: Final = rf"(?:b?{_QUOTED}|{_CLASS}|,[A-Za-z][\w/+-]*+(?=\))|None|True|False|inf|nan|[-+\de.,:(){{}}<>\[\]])"
+_DESCRIPTION: Final = rf"None|True|False|b{_QUOTED}|(?=(?:{_CLASS})?[(\[{{<]){_TOKEN}++(?<=[)\]}}>])"
+_LIKE_DESCRIPTION: Final = re.compile(_DESCRIPTION)
+_LIKE_EITHER: Final = re.compile(rf"{_DESCRIPTION}|(?=.*\d)[-+\d.:a-fE ]++")
+_NUMERIC: Final = frozenset({"int", "float", "Decimal", "UUID", "date", "datetime", "time"})
+
+
+class Template(string.Formatter):
+    """A format string over a function's parameters. ``name`` is "key" or "tags"."""
+
+    def __init__(self, text: object, parameters: Mapping[str, inspect.Parameter], name: str) -> None:
+        try:
+            if not isinstance(text, str):
+                raise ValueError("not a string")
+            self.parts = list(self.parse(text))
+        except ValueError as error:
+            raise InvalidRequest(f"{name}: got {text!r:.80}, expected a template like 'user:{{id}}'") from error
+        fields = [(index, field) for index, (_, field, _, _) in enumerate(self.parts) if field is not None]
+        self.names = [re.split(r"[.\[]", field)[0] for _, field in fields]
+        """The parameter of each field."""
+        for (_, field), parameter in zip(fields, self.names, strict=True):
+            if parameter not in parameters:
+                known = ", ".join(parameters) or "none"
+                raise InvalidRequest(f"{name}: {{{field}}} is not one of the function's parameters ({known})")
+        self.described = [field for index, field in fields if field in parameters and not self.parts[index][3]]
+        """The parameters that are shown whole."""
+        self.lookalikes = {index: _lookalikes(parameters.get(field)) for index, field in fields if name == "key"}
+        self.separators = {index: self.parts[index + 1][0][:1] for index, _ in fields[:-1] if name == "key"}
+        """What follows each field but the last. It is escaped within the field, or two calls could share a key."""
+        if "" in self.separators.values():
+            raise InvalidRequest(f"key: got {text!r:.80}, expected a separator such as ':' between its fields")
+
+    def render(self, arguments: Mapping[str, Any]) -> str:
+        """Return the text for a call's arguments."""
+        text = ""
+        for index, (literal, field, specification, conversion) in enumerate(self.parts):
+            text += literal
+            if field is None:
+                continue
+            value = arguments[field] if field in arguments else self.get_field(field, (), arguments)[0]
+            if isinstance(value, enum.Enum):
+                value = value.value
+            lookalikes = self.lookalikes.get(index)
+            if not conversion and not isinstance(value, PRINTABLE):
+                part = describe(value)
+            elif conversion or specification or lookalikes is None:
+                part = format(self.convert_field(value, conversion), specification or "")
+            elif isinstance(value, str):
+                part = str.__str__(value)  # a subclass may print less
+                quotes = len(part) - len(part.lstrip("'"))  # one that is in quotes already gets another pair
+                if part.endswith("'" * quotes) and lookalikes.fullmatch(part, quotes, len(part) - quotes):
+                    part = f"'{part}'"
+            else:
+                part = f"{value}[{zone}]" if (zone := zone_of(value)) else format(value)
+            if separator := self.separators.get(index):
+                part = "".join([f"%{ord(each):02X}" if each in (separator, "%") else each for each in part])
+            text += part
+        return text
+
+
+def _lookalikes(parameter: inspect.Parameter | None) -> re.Pattern[str]:
+    """Return the strings to quote. 7 and "7" are taken for the same ID, unless the annotation allows both."""
+    words = set(re.findall(r"\w+", str(parameter.annotation))) if parameter is not None else set()
+    return _LIKE_EITHER if "str" in words and words & _NUMERIC else _LIKE_DESCRIPTION

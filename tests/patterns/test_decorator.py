@@ -1,0 +1,220 @@
+"""Cached functions of one name, and what their invalidations remove."""
+
+import functools
+import importlib
+import itertools
+import sys
+import threading
+import uuid
+
+import fastapi
+import pytest
+
+from dynacache import InvalidRequest
+from sim.cluster import SimulatedCluster
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    return SimulatedCluster.start(1, nodes=1)
+
+
+@pytest.fixture
+def cache(cluster):
+    return cluster.client().namespace(uuid.uuid4().hex)
+
+
+@pytest.fixture
+def count():
+    return itertools.count(1).__next__
+
+
+def capturing(captured):
+    def read(number):
+        return captured, number
+
+    return read
+
+
+def logged(function):
+    def call(*args):
+        return function(*args)
+
+    return call
+
+
+def scaled(factor, function):
+    return functools.wraps(function)(lambda *args: factor * function(*args))
+
+
+def user(number):
+    return number
+
+
+def order(number):
+    return -number
+
+
+class Table:
+    def __init__(self, name):
+        self.name = name
+
+    def read(self):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("make", "first", "second"),
+    [
+        (capturing, "user", "order"),
+        (capturing, {"table": "user"}, {"table": "order"}),
+        (capturing, Table, int),
+        (capturing, Table("user").read, Table("order").read),
+        (capturing, functools.partial(user, 1), functools.partial(user, 2)),
+        (capturing, lambda: 1, lambda: 2),
+        (capturing, functools.cache(user), functools.cache(order)),
+        (logged, user, order),
+        (logged, capturing("user"), capturing("order")),
+        (lambda factor: scaled(factor, user), 2, 3),
+    ],
+)
+def test_a_different_function_of_the_same_name_is_refused(cache, make, first, second):
+    cache.cached(make(first))
+    cache.cached(make(first))
+    with pytest.raises(InvalidRequest, match=r"also named .* key="):
+        cache.cached(make(second))
+    cache.cached(key="its own")(make(second))
+    cache.namespace("another").cached(make(second))
+
+
+def test_an_application_factory_can_run_again(cache):
+    shared = []
+
+    def create_app(default):
+        connection, calls, own = threading.Lock(), 0, []
+
+        @cache.cached
+        def read(number=default):
+            nonlocal calls
+            with connection:
+                calls += 1
+                own.append(number)
+                shared.append(number)
+            return number
+
+        return read
+
+    assert [create_app(default)() for default in (1, 1, 2)] == [1, 1, 2]
+    assert shared == [1, 2]
+
+
+def test_a_module_can_be_reloaded_but_not_define_a_name_twice(cache, tmp_path, monkeypatch):
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sys, "dont_write_bytecode", True)
+    (file := tmp_path / "reloaded.py").write_text("")
+    module = importlib.import_module("reloaded")
+    monkeypatch.setitem(sys.modules, "reloaded", module)
+    module.cache, definitions = cache, [f"@cache.cached\ndef read(): return {number}\n" for number in (1, 2)]
+    for definition in definitions:
+        file.write_text(definition)
+        importlib.reload(module)
+    file.write_text("".join(definitions))
+    with pytest.raises(InvalidRequest, match="its code"):
+        importlib.reload(module)
+
+
+def test_different_classes_of_one_name_are_refused(cache):
+    class Base:
+        @cache.cached
+        def read(self):
+            return self.table
+
+    def make(name):
+        class Repository(Base):
+            table = name
+
+        return Repository()
+
+    assert make("user").read() == make("user").read() == "user"
+    with pytest.raises(InvalidRequest, match="differs in table"):
+        make("order").read()
+
+
+def test_invalidate_does_not_guess_which_argument_it_was_given(cache, count):
+    @cache.cached(ignore="db")
+    def listing(db, page=1):
+        return count()
+
+    db = object()
+    assert [listing(db, 1), listing(db, 2)] == [1, 2]
+    with pytest.raises(TypeError, match="page="):
+        listing.invalidate(2)
+    listing.invalidate(page=2)
+    assert [listing(db, 1), listing(db, 2)] == [1, 3]
+    listing.invalidate(db)
+    assert [listing(db, 1), listing(db, 2)] == [4, 3]
+    for function in (lambda db, *ids: 0, lambda db, ids=fastapi.Depends(): 0):  # noqa: B008
+        with pytest.raises(TypeError):
+            cache.cached(key="{ids}")(function).invalidate(1)
+
+
+def test_a_key_function_gets_the_same_arguments_from_invalidate(cache):
+    function = cache.cached(key=lambda *args, **kwargs: f"{args}{kwargs}")(lambda a, b=1: 0)
+    function(a=1)
+    assert cache.exists(function.key(a=1))
+
+
+def test_methods_of_every_kind_are_invalidated(cache, count):
+    class Pages:
+        @classmethod
+        @cache.cached
+        def of_class(cls, number=1):
+            return count()
+
+        @cache.cached(ignore="this")
+        def of_object(this, number=1):
+            return count()
+
+        @staticmethod
+        @cache.cached
+        def static(number=1):
+            return count()
+
+        @cache.cached
+        def plain(self, number=1):
+            return count()
+
+    class Child(Pages):
+        pass
+
+    methods = [Pages.of_class, Child().of_class, Pages().of_object, Pages().static, Pages().plain]
+    calls = [(method, number) for method in methods for number in (1, 2)]
+    for method in methods:
+        before = [each(number) for each, number in calls]
+        method.invalidate(2)
+        assert [call for call, old in zip(calls, before, strict=True) if call[0](call[1]) != old] == [(method, 2)]
+    with pytest.raises(TypeError, match="self: got int"):
+        Pages.plain.invalidate(2)
+
+
+@pytest.mark.parametrize(
+    ("options", "result"),
+    [({"ignore": "db"}, 2), ({"key": "k:{number}"}, 2), ({"ignore": "db", "background": True}, 1), ({}, 1)],
+)
+def test_a_function_reloads_within_the_call_if_its_key_omits_an_argument(cluster, cache, count, options, result):
+    @cache.cached(ttl="1s", stale_while_revalidate="1m", **options)
+    def total(db, number):
+        return count()
+
+    total(None, 1)
+    cluster.advance(1.1)
+    assert total(None, 1) == result
+
+
+def test_a_long_key_and_tag_can_be_invalidated(cache, count):
+    search = cache.cached(key="k:{word}", tags=["t:{word}"])(lambda word: count())
+    word = "é" * 2000
+    assert [search(word), search(word + "x"), search(word)] == [1, 2, 1]
+    search.invalidate(word)
+    cache.invalidate_tag(f"t:{word}x")
+    assert [search(word), search(word + "x")] == [3, 4]
