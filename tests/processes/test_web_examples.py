@@ -1,7 +1,8 @@
-"""The FastAPI and Django examples of the manual, as real servers. A restart shows that their state is in the cache."""
+"""The FastAPI and Django examples of the manual, as real servers. Workers and restarts share their cached state."""
 
 import contextlib
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -13,6 +14,16 @@ from tests.processes.nodes import HOST, ROOT, free_ports, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow, pytest.mark.xdist_group("patterns")]
 EXAMPLES = ROOT / "docs/examples/web"
+OBSERVED = """
+import os
+from fastapi_app import app
+
+@app.middleware("http")
+async def name_the_worker(request, call_next):
+    response = await call_next(request)
+    response.headers["worker"] = str(os.getpid())
+    return response
+"""
 
 
 @pytest.fixture
@@ -37,32 +48,43 @@ def serving(arguments, port, options):
         with socket.socket() as probe:
             return probe.connect_ex((HOST, port)) == 0
 
-    with subprocess.Popen([sys.executable, *arguments], **options) as server:
+    with subprocess.Popen([sys.executable, *arguments], start_new_session=True, **options) as server:
         try:
             until(listens, 120, "the server listens")
             yield f"http://{HOST}:{port}"
         finally:
-            server.kill()
+            os.killpg(server.pid, signal.SIGKILL)  # with its workers
 
 
-def stays_the_same(browser, url):
-    """Return a page once two requests in a row get it. On a slow machine, a request may skip the cache."""
-    return until(lambda: (page := browser.get(url).text) == browser.get(url).text and page, 60, "the page is cached")
-
-
-def test_fastapi(options, browser):
+def test_fastapi(options, browser, tmp_path):
     (port,) = free_ports(1)
-    command = ["-m", "uvicorn", "fastapi_app:app", "--port", str(port)]
+    browser.headers["Connection"] = "close"  # so that either worker may take the next request
+    (tmp_path / "observed.py").write_text(OBSERVED)
+    command = ["-m", "uvicorn", "observed:app", "--port", str(port), "--workers", "2", "--no-access-log"]
+    command += ["--timeout-worker-healthcheck", "120"]
+
+    def from_both(url):
+        """Return the body that both workers send, once they agree."""
+        bodies = {}
+
+        def agree():
+            response = browser.get(url)
+            bodies[response.headers["worker"]] = response.json()
+            assert "Tea" not in response.text or not is_renamed
+            return len(bodies) == 2 and all(body == response.json() for body in bodies.values()) and response.json()
+
+        return until(agree, 100, "both workers send the same cached result")
+
     with serving(command, port, options) as site:
-        page = f"{site}/products/1"
+        page, is_renamed = f"{site}/products/1", False
         assert [browser.get(page).status_code, browser.put(page, json={"name": "x"}).status_code] == [404, 401]
         assert browser.post(f"{site}/login", json={"password": "wrong"}).status_code == 401
         assert browser.post(f"{site}/login", json={"password": "pw"}).ok
-        assert browser.put(page, json={"name": "<Tea>"}).ok
-        assert "&lt;Tea&gt;" in stays_the_same(browser, page)
-    with serving(command, port, options):
-        assert browser.put(page, json={"name": "Coffee"}).ok
-        assert "Coffee" in browser.get(page).text
+        assert browser.put(page, json={"name": "Tea"}).ok
+        assert browser.get(f"{site}/products?word=None").json() == []
+        assert from_both(page)["name"] == from_both(f"{site}/products")[0]["name"] == "Tea"
+        assert (is_renamed := browser.put(page, json={"name": "Coffee"}).ok)
+        assert from_both(page)["name"] == from_both(f"{site}/products")[0]["name"] == "Coffee"
         assert browser.post(f"{site}/logout").ok
         assert browser.put(page, json={"name": "x"}).status_code == 401
 
