@@ -15,6 +15,7 @@ into one that invalidates everything below the watermark on all nodes.
 
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, TypeVar
 
@@ -25,6 +26,7 @@ from dynacache.cluster.metadata.epoch_log import EpochLog
 from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
+from dynacache.errors import Overloaded
 from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
@@ -221,7 +223,8 @@ class Retirement:
                 folds[wide] = max(stamp, folds.get(wide, 0))
         self._apply_watermarks()
         for wide, stamp in folds.items():
-            self.folded += self.catalogue.merge(wide, stamp, b"")
+            with suppress(Overloaded):  # the catalogue is full, so the epochs stay as they are
+                self.folded += self.catalogue.merge(wide, stamp, b"")
 
     def _apply_watermarks(self) -> None:
         self.engine.invalidation.set_retired(self.log.watermarks)

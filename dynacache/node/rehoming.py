@@ -70,7 +70,7 @@ class Rehoming:
 
     def tick(self) -> None:
         """Go on with a walk, or look whether one is due."""
-        if not self.namespaces.any_factor:
+        if not self.namespaces.any_factor or not self.namespaces.is_known:
             return
         if not self._left and self.turn.now_s >= self._next_look_s:
             self._next_look_s = self.turn.now_s + INTERVAL_S

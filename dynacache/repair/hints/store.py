@@ -8,6 +8,7 @@ Only the most recently written hint of a key keeps the flag that lets this proce
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Any
 
@@ -144,9 +145,10 @@ class HintStore:
                 continue
             if found is None:
                 found = left
-            elif left[0] & packed.OWN_BASE:
-                found = packed.merge(left, found)
-            else:
+                continue
+            if left[0] & packed.OWN_BASE:
+                found, left = left, found
+            with suppress(Overloaded):  # deltas are never pruned, so their clocks may not fit together
                 found = packed.merge(found, left)
         return found
 
