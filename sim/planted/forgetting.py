@@ -1,0 +1,85 @@
+"""Planted bugs in what replicas do about entries that they have evicted or let expire."""
+
+from collections.abc import Callable
+from typing import Any
+
+from dynacache.coordinator.read import operation
+from dynacache.coordinator.read.keys_in_use import KeysInUse
+from dynacache.coordinator.read.operation import ReadOperation
+from dynacache.coordinator.update import updater
+
+from ..recording.history import OperationKind
+from ..runner.run import Scenario
+from .bug import Bug, Patch, Script
+
+__all__ = ["BUGS"]
+
+_HOT_KEYS = 24
+_TOUCHED_KEYS = 12
+
+
+def _always_evict(original: Callable[..., Any]) -> Callable[..., Any]:
+    def reject(self: ReadOperation, time: int, *, evicts: bool) -> None:
+        original(self, time, evicts=True)
+
+    return reject
+
+
+def _hot_keys_on_full_nodes() -> Scenario:
+    """One node of a full cluster restarts, and another dies after it has recovered."""
+    script = Script.of(storage_limit_bytes=160_000, eviction="s3fifo", partition_count=16, ghost_share=0.01)
+    for index in range(_HOT_KEYS):
+        key, offset_s = b"hot%d" % index, index / _HOT_KEYS
+        script.set(0.2 + offset_s, key=key, size=100)
+        for second in range(1, 40):
+            script.get(0.2 + offset_s + second, key=key, level=1 if second < 36 else 2)
+    for index in range(600):
+        key, at_s = b"cold%d" % index, 0.5 + index / 20
+        if index % 2:
+            script.set(at_s, key=key, client=1, size=2_000 if at_s < 18 else 8_000)
+        else:
+            script.at(at_s, OperationKind.DELETE, key, client=1)
+    script.fault(18.0, "crash", node="n1", down_s=0.5)
+    script.fault(36.0, "crash", node="n2", down_s=10.0)
+    return script.scenario()
+
+
+def _cut_off_during_touches() -> Scenario:
+    """A node is cut off while it extends TTLs. The keys are overwritten, and expire before it returns."""
+    script = Script.of(clients=_TOUCHED_KEYS)
+    owners = script.owners()
+    for index, key in enumerate(script.keys_of(owners, _TOUCHED_KEYS)):
+        about: dict[str, Any] = {"key": key, "client": index, "level": 3}
+        script.set(1.0, ttl_s=1.5, **about)
+        script.at(2.0 - (index + 1) * script.options.delay_mean_s / 2, OperationKind.TOUCH, ttl_s=600.0, **about)
+        script.set(8.0, ttl_s=2.0, **about)
+        for at_s in (17.0, 19.0, 21.0):
+            script.get(at_s, **about | {"level": 4})
+    script.fault(2.0, "isolate", node=owners[0], duration_s=14.0)
+    for other in owners[1:]:
+        script.fault(2.1, "reset", first=owners[0], second=other)
+    return script.scenario()
+
+
+BUGS = (
+    Bug(
+        "hot keys are not restored", "I23",
+        "a replica below its watermark gets no read repair, and a read evicts a copy that it cannot confirm",
+        (
+            Patch(ReadOperation, "_is_confirmed_hit", lambda _: lambda self, record: False),
+            Patch(KeysInUse, "_check", lambda _: lambda self, partition, key: None),
+            Patch(ReadOperation, "_reject", _always_evict),
+        ),
+        _hot_keys_on_full_nodes,
+    ),
+    Bug(
+        "extended version is not marked", "I21",
+        "a TTL is extended although the write that replaces the value may expire without a tombstone",
+        (
+            Patch(operation, "marked", lambda _: lambda record: record),
+            Patch(updater, "lacks_mark", lambda _: lambda record: False),
+        ),
+        _cut_off_during_touches,
+    ),
+)  # fmt: skip
+"""Bugs in eviction and expiry."""
