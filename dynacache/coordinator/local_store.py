@@ -121,14 +121,14 @@ class LocalStore:
 
         Returns False if this replica may have forgotten a write that the read did not see.
         """
-        store = self.store
-        if store.doubts(partition, key, record):
-            if store.watermark_of(partition, key) >= confirmed_at - (self.turn.clock.max_skew_ms << 16):
-                return False
-        elif store.peek(partition, key) is None and store.missing(partition, key) == packed.time_of(record):
-            store.merge(partition, key, record, self.turn.now_ms)  # the very version that was evicted, even a fill
-            return True
-        self.merge(partition, key, record)
+        store, now_ms, seen_until = self.store, self.turn.now_ms, confirmed_at - (self.turn.clock.max_skew_ms << 16)
+        if store.doubts(partition, key, record) and store.watermark_of(partition, key) >= seen_until:
+            return False
+        if store.peek(partition, key) is None and store.missing(partition, key) == packed.time_of(record):
+            store.merge(partition, key, record, now_ms)  # the very version that was evicted, even a fill
+        else:
+            self.merge(partition, key, record)
+        store.get(partition, key, now_ms)  # the hit counts as a use, or the entry would be the next one evicted
         return True
 
     def not_superseded(self, partition: int, key: bytes, record: bytes) -> bytes | None:

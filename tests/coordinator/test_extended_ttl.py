@@ -57,6 +57,17 @@ def test_a_touch_on_a_node_that_is_cut_off(kind, ttl_ms, writer, level):
     assert_stays_gone(cluster, owners[0])
 
 
+def test_an_addition_that_extends_a_collection_on_a_node_that_is_cut_off():
+    cluster = FakeCluster(3)
+    first, second, _ = cluster.owners(KEY)
+    cluster.ask(first, list(OLD["set"]))
+    before = expiry(cluster, first)
+    cluster.ask(first, [CALL, KEY, ADD, [[b"\x01more"]], Level.QUORUM, 0, 600_000], 0.0)
+    isolate_once_extended(cluster, first, before)
+    assert cluster.ask(second, [SET, KEY, RAW, b"new", Level.QUORUM, 0, 3_000])[0] == DONE
+    assert_stays_gone(cluster, first)
+
+
 @pytest.mark.parametrize("writer", ["n2", "n3"])
 def test_a_sliding_ttl_renewed_on_a_node_that_is_cut_off(writer):
     cluster = FakeCluster(3)

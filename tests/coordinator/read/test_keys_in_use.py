@@ -7,7 +7,19 @@ from dynacache.coordinator.watermarks import BELOW_WATERMARK
 from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.versioning.packed import RAW, strip_local
-from dynacache.wire.messages import DONE, FLAG_RECORD, GET, INCREMENT, MISS, READ, RESULT, SET, VALUE, WRITE
+from dynacache.wire.messages import (
+    DONE,
+    FLAG_METADATA,
+    FLAG_RECORD,
+    GET,
+    INCREMENT,
+    MISS,
+    READ,
+    RESULT,
+    SET,
+    VALUE,
+    WRITE,
+)
 from tests.fake_cluster import FakeCluster
 
 KEY = b"hot"
@@ -42,6 +54,16 @@ def test_a_confirmed_hit_is_stored_on_the_replica_that_abstained(asked, level):
     assert cluster.ask(asked, [GET, KEY, level])[0] == VALUE
     cluster.kill("n2")
     assert [cluster.ask(name, [GET, KEY, Level.QUORUM])[0] for name in ("n1", "n3")] == [VALUE] * 2
+
+
+def test_a_cache_fill_is_stored_again_where_only_its_ghost_is_left():
+    cluster = FakeCluster(3, repair=False)
+    cluster.run(2.0)
+    token = cluster.ask("n1", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])[3]["f"]
+    assert cluster.ask("n1", [SET, KEY, RAW, b"loaded", Level.ALL, 0, 0, 0, 0, None, None, None, token])[2] is True
+    assert cluster.nodes["n3"].engine.evict_one()
+    assert cluster.ask("n1", [GET, KEY, Level.ALL])[3] == b"loaded"
+    assert cluster.holders(KEY) == ["n1", "n2", "n3"]
 
 
 def test_hits_at_level_one_bring_many_keys_back_to_an_owner_that_is_never_asked():
