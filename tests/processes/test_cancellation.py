@@ -236,6 +236,13 @@ async def closing_a_client(cache, other, cancelled):
 
 
 @scenario
+async def closing_a_queue(cache, other, cancelled):
+    table, rows = await queue_a_row(cache)
+    await cancelled(rows.aclose())
+    assert (table, await other.get("row:1")) == ({1: "queued"}, None)
+
+
+@scenario
 async def flushing_a_queue(cache, other, cancelled):
     table, rows = await queue_a_row(cache)
     await cancelled(rows.flush())
