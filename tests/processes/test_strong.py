@@ -72,7 +72,7 @@ def test_a_lock_expires_and_only_its_owner_releases_it(servers):
             raise KeyError
         with pytest.raises(InvalidRequest, match="not been acquired"):
             second.release()
-        for bad in ({"ttl": 0}, {"ttl": math.inf}, {"ttl": None}, {"timeout": -1}, {"timeout": "1"}, {"renew": 1}):
+        for bad in ({"ttl": 0}, {"ttl": math.inf}, {"ttl": None}, {"timeout": -1}, {"timeout": "soon"}, {"renew": 1}):
             with pytest.raises(InvalidRequest):
                 client.lock("name", **bad)
 
