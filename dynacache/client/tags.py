@@ -19,7 +19,7 @@ def shortened(name: Key, limit_bytes: int = TAG_LIMIT_BYTES) -> Key:
     One that already looks shortened gets a digest too, so that no text can be chosen to stand for another.
     """
     given: object = name  # its user checks the type
-    if not isinstance(given, str | bytes) or 4 * len(name) < limit_bytes:
+    if not isinstance(given, (str, bytes)) or 4 * len(name) < limit_bytes:
         return name
     encoded = name.encode(errors="surrogatepass") if isinstance(name, str) else name
     size = len(encoded)

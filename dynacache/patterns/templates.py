@@ -22,6 +22,7 @@ _TOKEN: Final = rf"(?:b?{_QUOTED}|{_CLASS}|,[A-Za-z][\w/+-]*+(?=\))|None|True|Fa
 _DESCRIPTION: Final = rf"None|True|False|b{_QUOTED}|(?=(?:{_CLASS})?[(\[{{<]){_TOKEN}++(?<=[)\]}}>])"
 _LIKE_DESCRIPTION: Final = re.compile(_DESCRIPTION)
 _LIKE_EITHER: Final = re.compile(rf"{_DESCRIPTION}|(?=.*\d)[-+\d.:a-fE ]++")
+_WORDS: Final = ("None", "True", "False")
 _NUMERIC: Final = frozenset({"int", "float", "Decimal", "UUID", "date", "datetime", "time"})
 
 
@@ -58,24 +59,28 @@ class Template(string.Formatter):
             if field is None:
                 continue
             value = arguments[field] if field in arguments else self.get_field(field, (), arguments)[0]
-            if isinstance(value, enum.Enum):
-                value = value.value
-            lookalikes = self.lookalikes.get(index)
-            if not conversion and not isinstance(value, PRINTABLE):
-                part = describe(value)
-            elif conversion or specification or lookalikes is None:
-                part = format(self.convert_field(value, conversion), specification or "")
-            elif isinstance(value, str):
-                part = str.__str__(value)  # a subclass may print less
-                quotes = len(part) - len(part.lstrip("'"))  # one that is in quotes already gets another pair
-                if part.endswith("'" * quotes) and lookalikes.fullmatch(part, quotes, len(part) - quotes):
-                    part = f"'{part}'"
+            lookalikes = None if conversion or specification else self.lookalikes.get(index)
+            if lookalikes and (type(value) is int or (type(value) is str and value.isalpha() and value not in _WORDS)):
+                part = str(value)  # a short cut for the usual field
             else:
-                part = f"{value}[{zone}]" if (zone := zone_of(value)) else format(value)
+                part = self._text(value.value if isinstance(value, enum.Enum) else value, index, lookalikes)
             if separator := self.separators.get(index):
                 part = "".join([f"%{ord(each):02X}" if each in (separator, "%") else each for each in part])
             text += part
         return text
+
+    def _text(self, value: Any, index: int, lookalikes: re.Pattern[str] | None) -> str:
+        _, _, specification, conversion = self.parts[index]
+        if not conversion and not isinstance(value, PRINTABLE):
+            return describe(value)
+        if lookalikes is None:
+            return format(self.convert_field(value, conversion), specification or "")
+        if not isinstance(value, str):
+            return f"{value}[{zone}]" if (zone := zone_of(value)) else format(value)
+        text = str.__str__(value)  # a subclass may print less
+        quotes = len(text) - len(text.lstrip("'"))  # one that is in quotes already gets another pair
+        is_ambiguous = text.endswith("'" * quotes) and lookalikes.fullmatch(text, quotes, len(text) - quotes)
+        return f"'{text}'" if is_ambiguous else text
 
 
 def _lookalikes(parameter: inspect.Parameter | None) -> re.Pattern[str]:

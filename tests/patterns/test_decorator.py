@@ -7,7 +7,6 @@ import sys
 import threading
 import uuid
 
-import fastapi
 import pytest
 
 from dynacache import InvalidRequest
@@ -153,9 +152,14 @@ def test_invalidate_does_not_guess_which_argument_it_was_given(cache, count):
     assert [listing(db, 1), listing(db, 2)] == [1, 3]
     listing.invalidate(db)
     assert [listing(db, 1), listing(db, 2)] == [4, 3]
-    for function in (lambda db, *ids: 0, lambda db, ids=fastapi.Depends(): 0):  # noqa: B008
-        with pytest.raises(TypeError):
-            cache.cached(key="{ids}")(function).invalidate(1)
+    with pytest.raises(TypeError, match=r"\*ids"):
+        cache.cached(key="{ids}")(lambda db, *ids: 0).invalidate(1)
+
+
+def test_invalidate_needs_an_argument_that_fastapi_would_supply(cache):
+    dependency = pytest.importorskip("fastapi").Depends()
+    with pytest.raises(TypeError, match="'query'"):
+        cache.cached(key="{query}")(lambda query=dependency: 0).invalidate()
 
 
 def test_a_key_function_gets_the_same_arguments_from_invalidate(cache):

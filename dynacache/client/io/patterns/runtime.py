@@ -26,7 +26,7 @@ class RealRuntime(Runtime):
     """The runtime of one connection pool. A forked process and a reopened client have a new pool."""
 
     def __init__(self, pool: Pool) -> None:
-        super().__init__(threading.Lock(), random.Random())
+        super().__init__(threading.RLock(), random.Random())  # collecting an abandoned load takes it too
         self._pool = pool
         self._warned_s: dict[str, float] = {}
 
