@@ -126,7 +126,7 @@ def test_a_restarted_node_is_ready_before_it_is_complete(nodes) -> None:
     third.kill()
     web = Web.of(nodes.start(ports[2], "--seed", f"{HOST}:{ports[0]}", *HTTP))
     until(lambda: web("GET", "/readyz").status == 200, 60, "the node is ready")
-    assert web("GET", "/readyz?complete=true").status == 503
+    assert [web("GET", f"/readyz?{name}=true").status for name in ("complete", "recovered")] == [503, 503]
 
 
 def test_a_node_that_has_not_joined_is_alive_but_not_ready(nodes) -> None:
