@@ -1,5 +1,7 @@
 """How `serve --workers` divides a machine's options."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from dynacache.errors import DataDirectoryRefused, InvalidOption
@@ -53,3 +55,12 @@ def test_no_data_is_left_unused(tmp_path, written, accepted, workers):
     else:
         with pytest.raises(DataDirectoryRefused):
             check_directory(load_config(None, options, {}))
+
+
+@pytest.mark.parametrize(("free_mib", "events"), [(1024, []), (1023, []), (1022, ["disk.too_small"])])
+def test_the_volume_must_hold_four_times_the_memory_with_the_present_log(tmp_path, monkeypatch, free_mib, events):
+    (tmp_path / "w0").mkdir()
+    (tmp_path / "w0" / "manifest.json").write_bytes(bytes(1 << 20))
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free_mib << 20))
+    options = {"persistence.data_dir": str(tmp_path), "cluster.workers": 2, "memory.limit_bytes": 256 << 20}
+    assert [note.event for note in check_directory(load_config(None, options, {}))] == events

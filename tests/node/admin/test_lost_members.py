@@ -9,8 +9,8 @@ from tests.fake_cluster import FakeCluster
 from tests.node.admin.test_commands import order
 
 
-def without(size, *names):
-    cluster = FakeCluster(size)
+def without(size, *names, copies=3):
+    cluster = FakeCluster(size, copies=copies)
     cluster.run(3.0)
     for name in names:
         cluster.kill(name)
@@ -69,3 +69,12 @@ def test_sides_that_forced_each_other_out_form_one_ring_again():
     cluster.heal()
     cluster.run(90.0)
     assert [states(cluster, name) for name in cluster.nodes] == [[MemberState.NORMAL] * 3] * 3
+
+
+def test_the_only_replica_of_a_partition_is_removed_only_by_force():
+    cluster = without(3, "n3", copies=1)
+    owned = len(cluster.nodes["n1"].members.placement.owned_by("n3"))
+    assert order(cluster, "n1", "remove", node="n3")[2] == NotEnoughReplicas.code
+    assert order(cluster, "n1", "remove", node="n3", accept_data_loss=True)[2]["loss"]["partitions_lost"] == owned
+    cluster.run(30.0)
+    assert not any(node.engine.warming for node in cluster.nodes.values())
