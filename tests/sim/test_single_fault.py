@@ -13,8 +13,9 @@ import pytest
 from dynacache.errors import UnavailableError, UncertainError, WrongType
 from sim.cluster import SimulatedCluster
 
-SEEDS = range(*map(int, os.environ.get("DYNACACHE_TEST_SEEDS", "1 25").split()))
-FAULTS = ("isolate", "pause", "crash", "stop", "split", "leave")
+SEEDS = range(*map(int, os.environ.get("DYNACACHE_TEST_SEEDS", "1 28").split()))
+FAULTS = ("isolate", "pause", "crash", "stop", "split", "leave", "clock_wrong", "slow", "cut")
+OFFSETS_MS = (-3_600_000, -3_000, 3_000, 3_600_000)
 MARGIN_S = 0.6
 
 
@@ -104,6 +105,9 @@ def inject(cluster, random, kind):
         "crash": {"node": node, "down_s": seconds},
         "leave": {"node": node, "down_s": seconds},
         "stop": {"node": node, "down_s": seconds, "within_s": 1},
+        "clock_wrong": {"node": node, "offset_ms": random.choice(OFFSETS_MS), "duration_s": seconds},
+        "slow": {"node": node, "factor_s": 0.3, "duration_s": seconds},
+        "cut": {"sources": [node], "targets": [cluster.nodes[cluster.nodes.index(node) - 1]], "duration_s": seconds},
         "split": {"side": [node], "duration_s": seconds},
     }.get(kind, {"node": node, "duration_s": seconds})
     cluster.fault(kind, after_s=random.uniform(2, 5), **arguments)
