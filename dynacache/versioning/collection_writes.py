@@ -18,7 +18,6 @@ from typing import NamedTuple
 
 import attrs
 
-from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot, active_actor
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
 from dynacache.versioning.cells import Cells, cell_dot, continued_cell, listed, make_cell
@@ -208,7 +207,7 @@ def _version(shape: Shape, time: int, now_ms: int, state: State, history_unknown
     flags, versions = shape.flags, state.dots
     if unasked and all(version.flags & YIELDING for version in versions.values() if version.kind == COLLECTION):
         flags |= YIELDING
-    if shape.expire_ms and (history_unknown or kernel.outlives(versions, shape.expire_ms)):
+    if shape.expire_ms:  # any later write may extend the TTL, without a quorum read (``extension``)
         flags |= MAY_BE_OUTLIVED
     if flags & TAGGED and (
         history_unknown or flags & UNEVEN or may_lack_a_tag(flags, shape.payload, versions.values())

@@ -213,9 +213,7 @@ def _write_state(
     state = EMPTY if old is None else decode(old)
     clock = None if context is None else context.clock
     unseen = clock is not None and not kernel.clock_includes(state.context, clock)
-    # Any write of a collection may extend its TTL, also at a disconnected node and without a mark (``extension``).
-    may_be_extended = old is not None and is_collected(old)
-    if expire_ms and (history_unknown or unseen or may_be_extended or kernel.outlives(state.dots, expire_ms)):
+    if expire_ms and (history_unknown or unseen or kernel.outlives(state.dots, expire_ms)):
         flags |= MAY_BE_OUTLIVED
     if flags & TAGGED and (history_unknown or unseen or may_lack_a_tag(flags, payload, state.dots.values())):
         flags |= MAY_BE_OUTLIVED

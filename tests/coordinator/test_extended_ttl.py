@@ -5,12 +5,13 @@ import pytest
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.types import Level
 from dynacache.versioning.layout import decode
-from dynacache.versioning.packed import RAW, SLIDING
-from dynacache.wire.messages import CALL, DONE, GET, INCREMENT, MISS, SET, TOUCH, VALUE, WRITE
+from dynacache.versioning.packed import RAW, SLIDING, TOMBSTONE
+from dynacache.wire.messages import CALL, DONE, GET, INCREMENT, MISS, RESULT, SET, TOUCH, VALUE, WRITE
 from tests.fake_cluster import FakeCluster
 
 KEY = b"key"
-ADD = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
+NUMBERS = {operation.name: number for number, operation in OPERATIONS.items()}
+ADD, MEMBERS = NUMBERS["set.add"], NUMBERS["set.members"]
 OLD = {
     "value": [SET, KEY, RAW, b"old", Level.ALL, 0, 2_500],
     "counter": [INCREMENT, KEY, 7, Level.ALL, 0, 2_500],
@@ -57,15 +58,38 @@ def test_a_touch_on_a_node_that_is_cut_off(kind, ttl_ms, writer, level):
     assert_stays_gone(cluster, owners[0])
 
 
-def test_an_addition_that_extends_a_collection_on_a_node_that_is_cut_off():
+@pytest.mark.parametrize("overwritten_after_s", [0.0, 4.0])
+def test_an_addition_that_extends_a_collection_on_a_node_that_is_cut_off(overwritten_after_s):
     cluster = FakeCluster(3)
     first, second, _ = cluster.owners(KEY)
     cluster.ask(first, list(OLD["set"]))
     before = expiry(cluster, first)
     cluster.ask(first, [CALL, KEY, ADD, [[b"\x01more"]], Level.QUORUM, 0, 600_000], 0.0)
     isolate_once_extended(cluster, first, before)
+    cluster.run(overwritten_after_s)
     assert cluster.ask(second, [SET, KEY, RAW, b"new", Level.QUORUM, 0, 3_000])[0] == DONE
     assert_stays_gone(cluster, first)
+
+
+@pytest.mark.parametrize("kind", [*OLD, "addition"])
+def test_a_replica_that_missed_an_extension_does_not_undo_it_with_its_tombstone(kind):
+    cluster = FakeCluster(3)
+    first, _, last = cluster.owners(KEY)
+    cluster.ask(first, list(OLD.get(kind, OLD["set"])))
+    assert cluster.ask(first, [TOUCH, KEY, 3_000])[2] is True
+    for other in cluster.nodes.keys() - {last}:
+        cluster.cut_link(last, other)
+    addition = [CALL, KEY, ADD, [[b"\x01more"]], Level.QUORUM, 0, 600_000]
+    assert cluster.ask(first, addition if kind == "addition" else [TOUCH, KEY, 600_000])[2]
+    read = [GET, KEY, Level.ALL] if kind in ("value", "counter") else [CALL, KEY, MEMBERS, [], Level.ALL]
+    before = cluster.ask(first, [*read[:-1], Level.QUORUM], 6.0)
+    assert cluster.record(last, KEY)[1] == TOMBSTONE
+    cluster.heal()
+    for name in (last, first, last):
+        cluster.run(1.0)
+        after = cluster.ask(name, list(read))
+        assert (after[0], sorted(after[-1])) == (before[0], sorted(before[-1]))
+    assert before[0] in (VALUE, RESULT)
 
 
 @pytest.mark.parametrize("writer", ["n2", "n3"])

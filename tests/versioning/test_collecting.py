@@ -165,7 +165,9 @@ def test_members_go_with_the_life_of_the_collection_and_a_longer_life_elsewhere_
     assert second.record is not None
     second.record = packed.touch(second.record, NOW_MS + 9_000)
     gone = packed.clean(first.record, NOW_MS + 2_000)
-    assert gone is None
+    assert gone is not None
+    assert gone[1] == packed.TOMBSTONE
+    assert members(packed.merge(gone, packed.strip_local(second.record))) == members(second.record)
     longer = Shape(0, NOW_MS + 9_000, 0, b"\x01")
     second.record, sent = collect(second.record, second.issuer, 2, [], longer)
     assert packed.is_partial(sent)

@@ -50,11 +50,11 @@ def test_only_the_newest_version_of_the_collection_is_kept() -> None:
 
 
 @pytest.mark.parametrize("history_unknown", [False, True])
-def test_a_life_that_an_older_version_may_outlive_is_marked(history_unknown: bool) -> None:
+def test_a_collection_that_expires_is_marked(history_unknown: bool) -> None:
     shape = Shape(0, NOW + 9, 0, b"\x01")
     first, _ = collect(None, ActorIssuer(7), 1, [Edit(b"a", b"", ())], shape, history_unknown)
     (version,) = decode(first).dots.values()
-    assert bool(version.flags & MAY_BE_OUTLIVED) == history_unknown
+    assert version.flags & MAY_BE_OUTLIVED
     (longer,) = decode(add(add(None, ActorIssuer(7), b"a"), ActorIssuer(8), b"b", shape)).dots.values()
     assert longer.flags & MAY_BE_OUTLIVED
 
