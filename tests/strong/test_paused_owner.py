@@ -1,9 +1,9 @@
 """Requests do not wait for a key's first owner while it is paused."""
 
 import pytest
-from dynacache.wire.retries import mark_retry
 
 from dynacache.client.strong import exactly_once
+from dynacache.wire.requests import mark_retry
 from tests.strong.nodes import REQUESTS, strong_cluster
 
 KEY = b"\x00\x01sk"
