@@ -1,13 +1,7 @@
-"""Arguments of operations: what each may be, and how they are checked.
+"""Argument checks for collection operations.
 
-What: a ``Parameter`` is a name, a check and, where the argument may be left out, what stands for it. A check takes the
-argument's name and value and returns the value to work with, or raises InvalidRequest that says what came and what was
-expected. ``checked`` does this for a whole call.
-
-Invariant: what was checked passes again and stays the same. Nothing that came through can make an operation fail for
-its form, so operations themselves ask only about the stored value.
-
-Why functions that make checks: a table of operations then reads like their signatures (``operations.py``).
+A check takes an argument's name and value, and returns the normalized value or raises InvalidRequest. Checks are
+idempotent. Operations can rely on the form of their arguments.
 """
 
 import math
@@ -18,43 +12,21 @@ import attrs
 
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "ITEMS_LIMIT",
-    "MEMBER_LIMIT_BYTES",
-    "PAYLOAD_LIMIT_BYTES",
-    "REQUIRED",
-    "Check",
-    "Parameter",
-    "boolean",
-    "checked",
-    "flags",
-    "groups",
-    "integer",
-    "items",
-    "member",
-    "number",
-    "optional",
-    "payload",
-    "refusal",
-    "score",
-]
-
 ITEMS_LIMIT: Final = 8_192
-"""Members, values or fields in one call: it is worked off in one turn of the node, and sent as one change."""
+"""The maximum number of members, values or fields in one call, which runs in one turn and replicates as one delta."""
 
 MEMBER_LIMIT_BYTES: Final = 65_535
 """The longest member of a set or sorted set, field of a hash, or item of a HyperLogLog."""
 
 PAYLOAD_LIMIT_BYTES: Final = 1024 * 1024
-"""The longest value in a list or under a field of a hash."""
+"""The longest list element or hash value."""
 
 REQUIRED: Final = object()
-"""Stands where an argument has no default."""
+"""The default of a required argument."""
 
 _SHOWN_CHARACTERS: Final = 60
 
 Check = Callable[[str, Any], Any]
-"""(name, value) -> value to work with; raises InvalidRequest."""
 
 
 @attrs.frozen
@@ -67,7 +39,7 @@ class Parameter:
 
 
 def checked(operation: str, parameters: Sequence[Parameter], arguments: Sequence[Any]) -> list[Any]:
-    """Return all arguments of a call, defaults filled in; raise InvalidRequest for the first that is wrong."""
+    """Return the checked arguments with defaults filled in. Raises InvalidRequest."""
     if len(arguments) > len(parameters):
         raise InvalidRequest(f"{operation} takes at most {len(parameters)} arguments, got {len(arguments)}")
     values = [parameter.check(parameter.name, value) for parameter, value in zip(parameters, arguments, strict=False)]
@@ -79,7 +51,7 @@ def checked(operation: str, parameters: Sequence[Parameter], arguments: Sequence
 
 
 def refusal(name: str, value: object, expected: str) -> InvalidRequest:
-    """Return the error for an argument that is not what was expected."""
+    """Return the error for an invalid argument."""
     shown = ascii(value)
     if len(shown) > _SHOWN_CHARACTERS:
         shown = f"{shown[:_SHOWN_CHARACTERS]}..."
@@ -87,7 +59,7 @@ def refusal(name: str, value: object, expected: str) -> InvalidRequest:
 
 
 def member(name: str, value: Any) -> bytes:
-    """Bytes that name something: a member, a field, an item."""
+    """Accept a member, a hash field or a HyperLogLog item."""
     if type(value) is not bytes:
         raise refusal(name, value, "bytes")
     if len(value) > MEMBER_LIMIT_BYTES:
@@ -96,7 +68,7 @@ def member(name: str, value: Any) -> bytes:
 
 
 def payload(name: str, value: Any) -> bytes:
-    """Bytes that are stored under a field or in a list."""
+    """Accept a hash value or a list element."""
     if type(value) is not bytes:
         raise refusal(name, value, "bytes")
     if len(value) > PAYLOAD_LIMIT_BYTES:
@@ -105,12 +77,12 @@ def payload(name: str, value: Any) -> bytes:
 
 
 def items(check: Check) -> Check:
-    """A list, possibly empty, of what the other check accepts."""
+    """Accept a list, possibly empty, whose elements pass ``check``."""
     return groups(check)
 
 
 def groups(*checks: Check) -> Check:
-    """A flat list of groups: one element for each of the checks, and again."""
+    """Accept a flat list of repeating groups, with one element for each check."""
     width = len(checks)
 
     def check_all(name: str, value: Any) -> list[Any]:
@@ -131,7 +103,7 @@ def groups(*checks: Check) -> Check:
 
 
 def integer(minimum: int, maximum: int) -> Check:
-    """An int between two bounds, both included."""
+    """Accept an int within inclusive bounds."""
 
     def check(name: str, value: Any) -> int:
         if type(value) is not int or not minimum <= value <= maximum:
@@ -142,7 +114,7 @@ def integer(minimum: int, maximum: int) -> Check:
 
 
 def flags(allowed: int) -> Check:
-    """An int that has none but these bits."""
+    """Accept an int that has only the ``allowed`` bits."""
 
     def check(name: str, value: Any) -> int:
         if type(value) is not int or value & ~allowed:
@@ -153,19 +125,19 @@ def flags(allowed: int) -> Check:
 
 
 def optional(check: Check) -> Check:
-    """None, or what the other check accepts."""
+    """Accept None, or what ``check`` accepts."""
     return lambda name, value: None if value is None else check(name, value)
 
 
 def boolean(name: str, value: Any) -> bool:
-    """True or False, also as 1 or 0."""
+    """Accept True, False, 1 or 0."""
     if type(value) not in (bool, int) or value not in (0, 1):
         raise refusal(name, value, "true or false")
     return bool(value)
 
 
 def number(name: str, value: Any) -> int | float:
-    """An int of 64 signed bits or a finite float."""
+    """Accept a signed 64-bit int or a finite float."""
     if type(value) is int and -(2**63) <= value < 2**63:
         return value
     if type(value) is float and math.isfinite(value):
@@ -174,9 +146,9 @@ def number(name: str, value: Any) -> int | float:
 
 
 def score(name: str, value: Any) -> float:
-    """A float, also infinite, but not NaN; an int becomes one, if it is one that can travel."""
+    """Accept a 64-bit int or any float but NaN, and return a float."""
     if type(value) not in (int, float) or value != value:
         raise refusal(name, value, "a number other than NaN")
     if type(value) is int and not -(2**63) <= value < 2**64:
         raise refusal(name, value, "a float or a 64-bit integer")
-    return float(value) + 0.0  # Of the two zeros the positive one.
+    return float(value) + 0.0  # turns -0.0 into 0.0

@@ -1,19 +1,17 @@
-"""Chunks of a bitmap: 4,096 bits each, as small as their content allows, and how bitmaps are combined.
+"""Bitmap chunks of 4,096 bits: their encoding, and the set operations that clients run on them.
 
-What: a *chunk list* is ``[number, payload, number, payload, ...]``, ascending, without empty chunks. It is what nodes
-return and take; clients combine the lists of several keys here. In between a chunk is a roaring bitmap, whose work is
-done in C. The length of a payload tells its form::
+Nodes accept and return a chunk list, ``[number, payload, ...]``, ascending and without empty chunks. The length of a
+payload gives its form::
 
     even, below 512   2 B for each bit that is set, ascending, little-endian
     512               the bits themselves, little-endian
     odd               [0x00] and 2 B for each bit that is clear, ascending, little-endian
 
-Invariant: equal bits have equal payloads. What is set is listed if it is 255 at most, else what is clear if that is 255
-at most. So one bit takes two bytes, a full chunk one, and none more than 512.
+The encoding is canonical: set bits are listed if there are at most 255, or else clear bits if there are at most 255. It
+is compact because changing one bit replicates its whole chunk.
 
-Why so: a chunk is what travels when one bit changes. The forms are the inside of a serialised roaring bitmap with one
-container; its header, the same for all, would be longer than most contents. See Lemire et al. (arXiv 1709.07821) and
-the RoaringFormatSpec.
+The forms are the body of a serialized roaring bitmap with one container, whose constant header would be longer than
+most payloads. See Lemire et al. (arXiv 1709.07821) and the RoaringFormatSpec.
 """
 
 import struct
@@ -26,25 +24,9 @@ from pyroaring import BitMap
 
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "CHUNK_BITS",
-    "OFFSET_LIMIT",
-    "check_chunk",
-    "chunks_of",
-    "combined",
-    "count",
-    "count_bits",
-    "inverted",
-    "pack_bits",
-    "positions",
-    "unpack_bits",
-]
-
 CHUNK_BITS: Final = 4096
-"""Bits in a chunk."""
 
 OFFSET_LIMIT: Final = 2**63
-"""Offsets are below it."""
 
 _CHUNK_BYTES = CHUNK_BITS // 8
 _LISTED_LIMIT = _CHUNK_BYTES // 2 - 1
@@ -52,7 +34,7 @@ _CONTAINER_BITS = 1 << 16
 _NO_RUNS = 12346
 _NO_RUNS_BYTES = _NO_RUNS.to_bytes(4, "little")
 _HEADER = struct.Struct("<IIHHI")
-"""Of a bitmap with one container: no runs, 1 container, its key, its bits less one, where it begins."""
+"""The header of a bitmap with one container: no runs, 1 container, its key, its cardinality minus one, its offset."""
 _CONTENT = slice(_HEADER.size, _HEADER.size + _CHUNK_BYTES)
 
 _COMBINATIONS: dict[str, Callable[[BitMap, BitMap], BitMap]] = {"and": and_, "or": or_, "xor": xor, "difference": sub}
@@ -65,7 +47,7 @@ def _container(bits: int, content: bytes) -> BitMap:
 _FULL = _container(CHUNK_BITS, struct.pack(f"<{CHUNK_BITS}H", *range(CHUNK_BITS)))
 _BEYOND_BYTES = b"\xff" * ((_CONTAINER_BITS - CHUNK_BITS) // 8)
 _BEYOND = _container(_CONTAINER_BITS - CHUNK_BITS, bytes(_CHUNK_BYTES) + _BEYOND_BYTES)
-"""All bits of a container behind the chunk: with them it has so many that its form is that of plain bits."""
+"""The container's bits after the chunk. Adding them forces serialization as a plain bit array."""
 
 
 def pack_bits(bits: BitMap) -> bytes:
@@ -78,7 +60,7 @@ def pack_bits(bits: BitMap) -> bytes:
 
 
 def unpack_bits(payload: bytes) -> BitMap:
-    """Return the bits of a chunk; none for an empty payload."""
+    """Return the bits of a chunk. An empty payload has none."""
     size = len(payload)
     if size == _CHUNK_BYTES:
         present = int.from_bytes(payload, "little").bit_count()
@@ -102,7 +84,7 @@ def count_bits(payload: bytes) -> int:
 
 
 def check_chunk(name: str, payload: Any) -> bytes:
-    """Return a payload that came from elsewhere; raise InvalidRequest unless it is a chunk in its only form."""
+    """Accept a chunk in canonical form. Raises InvalidRequest."""
     if type(payload) is bytes and 0 < len(payload) <= _CHUNK_BYTES:
         try:
             bits = unpack_bits(payload)
@@ -124,8 +106,7 @@ def chunks_of(offsets: Iterable[int]) -> list[Any]:
 
 
 def combined(how: str, chunk_lists: Sequence[Sequence[Any]]) -> list[Any]:
-    """Return the chunk list of bitmaps taken together: by `and`, `or`, `xor`, or by `difference`, which is what the
-    first has and none of the others."""
+    """Combine chunk lists with `and`, `or`, `xor` or `difference` (the first minus the others)."""
     if how not in _COMBINATIONS:
         raise InvalidRequest(f"bitmap operation is {how!r}, expected one of {', '.join(_COMBINATIONS)}")
     maps = [dict(zip(chunks[::2], chunks[1::2], strict=True)) for chunks in chunk_lists]
@@ -152,5 +133,5 @@ def count(chunks: Sequence[Any]) -> int:
 def _listed(bits: BitMap) -> bytes:
     data = bits.serialize()
     if not data.startswith(_NO_RUNS_BYTES):
-        data = (bits & _FULL).serialize()  # What a container of runs and one of positions have in common is listed.
+        data = (bits & _FULL).serialize()  # the intersection with an array container is an array container
     return data[_HEADER.size :]

@@ -1,13 +1,8 @@
-"""How many bits are set in each chunk of a bitmap: whole stretches are counted, or passed, without a look at them.
+"""An index of the number of set bits in each chunk of a bitmap (``members.Index``).
 
-What: ``BitCounts`` has the chunks of one bitmap in ascending order, in *blocks* of about a thousand, each with the sum
-of its bits. A count adds up whole blocks, and single chunks at both ends alone. ``BY_NUMBER`` makes one of the members
-of a bitmap and brings it up to date (``members.Index``).
-
-Invariant: it equals what the chunks say, whatever has changed and in which order; an empty chunk is not there.
-
-Why blocks: a change moves some kilobytes and not the whole list, as in a ``sortedcontainers.SortedList``, which cannot
-add up. Packed arrays take ten bytes a chunk.
+Non-empty chunks are kept in order, in blocks of about a thousand with a total each. A count adds whole blocks, and
+single chunks only at both ends. An update moves one block, as in a ``SortedList``. Packed arrays take ten bytes per
+chunk.
 """
 
 from array import array
@@ -20,10 +15,8 @@ import attrs
 from dynacache.datatypes.bit_chunks import CHUNK_BITS, count_bits, unpack_bits
 from dynacache.versioning.cells import Cells, cell_payload, listed
 
-__all__ = ["BLOCK_CHUNKS", "BY_NUMBER", "BitCounts", "ByNumber"]
-
 BLOCK_CHUNKS: Final = 1_024
-"""Chunks of a block when it is made; it is halved when it has twice as many."""
+"""The initial number of chunks in a block. It is split at twice as many."""
 
 
 @attrs.define(eq=False)
@@ -38,28 +31,28 @@ class _Block:
         return cls(array("Q", numbers), held, sum(held))
 
     def is_full(self) -> bool:
-        """Tell whether no bit is clear between the first of its chunks and the last."""
+        """Return whether every bit from the block's first chunk to its last is set."""
         chunks = len(self.numbers)
         return self.bits == chunks * CHUNK_BITS and self.numbers[-1] - self.numbers[0] == chunks - 1
 
 
 @attrs.define(eq=False)
 class BitCounts:
-    """The bits that are set in each chunk, by its number."""
+    """The number of set bits by chunk number."""
 
     _blocks: list[_Block] = attrs.field(factory=list)
     _firsts: list[int] = attrs.field(factory=list)
-    """Where each block begins."""
+    """The first chunk number of each block."""
 
     @classmethod
     def of(cls, counts: Mapping[int, int]) -> "BitCounts":
-        """Return the counts of some chunks, none of them 0."""
+        """Build the index from nonzero counts."""
         numbers = sorted(counts)
         parts = [numbers[start : start + BLOCK_CHUNKS] for start in range(0, len(numbers), BLOCK_CHUNKS)]
         return cls([_Block.of(part, map(counts.__getitem__, part)) for part in parts], [part[0] for part in parts])
 
     def put(self, number: int, count: int) -> None:
-        """Take note that a chunk has so many bits now; one with none is gone."""
+        """Set a chunk's count. A count of 0 removes it."""
         place = max(bisect_right(self._firsts, number) - 1, 0)
         if not self._blocks:
             self._blocks, self._firsts = [_Block.of((), ())], [number]
@@ -75,7 +68,7 @@ class BitCounts:
         self._tidy(place, block)
 
     def total(self, first: int, end: int) -> int:
-        """Return how many bits are set in the chunks from ``first`` up to ``end``, which is left out."""
+        """Return the number of set bits in the chunks [first, end)."""
         low, high = [max(bisect_right(self._firsts, number) - 1, 0) for number in (first, end)]
         whole = sum([block.bits for block in self._blocks[low:high]])
         for sign, place, number in ((-1, low, first), (1, high, end)):
@@ -85,7 +78,7 @@ class BitCounts:
         return whole
 
     def numbers(self, start: int = 0) -> Iterator[int]:
-        """Yield the chunks from a number on, ascending."""
+        """Yield the numbers of the non-empty chunks from ``start``, ascending."""
         place = max(bisect_right(self._firsts, start) - 1, 0)
         for block in self._blocks[place : place + 1]:
             yield from block.numbers[bisect_left(block.numbers, start) :]
@@ -93,7 +86,7 @@ class BitCounts:
             yield from block.numbers
 
     def first_not_full(self, start: int) -> int:
-        """Return the first chunk from a number on that has a clear bit, be it there or not."""
+        """Return the first chunk from ``start`` that is missing or has a clear bit."""
         for block in self._blocks[max(bisect_right(self._firsts, start) - 1, 0) :]:
             if block.numbers[0] > start:
                 return start
@@ -108,7 +101,7 @@ class BitCounts:
         return start
 
     def _tidy(self, place: int, block: _Block) -> None:
-        """Halve a block that has grown, drop one that is empty."""
+        """Split a large block, or drop an empty one."""
         numbers, counts = block.numbers, block.counts
         if not numbers:
             del self._blocks[place], self._firsts[place]
@@ -124,14 +117,12 @@ _HALVES: Final = (slice(BLOCK_CHUNKS), slice(BLOCK_CHUNKS, None))
 
 
 class ByNumber:
-    """Keeps the counts of the chunks of a bitmap."""
+    """The ``Index`` whose view is ``BitCounts``."""
 
     def made(self, members: Mapping[bytes, Cells]) -> BitCounts:
-        """Return the counts of all chunks."""
         return BitCounts.of({int.from_bytes(name, "big"): _count(cells) for name, cells in members.items()})
 
     def changed(self, view: BitCounts, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> BitCounts:
-        """Return the counts after a change."""
         for name in gone.keys() - come.keys():
             view.put(int.from_bytes(name, "big"), 0)
         for name, cells in come.items():
@@ -143,7 +134,7 @@ BY_NUMBER: Final = ByNumber()
 
 
 def _count(cells: Cells) -> int:
-    """Return how many bits a chunk has that are set in any of its cells."""
+    """Return the number of bits in the union of a chunk's cells."""
     if type(cells) is bytes:
         return count_bits(cell_payload(cells))
     first, *others = [unpack_bits(cell_payload(cell)) for cell in listed(cells)]

@@ -1,13 +1,11 @@
-"""The bitmap: bits at offsets from 0 on, of which those that are set cost something.
+"""The sparse bitmap.
 
-What: a member is a chunk of 4,096 bits (``bit_chunks.py``), named by its number in 8 bytes, so that names sort as the
-numbers do. Chunks in which nothing is set are not there.
+A member is a non-empty chunk of 4,096 bits (``bit_chunks``), named by its number as 8 big-endian bytes. Concurrent
+cells of a chunk are read as their union, so a newly set bit is never lost. Setting a bit to its current value writes
+nothing.
 
-Invariants: a bit that is set anew is never lost to a concurrent writer, since concurrent cells of a chunk are read as
-their union. Setting a bit to what it is writes nothing.
-
-Known limit: a clear may be undone by whoever changes *any* bit of the same chunk at the same time, because the cell of
-that writer still has the bit. A time for each bit would end this, and cost more than most bitmaps.
+A concurrent change to any bit of the same chunk can undo a clear, because that writer's cell still has the bit. A
+timestamp per bit would prevent this, but would be larger than most bitmaps.
 """
 
 from collections.abc import Sequence
@@ -24,23 +22,12 @@ from dynacache.datatypes.changes import extended, removed
 from dynacache.datatypes.members import Call, MemberCell, Members, Outcome, cells_of
 from dynacache.versioning.cells import Cells, cell_payload
 
-__all__ = [
-    "POSITIONS_LIMIT",
-    "count",
-    "find",
-    "get",
-    "get_positions",
-    "list_chunks",
-    "merge_in",
-    "set_bit",
-]
-
 POSITIONS_LIMIT: Final = 1 << 20
-"""Offsets in one answer: a bitmap of some megabytes may have billions of bits that are set."""
+"""The maximum number of offsets in one reply. A bitmap of a few megabytes can have billions of set bits."""
 
 
 def set_bit(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Set or clear the bit at an offset; return what it was."""
+    """Set or clear the bit at an offset, and return its previous value."""
     offset, bit = arguments
     number, position = divmod(offset, CHUNK_BITS)
     name = _name(number)
@@ -62,7 +49,7 @@ def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def count(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many bits are set from `start` up to `stop`, which is left out; None stands for the end."""
+    """Return the number of set bits in [start, stop). A `stop` of None means the end."""
     start, stop = arguments
     stop = OFFSET_LIMIT if stop is None else stop
     if start >= stop:
@@ -73,7 +60,7 @@ def count(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def find(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the offset of the first bit that is set, or clear, from `start` on; None if there is none."""
+    """Return the offset of the first set or clear bit from `start`, or None."""
     bit, start = arguments
     if bit:
         return Outcome(next(iter(_positions(members, start, 1)), None))
@@ -88,18 +75,18 @@ def find(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def get_positions(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the offsets of up to `count` bits that are set, from `start` on."""
+    """Return the offsets of up to `count` set bits from `start`."""
     return Outcome(_positions(members, *arguments))
 
 
 def list_chunks(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return all chunks, to be combined with those of other bitmaps."""
+    """Return the chunk list, for combining with other bitmaps."""
     packed, _ = members.part(None, len(members))
     return Outcome([part for name in sorted(packed) for part in (int.from_bytes(name, "big"), _payload(packed[name]))])
 
 
 def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Set all bits that are set in other chunks; return how many were clear."""
+    """Set all the bits of a chunk list, and return how many were clear."""
     merged: dict[bytes, BitMap] = {}
     total = 0
     chunks = arguments[0]
@@ -122,7 +109,6 @@ def _payload(cells: Cells) -> bytes:
 
 
 def _bits(members: Members, name: bytes) -> BitMap:
-    """Return the bits of a chunk, none if it is not there."""
     return _union(members.cells(name))
 
 
@@ -131,12 +117,12 @@ def _union(cells: Sequence[MemberCell]) -> BitMap:
 
 
 def _count_below(members: Members, number: int, position: int) -> int:
-    """Return how many bits of a chunk are set before a position."""
+    """Return the number of set bits in a chunk before a position."""
     return _bits(members, _name(number)).range_cardinality(0, position) if position else 0
 
 
 def _positions(members: Members, start: int, limit: int) -> list[int]:
-    """Return the first ``limit`` offsets from ``start`` on whose bits are set."""
+    """Return the offsets of the first ``limit`` set bits from ``start``."""
     found: list[int] = []
     for number in members.kept(BY_NUMBER).numbers(start // CHUNK_BITS):
         first = number * CHUNK_BITS

@@ -1,15 +1,10 @@
-"""Collections in records: operations see members, records get what they changed.
+"""Runs a collection operation on a record: ``inspect`` for reads and ``perform`` for writes.
 
-What: ``inspect`` carries out an operation that reads, ``perform`` one that may write: it takes a key's record apart,
-hands the operation its visible members, and mints what the operation returns (``versioning.collection_writes``).
+A key has the type of its newest visible version, and an operation of another type raises WrongType. The two sides of a
+network partition can give a key different types. Both are kept as siblings until the next write removes the other
+type's members. Each member's name starts with its type code, so the types never see each other's members.
 
-Invariants: a key is of one type for its readers: that of the newest version that is visible. An operation of another
-type raises WrongType before anything is done. Where concurrent writers gave a key two types, both are kept until the
-next write, which replaces what it does not see as a member; until then the others count as siblings. Whatever a peer
-has put into a member, errors of the tree alone are raised: nobody else would catch them in a turn that only goes on.
-
-Why members bear the code of their type as their first byte: two sides of a partition may make a set and a hash of one
-key, and neither may find the other's members.
+A malformed member from a peer raises only a DynacacheError, because the caller may handle no other.
 """
 
 from bisect import bisect_right
@@ -44,8 +39,6 @@ from dynacache.versioning.kernel import COLLECTION, EMPTY, SLIDING, TAGGED, UNEV
 from dynacache.versioning.layout import HEADER, OWN_BASE
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of, unpack_page
 
-__all__ = ["Held", "Performed", "Terms", "inspect", "perform", "type_code_of"]
-
 _NOTHING = Collection(EMPTY)
 _SHOWN: Final = {
     SET: "a set",
@@ -55,27 +48,26 @@ _SHOWN: Final = {
     BITMAP: "a bitmap",
     HYPERLOGLOG: "a HyperLogLog",
 }
-"""How errors call what a key holds, by the code of its type."""
+"""Type names for error messages."""
 
 
 @attrs.define(eq=False)
 class Held:
-    """The members that a record shows of one type (``members.Members``)."""
+    """A record's visible members of one type. Implements ``members.Members``."""
 
     key: bytes
     type_code: bytes
     pages: Pages
     orders: Orders
     is_mixed: bool = False
-    """Members of another type stand among them."""
+    """Whether the pages also have members of another type."""
     _unpacked: dict[int, dict[bytes, Cells]] = attrs.field(factory=dict, init=False)
-    """Pages that were looked into, by their places: who asks for many members meets each page some fifty times."""
+    """Decoded pages by index. A call with many members visits each page about fifty times."""
 
     def __len__(self) -> int:
         return len(self.names()) if self.is_mixed else self.pages.count
 
     def cells(self, member: bytes) -> Sequence[MemberCell]:
-        """Return a member's cells, newest first."""
         found = self._find(member)
         return () if found is None else cells_of(found)
 
@@ -91,7 +83,6 @@ class Held:
         return found.get(name)
 
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, Cells], Any]:
-        """Return the members of some pages from one on, which begins at an address, and where the next one begins."""
         starts, pages, code = self.pages.starts, self.pages.pages, self.type_code
         place = 0 if start is None else bisect_right(starts, start) - 1
         found: dict[bytes, Cells] = {}
@@ -102,34 +93,28 @@ class Held:
         return found, starts[place] if place < len(pages) else None
 
     def present(self, members: Iterable[bytes]) -> list[bytes]:
-        """Return those of some members that are there."""
         return [member for member in members if self._find(member) is not None]
 
     def items(self) -> Iterable[tuple[bytes, Sequence[MemberCell]]]:
-        """Yield every member with its cells."""
         for member, cells in self.pages.items():
             if member.startswith(self.type_code):
                 yield member[1:], cells_of(cells)
 
     def names(self) -> list[bytes]:
-        """Return every member."""
         code = self.type_code
         return [member[1:] for page in self.pages.pages for member in unpack_page(page) if member.startswith(code)]
 
     def sample(self, generator: Random) -> bytes | None:
-        """Return a member of a page drawn at random, None if that has none of this type."""
         pages, draw = self.pages.pages, generator.random
         members = [name for name in unpack_page(pages[int(draw() * len(pages))]) if name.startswith(self.type_code)]
         return members[int(draw() * len(members))][1:] if members else None
 
     def kept(self, index: Index[Any]) -> Any:
-        """Return what an index makes of all members."""
         return self.orders.of(self.key, index, self.pages, self.type_code)
 
     ordered = kept
 
     def elements(self) -> Elements:
-        """Return the elements of a list."""
         if not self.is_mixed:
             return Elements(self.pages)
         own = {name: cells for name, cells in self.pages.items() if name.startswith(self.type_code)}
@@ -138,11 +123,10 @@ class Held:
 
 @attrs.define(unsafe_hash=True)
 class Terms:
-    """What a request says of the collection as a whole.
+    """The TTL and tags that a request sets on a collection.
 
-    ``expire_ms``: its expiry, 0 for never, None to leave it; ``first_expire_ms`` where the request begins it.
-    ``life_ms``: the time to live that reads renew, if the request names a life, 0 for a fixed one. ``tags``: empty to
-    leave them.
+    ``expire_ms`` is 0 for never, or None to keep the expiry. ``first_expire_ms`` applies if the request creates the
+    collection. ``life_ms`` is a sliding TTL, or 0 for a fixed one. Empty ``tags`` keep the current ones.
     """
 
     expire_ms: int | None = None
@@ -153,7 +137,7 @@ class Terms:
 
 @attrs.define(unsafe_hash=True)
 class Performed:
-    """What became of an operation: ``local`` to keep and ``replica`` to send, both None where nothing changed."""
+    """The result of a write, with the records to store (``local``) and send (``replica``), or None if unchanged."""
 
     result: Any
     local: bytes | None = None
@@ -162,7 +146,7 @@ class Performed:
 
 
 def type_code_of(state: State, seen: Resolution) -> int:
-    """Return the code of the type that a reader sees, 0 where it sees no collection."""
+    """Return the type code of the visible collection, or 0 if there is none."""
     if seen.winner is None or state.dots[seen.winner].kind != COLLECTION:
         return 0
     return state.dots[seen.winner].payload[-1]
@@ -177,7 +161,7 @@ def inspect(
     call: Call,
     orders: Orders,
 ) -> Any:
-    """Return what a reading operation finds in a record at ``call.now_ms``. Raises WrongType."""
+    """Run a read operation on a record at ``call.now_ms``. Raises WrongType."""
     _, members = _visible(record, key, type_code, call.now_ms, orders)
     outcome = _carried_out(operate, members, arguments, call)
     assert not outcome.changes, "an operation that reads changes nothing"
@@ -200,9 +184,9 @@ def perform(
     history_unknown: bool = False,
     unasked: bool = False,
 ) -> Performed:
-    """Carry out an operation on what a coordinator holds; the last two as in ``write``.
+    """Run a write operation on the coordinator's record. See ``write`` for the last two arguments.
 
-    Raises what the operation raises, and WrongType; then nothing has changed.
+    Raises WrongType or the operation's error, and then changes nothing.
     """
     collection, members = _visible(record, key, type_code, now_ms, orders)
     is_own = record is not None and record[0] & OWN_BASE != 0
@@ -238,7 +222,7 @@ def _carried_out(operate: Operate, members: Held, arguments: Sequence[Any], call
 
 
 def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orders: Orders) -> tuple[Collection, Held]:
-    """Return what is left of a record at a time, and the members of a type in it. Raises WrongType."""
+    """Return the record's content at ``now_ms``, and its visible members of one type. Raises WrongType."""
     if record is None:
         return _NOTHING, Held(key, bytes((type_code,)), NO_PAGES, orders)
     collection = opened(record)
@@ -260,8 +244,10 @@ def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orde
 
 
 def _goes_on(state: State, type_code: int) -> bool:
-    """Tell whether a collection has not ended, though it is empty here. Members that were missed will come under its
-    next version, which must therefore keep life, tags and type. Raises WrongType for another type."""
+    """Return whether a collection that is empty here is still live. Raises WrongType if it has another type.
+
+    Members that this replica missed will arrive under its next version, which must keep the TTL, tags and type.
+    """
     found = type_code_of(state, kernel.resolve(state.dots, None))
     if found and found != type_code:
         raise WrongType(
@@ -272,14 +258,16 @@ def _goes_on(state: State, type_code: int) -> bool:
 
 
 def _removals(members: Held) -> list[Edit]:
-    """Return the edits that take out members of other types: a write replaces what it saw."""
+    """Return the edits that remove members of other types."""
     foreign = [(name, cells) for name, cells in members.pages.items() if not name.startswith(members.type_code)]
     return [Edit(name, None, tuple(cell.dot for cell in cells_of(cells))) for name, cells in foreign]
 
 
 def _shape(state: State, type_code: int, terms: Terms, begins: bool) -> Shape:
-    """Return type, life and tags for a new version: those that the visible writes of the collection have, and the life
-    and tags that the request names. What it writes has these tags, or else those that the collection was begun with."""
+    """Return the type, TTL and tags of a new version, from the visible versions and the request.
+
+    Written members get the request's tags, or else those that the collection was created with.
+    """
     versions = list(state.dots.values())
     if len(versions) == 1 and not (begins or terms.tags or terms.life_ms):
         last = versions[0]

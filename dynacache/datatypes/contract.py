@@ -17,8 +17,6 @@ from typing import Protocol
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import Version
 
-__all__ = ["Cell", "ValueType"]
-
 Cell = tuple[Dot, Version]
 """One live version with its dot."""
 

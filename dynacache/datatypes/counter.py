@@ -1,18 +1,15 @@
-"""The counter: increments at any replica, none of which is ever lost to another.
+"""The counter CRDT, after riak_dt's embedded counter and Almeida et al.
 
-What: each actor that increments keeps one cell with its cumulative sum, replaced by its next increment; the value is
-the sum of the visible cells, on top of the winning register if that is a number (an INCR over a SET). A set or a delete
-supersedes the cells its coordinator saw, so an increment concurrent with either survives.
+Each actor keeps one cell with its subtotal. The value is the sum of the visible cells, plus the winning register if
+that is a number. An increment that would leave 64 signed bits is refused. A sum that leaves them in a merge is clamped
+when read.
 
-Invariants: a coordinator reports what its replica knows after its own increment. Sums of floats do not depend on order
-(``math.fsum``). The value stays within 64 signed bits: an increment that would leave them is refused, and a sum that
-leaves them by merging is clamped on reading.
+A set or delete supersedes only the cells that it saw, so a concurrent increment survives. Because cells are cumulative,
+it also brings back its actor's earlier increments.
 
-Known limit: a cell is cumulative, so an increment concurrent with a delete brings back what its actor had added before.
-A key has one TTL: an increment sets the same expiry on every cell and on the base register, by default the one
-that the key has. It takes over the tags too. A cell that an invalidation has ended is not gone on from: its actor's
-next cell starts at zero. Where the actor had not heard of it and counted on, the cell ends with the first increment in
-it (``fates``). After riak_dt's embedded counter and Almeida et al.
+A key has one TTL, which an increment sets on every cell and on the register. A cell also inherits the key's tags. After
+an invalidation, an actor's next cell starts at zero. If the actor missed the invalidation, its whole cell is
+invalidated later (``fates``).
 """
 
 from collections.abc import Callable, Sequence
@@ -59,8 +56,6 @@ from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, HEADER_BYTES, OWN_BA
 from dynacache.versioning.packed import mint, split
 from dynacache.versioning.successors import plain_counter, with_cell
 
-__all__ = ["Counter", "increment", "plain_sum"]
-
 _unpack = msgpack.unpackb
 _OWN = bytes((OWN_BASE,))
 
@@ -91,14 +86,13 @@ def increment(
     protocol: int = 2,
     invalidated_until: Callable[[tuple[bytes, ...]], int] = lambda tags: 0,
 ) -> tuple[bytes, bytes, int | float]:
-    """Add ``delta`` and return (record to keep, record to send, value after it).
+    """Add ``delta`` and return (record to store, record to send, new value).
 
-    ``expire_ms`` 0 keeps the key's expiry, or removes it with ``persist``. Under ``protocol`` 1, digits are not a
-    number and only a counter with a single cell can have its TTL shortened. ``invalidated_until`` returns the
-    key's newest epoch for some tags.
+    An ``expire_ms`` of 0 keeps the key's expiry, or removes it with ``persist``. Under ``protocol`` 1, a string of
+    digits is not a number, and only a counter with one cell can have its TTL shortened. ``invalidated_until`` returns
+    the key's newest invalidation time for some tags.
 
-    Raises InvalidRequest if ``delta`` is not an int or a finite float or the result leaves 64 signed bits, WrongType if
-    the visible value is not a number; then nothing changed.
+    Raises InvalidRequest for a bad ``delta`` or an overflow, and WrongType if the value is not a number.
     """
     check_increment(delta)
     if old is not None and old[0] & OWN_BASE and type(delta) is int and protocol >= 2:
@@ -127,7 +121,7 @@ def increment(
         flags |= TAGGED | (
             MAY_BE_OUTLIVED if history_unknown or may_lack_a_tag(TAGGED, tags, state.dots.values()) else 0
         )
-    # Rounded up: what was invalidated in the same millisecond, before this cell began, must not end it.
+    # Round up, so that an earlier invalidation in the same millisecond does not remove the cell.
     began_ms = time >> 16 if own is None else -(-oldest_of(own) >> 16)
     if own is not None and tags and tags != packed_tags(own.flags, own.payload):
         # The cell gains tags, whose earlier invalidations must not cover it.
@@ -191,13 +185,12 @@ def _number(cell: Version) -> Number:
 
 
 def _seen_tags(state: State, seen: Resolution) -> bytes:
-    """Return the tags of the number that is visible, packed; empty for none. A cell takes them over, so that it ends
-    with the number it adds to."""
+    """Return the packed tags of the visible number. A new cell inherits them, to be invalidated with it."""
     return united([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in seen.parts])
 
 
 def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:
-    """Return the number that visible cells add to; raise WrongType if the visible value is none."""
+    """Return the register's number, or None. Raises WrongType if the visible value is not a number."""
     if seen.base is None:
         return None
     base = state.dots[seen.base]
@@ -208,7 +201,7 @@ def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:
 
 
 def _held_expiry(state: State, seen: Resolution) -> int:
-    """Return the expiry of the number that is visible, 0 if it never expires or there is none."""
+    """Return the expiry of the visible number, or 0."""
     expiries = [kernel.cells_expiry(state.dots)] if seen.cells else []
     if seen.base is not None:
         expiries.append(state.dots[seen.base].expire_ms)
@@ -216,12 +209,12 @@ def _held_expiry(state: State, seen: Resolution) -> int:
 
 
 def _own_cell(state: State, seen: Resolution, actor: Actor) -> Version | None:
-    """Return this actor's visible cell; one that a delete hides or that expired counts no more."""
+    """Return this actor's cell, unless it is hidden or expired."""
     return next((state.dots[cell] for cell in seen.cells if cell[0] == actor), None)
 
 
 def _with_cell(state: State, dot: Dot, cell: Version) -> State:
-    """Put the new cell in the place of its actor's last one, and of the tombstones that no longer decide anything."""
+    """Replace the actor's cell, and drop the tombstones that no longer matter."""
     registers = any(version.kind == REGISTER for version in state.dots.values())
     fills = any(version.flags & FILL for version in state.dots.values())
     dots = {
@@ -234,8 +227,11 @@ def _with_cell(state: State, dot: Dot, cell: Version) -> State:
 
 
 def _still_decides(version: Version, registers: bool, fills: bool) -> bool:
-    """A blind delete still hides what is older, any delete the fills that had not seen it; what an expired register
-    left hides only older registers. A collection is replaced."""
+    """Return whether a version must be kept beside a new cell.
+
+    A blind delete hides older versions, any delete hides concurrent fills, and an expired register hides only older
+    registers. A collection is replaced.
+    """
     if version.kind == COLLECTION:
         return False
     if version.kind != TOMBSTONE:

@@ -1,14 +1,10 @@
-"""The hash: fields with values, and numbers that several may add to.
+"""The hash: fields with values, which may be counters.
 
-What: a field has one *value* cell, ``[payload flags, 1 B][payload]`` as the client gave them, and beside it one
-*increment* cell for each actor that added to it, ``[0x02][msgpack of the sum of what it added]``. The newest value cell
-is the field's value; if it is a number, or there is none, the increments count on top of it.
+A field has a value cell, ``[payload flags, 1 B][payload]``, and one increment cell per actor, ``[0x02][subtotal as
+msgpack]``. The newest value cell wins. If it is a number or absent, the increments add to it.
 
-Invariants: concurrent increments add up. A set replaces every cell that it saw, increments too. A number stays within
-64 signed bits or a finite float: what would leave them is refused, what leaves them by merging is clamped when read.
-
-Known limit: an actor's cell is cumulative, so an increment concurrent with a set or a remove of its field brings back
-what the same actor had added before. The rules are those of the counter (``counter.py``).
+The rules of ``counter`` apply, including its limit: an increment concurrent with a set or remove brings back its
+actor's earlier increments.
 """
 
 from collections.abc import Sequence
@@ -24,29 +20,14 @@ from dynacache.errors import WrongType
 from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
 from dynacache.versioning.encoding import pack
 
-__all__ = [
-    "INCREMENT",
-    "contains",
-    "get",
-    "get_all",
-    "increment",
-    "list_fields",
-    "list_values",
-    "remove",
-    "set_fields",
-    "set_if_absent",
-    "size",
-    "sum_increments",
-]
-
 INCREMENT = 2
-"""The first byte of an increment cell: no payload flag has this bit."""
+"""The first byte of an increment cell. No payload flag uses this bit."""
 
 _unpack = msgpack.unpackb
 
 
 def set_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Set fields; return how many are new."""
+    """Set fields, and return how many are new."""
     entries = arguments[0]
     values = {
         field: bytes([flags]) + payload
@@ -57,7 +38,7 @@ def set_fields(members: Members, arguments: Sequence[Any], call: Call) -> Outcom
 
 
 def set_if_absent(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Set a field unless it is there; return whether it was set."""
+    """Set a field unless it exists, and return whether it was set."""
     field, flags, payload = arguments
     if members.cells(field):
         return Outcome(False)
@@ -65,7 +46,7 @@ def set_if_absent(members: Members, arguments: Sequence[Any], call: Call) -> Out
 
 
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the value of each field, None where it is not there."""
+    """Return the value of each field, or None if it is missing."""
     result: list[int | bytes | None] = []
     for field in arguments[0]:
         cells = members.cells(field)
@@ -91,23 +72,23 @@ def list_values(members: Members, arguments: Sequence[Any], call: Call) -> Outco
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many fields there are."""
+    """Return the number of fields."""
     return Outcome(len(members))
 
 
 def contains(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return for each field whether it is there."""
+    """Return whether each field exists."""
     return Outcome([bool(members.cells(field)) for field in arguments[0]])
 
 
 def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove fields; return how many were there."""
+    """Remove fields, and return how many existed."""
     changes = removed(members, dict.fromkeys(arguments[0]))
     return Outcome(len(changes), changes)
 
 
 def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add to the number under a field, 0 where it is not there; return the number after it."""
+    """Add to a field, which defaults to 0, and return the new value."""
     field, by = arguments
     held = members.cells(field)
     cells = each_actor_once(held, INCREMENT)
@@ -152,7 +133,7 @@ def _entries(members: Members) -> list[bytes | int]:
 
 
 def _value(cells: Sequence[MemberCell]) -> tuple[int, bytes]:
-    """Return (payload flags, payload) of a field that is there."""
+    """Return (payload flags, payload) of an existing field."""
     newest = cells[0].payload
     if all(cell.payload[0] != INCREMENT for cell in cells):
         return newest[0], newest[1:]
@@ -161,7 +142,7 @@ def _value(cells: Sequence[MemberCell]) -> tuple[int, bytes]:
 
 
 def _addends(payloads: Sequence[bytes]) -> list[Number] | None:
-    """Return the numbers whose sum a field is, None if its newest cell is a value that is no number."""
+    """Return the numbers that add up to a field's value, or None if its newest cell is not a number."""
     value = next((payload for payload in payloads if payload[0] != INCREMENT), None)
     increments = [_unpack(payload[1:]) for payload in payloads if payload[0] == INCREMENT]
     if value is None:

@@ -1,11 +1,9 @@
-"""The HyperLogLog: about how many distinct items were added, in at most 12 KiB however many they were.
+"""The HyperLogLog: an estimate of the number of distinct items, in at most 12 KiB.
 
-What: a member is a block of 256 registers (``registers.py``), named by its number in one byte.
+A member is a block of 256 registers (``registers``), named by its number in one byte. Concurrent cells are read as the
+maximum of each register, so no item is lost or counted twice. Only changed blocks are written.
 
-Invariants: concurrent cells of a block are read as the maxima of their registers, so nothing that was added is ever
-lost or counted twice. An item that changes no register writes nothing; of the others only the changed blocks travel.
-
-Why items are hashed on the node: all clients of all releases then count alike.
+The node hashes the items, so that all clients count alike.
 """
 
 from collections.abc import Sequence
@@ -15,11 +13,9 @@ from dynacache.datatypes.changes import extended
 from dynacache.datatypes.members import Call, Members, Outcome
 from dynacache.datatypes.registers import estimate, pack_registers, register_of, union, unpack_registers
 
-__all__ = ["add", "count", "list_blocks", "merge_in"]
-
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add items; return whether the count may have changed."""
+    """Add items, and return whether the count may have changed."""
     blocks: dict[int, bytearray] = {}
     changed: dict[int, None] = {}
     for item in arguments[0]:
@@ -35,17 +31,17 @@ def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def count(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return about how many distinct items were added."""
+    """Return the estimated number of distinct items."""
     return Outcome(estimate([union([cell.payload for cell in cells]) for _, cells in members.items()]))
 
 
 def list_blocks(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return all blocks, to be merged with those of other HyperLogLogs."""
+    """Return the block list, for merging with other HyperLogLogs."""
     return Outcome([part for name in sorted(members.names()) for part in (name[0], _payload(members, name[0]))])
 
 
 def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add all items that other blocks stand for; return whether the count may have changed."""
+    """Merge a block list, and return whether the count may have changed."""
     written: dict[int, bytes] = {}
     blocks = arguments[0]
     for number, payload in zip(blocks[::2], blocks[1::2], strict=True):
@@ -58,6 +54,6 @@ def merge_in(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def _payload(members: Members, number: int) -> bytes:
-    """Return the payload of a block, empty if it is not there."""
+    """Return the payload of a block, or empty bytes."""
     cells = members.cells(bytes((number,)))
     return union([cell.payload for cell in cells]) if cells else b""

@@ -1,13 +1,11 @@
-"""The list: values in an order on which all replicas agree.
+"""The list: values in an order that all replicas agree on.
 
-What: a member's name is its position (``positions.py``), which it keeps for life; its cell holds the value.
+A member's name is its immutable position (``positions``), and its cell holds the value. Indexes or links would require
+replicas to agree on neighbours first. A push therefore needs no existing data, elements never change order, and a
+removal affects only the elements it saw.
 
-Invariants: a push needs nothing that is held already, and never vanishes. Two elements never change their order. An
-element is removed by those who saw it alone; what others push meanwhile stays.
-
-Why a position for life: with indexes, or links to neighbours, two replicas would have to agree on the neighbours first.
-An insert takes its pivot for a parent. If that one is deep already, which a chain of inserts each beside the last one
-soon makes it, the neighbour on the other side of the same gap is the parent.
+An insert becomes a child of its pivot. If the pivot is already deep, as after a chain of inserts, the neighbour on the
+other side of the gap becomes the parent.
 """
 
 from collections.abc import Sequence
@@ -20,44 +18,28 @@ from dynacache.datatypes.members import Call, Change, Members, Outcome
 from dynacache.datatypes.positions import DEEP, depth, inserted, pushed
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "TURN",
-    "get",
-    "get_range",
-    "insert",
-    "length",
-    "pop_left",
-    "pop_right",
-    "position",
-    "push_left",
-    "push_right",
-    "remove",
-    "set_value",
-    "trim",
-]
-
 TURN: Final = 512
-"""Elements that a call removes in one turn."""
+"""The maximum number of elements removed in one turn."""
 
 
 def push_right(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Append values; return the length after it."""
+    """Append values, and return the new length."""
     return _push(members, arguments[0], call, False)
 
 
 def push_left(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Put values before the first one, each before the one given before it; return the length after it."""
+    """Prepend each value in turn, and return the new length."""
     return _push(members, arguments[0][::-1], call, True)
 
 
 def pop_left(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove up to `count` values from the beginning and return them, the first one first."""
+    """Remove and return up to `count` values from the start."""
     elements, taken = members.elements(), slice(0, arguments[0])
     return Outcome(elements.values(taken), removed(members, elements[taken]))
 
 
 def pop_right(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove up to `count` values from the end and return them, the last one first."""
+    """Remove and return up to `count` values from the end, last first."""
     elements, taken = members.elements(), slice(max(len(members) - arguments[0], 0), None)
     return Outcome(elements.values(taken)[::-1], removed(members, elements[taken]))
 
@@ -68,12 +50,12 @@ def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
 
 
 def get(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the value at an index, None beyond the ends."""
+    """Return the value at an index, or None if it is out of range."""
     return Outcome(next(iter(members.elements().values(_at(members, arguments[0]))), None))
 
 
 def set_value(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Replace the value at an index, which must be there."""
+    """Replace the value at an existing index."""
     index, value = arguments
     names = members.elements()[_at(members, index)]
     if not names:
@@ -82,8 +64,7 @@ def set_value(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
 
 
 def insert(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Put a value directly before or after the first one that equals `pivot`; return the length after it, None if no
-    value does."""
+    """Insert a value next to the first `pivot`. Return the new length, or None if there is no pivot."""
     pivot, value, before = arguments
     elements = members.elements()
     beside = next(elements.with_value(pivot), None)
@@ -101,7 +82,7 @@ def insert(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove values that equal one: the first `count`, the last `-count`, or all for 0; return how many."""
+    """Remove the first `count` occurrences of a value, the last `-count`, or all for 0. Return how many."""
     value, count = arguments
     most = min(abs(count), len(members)) or None
     names = list(islice(members.elements().with_value(value, reverse=count < 0), most))
@@ -109,7 +90,7 @@ def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def trim(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove all but a slice; return the length after it."""
+    """Keep only a slice, and return the new length."""
     elements = members.elements()
     start, stop, _ = slice(*arguments).indices(len(elements))
     stop = max(start, stop)
@@ -117,40 +98,39 @@ def trim(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def length(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many values there are."""
+    """Return the number of values."""
     return Outcome(len(members))
 
 
 def position(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the index of the first value that equals one, None if none does."""
+    """Return the index of a value's first occurrence, or None."""
     elements = members.elements()
     name = next(elements.with_value(arguments[0]), None)
     return Outcome(None if name is None else elements.index(name))
 
 
 def _push(members: Members, values: Sequence[bytes], call: Call, left: bool) -> Outcome:
-    """Push values that are in the order of the list."""
+    """Push values that are given in list order."""
     names = pushed(call.time, call.incarnation, len(values), left)
     changes = [Change(name, value, ()) for name, value in zip(names, values, strict=True)]
     return Outcome(len(members) + len(values), changes)
 
 
 def _at(members: Members, index: int) -> slice:
-    """Return the slice of one index, an empty one beyond the ends."""
+    """Return the slice of one index, which is empty if it is out of range."""
     index += len(members) if index < 0 else 0
     return slice(index, index + 1) if index >= 0 else slice(0)
 
 
 def _turns(*ranges: range) -> list[Sequence[range]]:
-    """Return the indexes of ranges, no more than one turn removes in each part."""
+    """Split index ranges into one batch per turn."""
     if sum(map(len, ranges)) <= TURN:
         return [ranges]
     return [[each[first : first + TURN]] for each in ranges for first in range(0, len(each), TURN)]
 
 
 def _removed(members: Members, names: Elements | list[bytes], turns: list[Sequence[range]], result: int) -> Outcome:
-    """Remove elements by the turns that it takes. Their names are those that were seen at first: what comes meanwhile
-    stays, wherever it stands."""
+    """Remove one batch per turn. Only elements seen in the first turn are removed."""
 
     def go_on(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
         return _removed(members, names, turns[1:], 0)

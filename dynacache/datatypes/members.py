@@ -1,15 +1,11 @@
-"""The contract of the collection types: what an operation sees of its members, and what it gives back.
+"""The interface of collection operations.
 
-What: a collection is a key whose value has *members*, each a byte string with one *cell*, or several where writers were
-concurrent. An operation is a pure function that looks at the visible members and returns a result and the changes that
-it wants; whoever calls it mints the dots, stores the changes and ships them, and nothing but them.
+A collection has members, each with one cell, or several after concurrent writes. An operation is a pure function of the
+visible members, its arguments and its ``Call``. It returns a result and a list of changes, which the caller stores and
+replicates. A result consists of bytes, numbers, bools, None, lists and maps.
 
-Invariants: an operation changes nothing itself and raises before it returns any change. It depends on the members, its
-arguments and its ``Call`` alone. What it returns to a client is made of bytes, numbers, bools, None, lists and maps.
-
-Why cells and not values: a type resolves concurrent cells when it reads them, never while they are merged, so that
-replicas agree in whatever order they merged; a write replaces the cells it saw, so that one is left. After
-Almeida et al., "Delta State Replicated Data Types" (arXiv 1603.01529), and riak_dt's maps and sets.
+A type resolves concurrent cells on reading, never in a merge, so replicas agree in any merge order. See Almeida et al.,
+"Delta State Replicated Data Types" (arXiv 1603.01529), and riak_dt's maps and sets.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -23,28 +19,14 @@ from dynacache.datatypes.elements import Elements
 from dynacache.versioning.actors import Actor, Dot
 from dynacache.versioning.cells import Cells, cell_head, cell_payload, listed
 
-__all__ = [
-    "Call",
-    "Change",
-    "Index",
-    "MemberCell",
-    "Members",
-    "NotYet",
-    "Operate",
-    "Order",
-    "Ordered",
-    "Outcome",
-    "cells_of",
-]
-
 ViewT = TypeVar("ViewT")
 
 _SORTED_ANEW: Final = 2
-"""If one place in so many changes, all are sorted again: that costs about half as much for each of them."""
+"""If more than one in this many sort keys changes, sorting them all again is cheaper."""
 
 
 class MemberCell(NamedTuple):
-    """One write of a member that no later one has replaced. Cells order by (time, dot): the newest wins."""
+    """A live write of a member. Cells are ordered by (time, dot), and the newest wins."""
 
     time: int
     """Hybrid timestamp."""
@@ -53,7 +35,7 @@ class MemberCell(NamedTuple):
 
 
 def cells_of(cells: Cells | None) -> list[MemberCell]:
-    """Return a member's cells as operations see them, newest first."""
+    """Decode a member's cells, newest first."""
     if type(cells) is bytes:
         time, dot = cell_head(cells)
         return [MemberCell(time, dot, cell_payload(cells))]
@@ -61,29 +43,27 @@ def cells_of(cells: Cells | None) -> list[MemberCell]:
 
 
 class NotYet(Exception):
-    """A view of many members is being made, which takes several turns: carry the operation out again in the next."""
+    """An index is still being built. Retry the operation in the next turn."""
 
 
 class Index(Protocol[ViewT]):
-    """A *view* of all members that is kept from one call to the next. It is given members with their packed cells."""
+    """Builds and updates a view of all members, which is cached between calls. It receives packed cells."""
 
     def made(self, members: Mapping[bytes, Cells]) -> ViewT:
-        """Return the view of some members."""
+        """Build the view of some members."""
         ...
 
     def changed(self, view: ViewT, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> ViewT:
-        """Return a view, which may be changed in place, without some members and with others; one that has other cells
-        now is among both."""
+        """Update a view, possibly in place. A changed member is in both ``gone`` and ``come``."""
         ...
 
 
 @attrs.frozen(eq=False)
 class Order:
-    """A way to sort members: the index whose view is ``Ordered``.
+    """An ``Index`` that sorts members.
 
-    ``key`` gives a member's place from its name and cells, None for one that has none; places are distinct and
-    comparable. ``plain`` gives the same from the name and the payload of an only cell, which nearly all have: to sort a
-    hundred thousand takes a third of the time then.
+    ``key`` returns a member's distinct sort key from its name and cells, or None to omit it. ``plain`` does the same
+    from the payload of a single cell, which is the usual case and three times as fast.
     """
 
     name: str
@@ -91,12 +71,10 @@ class Order:
     plain: Callable[[bytes, bytes], Any] | None = None
 
     def made(self, members: Mapping[bytes, Cells]) -> "Ordered":
-        """Return the places of some members."""
         ordered: Ordered = SortedList(self.places(members))
         return ordered
 
     def changed(self, view: Any, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> "Ordered":
-        """Return the places after a change."""
         leaving, joining = self.places(gone), self.places(come)
         if (len(leaving) + len(joining)) * _SORTED_ANEW > len(view):
             left = set(leaving)
@@ -108,7 +86,7 @@ class Order:
         return cast(Ordered, view)
 
     def places(self, members: Mapping[bytes, Cells]) -> list[Any]:
-        """Return the places of some members, in no order."""
+        """Return the sort keys of some members, unsorted."""
         key, plain = self.key, self.plain
         if plain is None:
             places = [key(member, cells_of(cells)) for member, cells in members.items()]
@@ -121,7 +99,7 @@ class Order:
 
 
 class Ordered(Protocol):
-    """Places in ascending order, as in a ``sortedcontainers.SortedList``: O(log n) a call, O(log n + k) a slice."""
+    """Sort keys in ascending order, as in a ``SortedList``: O(log n) per call, O(log n + k) per slice."""
 
     def __len__(self) -> int: ...
     def __getitem__(self, index: Any) -> Any: ...
@@ -130,70 +108,70 @@ class Ordered(Protocol):
 
 
 class Members(Protocol):
-    """The visible members of a collection at one moment; empty where there is no such key."""
+    """A snapshot of a collection's visible members. It is empty for a missing key."""
 
-    def __len__(self) -> int:
-        """Return how many there are, in constant time."""
-        ...
+    def __len__(self) -> int: ...
 
     def cells(self, member: bytes) -> Sequence[MemberCell]:
-        """Return a member's cells, newest first; empty if it is not there."""
+        """Return a member's cells, newest first. A missing member has none."""
         ...
 
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, Cells], Any]:
-        """Return members with their packed cells, those that are found together, until there are ``enough``; and where
-        the next ones begin, None if these were the last. The first ones begin at None. To take all of them so is the
-        quickest way to all values."""
+        """Return whole pages of members, with packed cells, until there are ``enough``, and a cursor for the rest.
+
+        The cursor is None at the start and after the last page. This is the fastest way to read all values.
+        """
         ...
 
     def present(self, members: Iterable[bytes]) -> list[bytes]:
-        """Return those of some members that are there."""
+        """Return those of ``members`` that exist."""
         ...
 
     def items(self) -> Iterable[tuple[bytes, Sequence[MemberCell]]]:
-        """Return every member with its cells, newest first, in no order that means anything."""
+        """Return every member with its cells, in no particular order."""
         ...
 
     def names(self) -> list[bytes]:
-        """Return every member: cheaper than ``items``."""
+        """Return every member. This is cheaper than ``items``."""
         ...
 
     def sample(self, generator: Random) -> bytes | None:
-        """Return a member drawn at random, nearly uniformly, in constant time; None where a draw finds none."""
+        """Draw a member nearly uniformly, in constant time. Returns None if the page drawn has none of this type."""
         ...
 
     def kept(self, index: Index[ViewT]) -> ViewT:
-        """Return what an index makes of all members. It is kept up to date from one call to the next; only the first
-        costs O(n). Raises ``NotYet`` until it is made."""
+        """Return an index's cached view. Only the first call costs O(n). Raises ``NotYet`` while it is being built."""
         ...
 
     def ordered(self, order: Order) -> Ordered:
-        """Return all places in an order. It is kept up to date from one call to the next; only the first costs O(n)."""
+        """Like ``kept``, for a sort order."""
         ...
 
     def elements(self) -> Elements:
-        """Return the members of a list in its order."""
+        """Return the elements of a list."""
         ...
 
 
 @attrs.define(unsafe_hash=True)
 class Call:
-    """The circumstances of one call: what an operation may know beside the members and its arguments."""
+    """What an operation may use besides the members and its arguments."""
 
     time: int
-    """Hybrid timestamp of the call, unique on this node; the cells that it writes bear it."""
+    """The hybrid timestamp of the call and of the cells it writes. It is unique on this node."""
     now_ms: int
     incarnation: int
-    """Of this process: with ``time`` it makes a number that no other call on any node has."""
+    """Identifies this process. With ``time``, it makes the call unique in the cluster."""
     actor: Actor | None
-    """Whose dots this node's cells in this collection have, None if it has written none. An increment replaces the cell
-    of this actor alone, which holds the sum of what was added through it."""
+    """The actor of this node's cells in this collection, if any. An increment replaces only this actor's subtotal."""
     random: Random
 
 
 class Change(NamedTuple):
-    """A member's new cell, or None for one less, and the dots of the cells that it replaces; None there removes a
-    member with all the cells that it has. ``takes_over``: what these cells had is in the new one as well."""
+    """A member's new payload (None adds no cell), and the dots of the cells it replaces.
+
+    A ``replaces`` of None removes the member with all its cells. ``takes_over`` means that the payload builds on the
+    replaced cells.
+    """
 
     member: bytes
     payload: bytes | None
@@ -202,10 +180,10 @@ class Change(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What a client is told, and what changes: nothing, for an operation that only reads.
+    """An operation's result and changes.
 
-    ``rest`` is what is left to do in other turns, with the same arguments, of an operation that would take too long in
-    one. Each part returns a number, and the client is told their sum.
+    ``rest`` continues a long operation in a later turn, with the same arguments. Each part returns a number, and the
+    client receives their sum.
     """
 
     result: Any
@@ -214,4 +192,4 @@ class Outcome(NamedTuple):
 
 
 Operate = Callable[[Members, Sequence[Any], Call], Outcome]
-"""An operation: (members, checked arguments, call). Raises errors of the tree."""
+"""An operation: (members, checked arguments, call). It may raise a DynacacheError."""

@@ -1,13 +1,7 @@
-"""The table of operations on collections: what travels as a number, with its arguments and who carries it out.
+"""The table of collection operations. Nodes dispatch by it, and clients and docs are checked against it.
 
-What: ``OPERATIONS`` maps the number of an operation to its name, arguments and function. A number is 16 times the code
-of the type plus the row in the type's part of the table.
-
-Invariant: numbers and the places of arguments are append-only, since releases meet on the wire. A new operation goes to
-the end of its part, a new argument to the end of its row and with a default.
-
-Why one table: a node dispatches by it, clients and docs are checked against it, and a type cannot have an operation
-that somebody forgot to announce. What an operation does and returns is the docstring of its function.
+An operation's number is 16 times its type code, plus its row. Numbers and argument positions are part of the wire
+protocol, so only append: a new operation after the last of its type, and a new argument at the end, with a default.
 """
 
 import math
@@ -38,19 +32,6 @@ from dynacache.datatypes.members import Operate
 from dynacache.datatypes.registers import BLOCK_REGISTERS, REGISTERS, check_block
 from dynacache.versioning.kernel import COMPRESSED, RAW
 
-__all__ = [
-    "BITMAP",
-    "HASH",
-    "HYPERLOGLOG",
-    "LIST",
-    "OPERATIONS",
-    "SET",
-    "SORTED_SET",
-    "TYPE_NAMES",
-    "Operation",
-    "is_read",
-]
-
 SET: Final = 1
 HASH: Final = 2
 SORTED_SET: Final = 3
@@ -66,10 +47,10 @@ TYPE_NAMES: Final = {
     BITMAP: "bitmap",
     HYPERLOGLOG: "hyperloglog",
 }
-"""The first part of an operation's name, by the code of its type."""
+"""The prefix of an operation's name, by type code."""
 
 _ROWS: Final = 16
-"""Numbers that a type has."""
+"""The operation numbers reserved for each type."""
 
 
 @attrs.frozen
@@ -85,7 +66,7 @@ class Operation:
     operate: Operate
 
     def check(self, arguments: Sequence[Any]) -> list[Any]:
-        """Return the arguments to operate with; raise InvalidRequest for the first that is wrong."""
+        """Return the checked arguments. Raises InvalidRequest."""
         return checked(self.name, self.parameters, arguments)
 
 
@@ -219,6 +200,6 @@ OPERATIONS: Final[Mapping[int, Operation]] = _numbered()
 
 
 def is_read(number: object) -> bool:
-    """Tell whether an operation only reads, so that the level and time of reads hold for it."""
+    """Return whether an operation only reads, and so uses the consistency level and timeout of reads."""
     operation = OPERATIONS.get(number) if type(number) is int else None
     return operation is not None and not operation.writes

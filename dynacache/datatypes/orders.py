@@ -1,18 +1,11 @@
-"""Views of large collections, sorted or counted, kept from one call to the next.
+"""An LRU cache of the sorted or counted views (``members.Index``) of large collections.
 
-What: ``Orders`` remembers for the keys asked for last what an index (``members.Index``) makes of their members: an
-``Order`` sorts them. A new call brings the view up to date by the members that have changed since; of small collections
-it is made each time. Where many pages have changed, or none was known, it takes several turns (``NotYet``).
+Records store members by hash, which suits writes and repair. A view costs memory only on nodes that are asked for it.
+Pages are immutable, so a view is updated by comparing its pages with the current ones, and needs no notification of
+writes.
 
-In one turn one such view is brought nearer, whoever else waits; and no other is begun while ``_UNFINISHED_LIMIT`` are
-asked for again and again. So a crowd that asks for as many views is served one after the other.
-
-Invariants: what ``of`` returns equals what the index makes of the pages given, whatever was asked before; views hold
-``limit_count`` members in all, or one collection. Nothing has to tell this module of a change: pages are never changed
-in place, so those that are the same objects have the same members.
-
-Why not a sorted record: members are found by their hash, for the sake of writes and of repair; who sorts pays for it in
-memory of this process alone, and only where somebody asks.
+A view with many changed pages takes several turns to update (``NotYet``). Each turn advances at most one such view, and
+at most ``_UNFINISHED_LIMIT`` are in progress.
 """
 
 from bisect import bisect_left, bisect_right
@@ -28,36 +21,33 @@ from dynacache.datatypes.members import Index, NotYet
 from dynacache.versioning.cells import Cells
 from dynacache.versioning.pages import NO_PAGES, Pages, unpack_page
 
-__all__ = ["LIMIT_COUNT", "PAGES_AT_ONCE", "Orders"]
-
 LIMIT_COUNT: Final = 200_000
-"""Members in all views of a node, unless a single collection has more."""
+"""The maximum number of members in all views, unless a single collection has more."""
 
 PAGES_AT_ONCE: Final = 48
-"""Pages by which a view is brought up to date in one turn; some more where members have moved from page to page."""
+"""The number of pages applied to a view per turn. It can be exceeded if members have moved between pages."""
 
 _UNFINISHED_LIMIT: Final = 16
-"""Views that are not up to date yet. They are not forgotten for others: of many that are asked for in turns none would
-ever be finished."""
+"""The maximum number of views in progress. They are not evicted, or none might ever finish."""
 
 _GIVEN_UP_TURNS: Final = 100
-"""Turns after which nobody waits any more for a view that was not asked for again."""
+"""An unfinished view that is not requested for this many turns is abandoned."""
 
 _SMALL_COUNT: Final = 64
-"""Of a collection up to this size a view is made each time."""
+"""The view of a collection up to this size is built on every call."""
 
 _Changed = list[tuple[Any, bytes | None, bytes | None]]
-"""Where a page begins, what it was and what it is; None where none begins."""
+"""(page start, old page, new page), with None where no page starts."""
 
 
 @attrs.define(eq=False)
 class _Kept:
-    """A view, and the pages whose members are in it."""
+    """A view, and the pages it reflects."""
 
     view: Any
     pages: Pages = NO_PAGES
     asked: int = 0
-    """The turn in which it was asked for last while it was not up to date."""
+    """The last turn in which it was requested while unfinished."""
 
 
 @attrs.define(eq=False)
@@ -70,16 +60,15 @@ class Orders:
     _unfinished: dict[tuple[bytes, Index[Any]], _Kept] = attrs.field(factory=dict)
     _turn: int = 0
     _is_spent: bool = False
-    """In this turn an unfinished view has been brought nearer."""
+    """Whether this turn has already advanced an unfinished view."""
 
     def next_turn(self) -> None:
-        """Go on with what is not finished."""
+        """Allow the next step of an unfinished view."""
         self._turn += 1
         self._is_spent = False
 
     def of(self, key: bytes, index: Index[Any], pages: Pages, type_code: bytes) -> Any:
-        """Return what an index makes of a key's members of one type. Read it before anything is asked again. Raises
-        ``NotYet`` while it is not up to date."""
+        """Return the view of a key's members of one type, valid until the next call. Raises ``NotYet``."""
         if pages.count <= _SMALL_COUNT:
             return index.made(_own(dict(pages.items()), type_code))
         name = key, index
@@ -103,15 +92,15 @@ class Orders:
         return kept.view
 
     def _bring(self, kept: _Kept, index: Index[Any], pages: Pages, type_code: bytes) -> None:
-        """Bring a view up to date with some pages, or at least nearer to them, if it is its turn."""
+        """Update a view to ``pages``, or advance it by one step if this turn allows."""
         if self._is_spent and abs(len(pages.pages) - len(kept.pages.pages)) > PAGES_AT_ONCE:
-            return  # it has as many changes at least, and to find them all takes its time
+            return  # at least as many pages have changed, and listing them would be slow
         changed = _changed_pages(kept.pages, pages)
         if len(changed) > PAGES_AT_ONCE:
             if self._is_spent or (kept.pages is NO_PAGES and not self._may_begin()):
                 return
             self._is_spent = True
-        if len(changed) > max(PAGES_AT_ONCE, len(pages.pages)):  # most of it has gone
+        if len(changed) > max(PAGES_AT_ONCE, len(pages.pages)):  # most of it is gone
             kept.view, kept.pages = index.made({}), NO_PAGES
             changed = _changed_pages(kept.pages, pages)
         if len(changed) > PAGES_AT_ONCE:
@@ -121,7 +110,7 @@ class Orders:
         kept.pages = pages
 
     def _may_begin(self) -> bool:
-        """Tell whether there is room for one more unfinished view."""
+        """Return whether there is room for another unfinished view."""
         if len(self._unfinished) >= _UNFINISHED_LIMIT:
             last = self._turn - _GIVEN_UP_TURNS
             self._unfinished = {name: kept for name, kept in self._unfinished.items() if kept.asked >= last}
@@ -129,8 +118,7 @@ class Orders:
 
 
 def _changed_pages(old: Pages, new: Pages) -> _Changed:
-    """Return the pages that are not the same. They may be equal and yet others: where a delete hides some members, the
-    rest stands in pages that are made for each call."""
+    """Return the pages that differ, by value: pages with hidden members are rebuilt on every call."""
     fewer = min(len(old.pages), len(new.pages))
     low = next(compress(count(), map(ne, old.pages, new.pages)), fewer)
     high = next(compress(count(), map(ne, reversed(old.pages), reversed(new.pages))), fewer)
@@ -144,10 +132,10 @@ def _changed_pages(old: Pages, new: Pages) -> _Changed:
 
 
 def _on_the_way(old: Pages, new: Pages, changed: _Changed) -> Pages:
-    """Return pages that are new up to some place and old from there on, so that few of them are not old.
+    """Return an intermediate state: the new pages up to some address, and the old ones after it.
 
-    That place has to be where a page of both begins, or else a member may be on both sides of it; an old page that is
-    empty, as that of no pages is, may be cut anywhere.
+    The address must start a page in both, or a member could appear on both sides. The empty page of ``NO_PAGES`` can be
+    split anywhere.
     """
     for start in sorted([start for start, _, after in changed if after is not None])[PAGES_AT_ONCE:]:
         place, new_place = bisect_right(old.starts, start) - 1, bisect_left(new.starts, start)
@@ -158,7 +146,7 @@ def _on_the_way(old: Pages, new: Pages, changed: _Changed) -> Pages:
 
 
 def _difference(changed: _Changed, type_code: bytes) -> tuple[dict[bytes, Cells], dict[bytes, Cells]]:
-    """Return the members of one type that are not the same, as they were and as they are."""
+    """Return the old and new cells of the changed members of one type."""
     gone: dict[bytes, Cells] = {}
     come: dict[bytes, Cells] = {}
     for _, before, after in changed:
@@ -167,11 +155,11 @@ def _difference(changed: _Changed, type_code: bytes) -> tuple[dict[bytes, Cells]
         gone.update([item for item in held.items() if coming.get(item[0]) != item[1]])
         come.update([item for item in coming.items() if held.get(item[0]) != item[1]])
     for member in gone.keys() & come.keys():
-        if gone[member] == come[member]:  # it stands in another page
+        if gone[member] == come[member]:  # it only moved to another page
             del gone[member], come[member]
     return _own(gone, type_code), _own(come, type_code)
 
 
 def _own(members: Mapping[bytes, Cells], type_code: bytes) -> dict[bytes, Cells]:
-    """Return the members of one type by their names."""
+    """Return the members of one type, without the type code."""
     return {member[1:]: cells for member, cells in members.items() if member.startswith(type_code)}

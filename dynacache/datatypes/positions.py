@@ -1,34 +1,27 @@
-"""Positions in a list: names that never change, need no neighbour, and whose bytes sort as the list does.
+"""List positions: immutable names whose bytes sort in list order.
 
-What: a position is a path in a tree, one component for each level and an end mark::
+A position is a path in a tree, with one component per level and an end mark::
 
-    component   [side and time, 8 B][incarnation, 8 B][place in the batch, 1 or 2 B]
+    component   [side and time, 8 B][incarnation, 8 B][index in the batch, 1 or 2 B]
     end mark    [0x80]
 
-In order: what lies *before* a node, the node, what lies *after* it. The top bit of a component's time says on which
-side of its parent it lies, so that the end mark sorts between the two sides. A push is a component below an invisible
-root, an insert one below the element that it was told to stand beside.
+The top bit of a component says on which side of its parent it lies, so the end mark sorts between the two sides. A push
+is a child of an invisible root, and an insert is a child of its pivot. The newest push is outermost, the newest insert
+is next to its pivot, and only an insert can separate the elements of a batch.
 
-Invariants: the order of two positions never changes, so neither does that of two elements, wherever and in whatever
-order they meet. A batch shares all but its last component's place, so nothing but an insert beside one of its elements
-comes between them. The newest push is outermost; the newest insert is next to its element.
-
-Why times: a call's time exceeds all times that its node has seen, which puts a push at the end of a list of which the
-node may hold nothing. Numbers from a first and a last index would need both. The tree is that of Fugue (Weidner and
-Kleppmann, arXiv 2305.00583), with times in place of the origins of text.
+A call's timestamp exceeds all that its node has seen, so a node can push without holding the list. The tree is that of
+Fugue (Weidner and Kleppmann, arXiv 2305.00583), with timestamps in place of origins.
 """
 
 from typing import Final
 
 from dynacache.errors import InvalidRequest
 
-__all__ = ["DEEP", "DEPTH_LIMIT", "depth", "inserted", "pushed"]
-
 DEPTH_LIMIT: Final = 16
-"""Components of a position: inserts beside inserts beside inserts."""
+"""The maximum number of components, which limits nested inserts."""
 
 DEEP: Final = 4
-"""From this depth on a shallower neighbour is the better parent: names stay short."""
+"""From this depth, an insert prefers a shallower neighbour as its parent, to keep names short."""
 
 _SIDE = 1 << 63
 _LATEST = _SIDE - 1
@@ -37,13 +30,13 @@ _SHORT_PLACES = 128
 
 
 def pushed(time: int, incarnation: int, count: int, left: bool) -> list[bytes]:
-    """Return positions for a batch at one end of the list, in the order of the list."""
+    """Return the positions of a batch pushed at one end, in list order."""
     prefix = _unique(_LATEST - time if left else _SIDE | time, incarnation)
     return [prefix + _place(index) + _END for index in range(count)]
 
 
 def inserted(beside: bytes, before: bool, time: int, incarnation: int) -> bytes:
-    """Return the position directly before or after another; raise InvalidRequest if that one is as deep as may be."""
+    """Return the position directly before or after another. Raises InvalidRequest at the depth limit."""
     if depth(beside) >= DEPTH_LIMIT:
         raise InvalidRequest(
             f"too many nested inserts at this list position, the limit is {DEPTH_LIMIT}; push, or rebuild the list"
@@ -66,7 +59,7 @@ def _unique(side_and_time: int, incarnation: int) -> bytes:
 
 
 def _place(index: int) -> bytes:
-    """Return a number below 32,896 as one or two bytes that sort as the numbers do."""
+    """Encode a number below 32,896 in one or two bytes, preserving order."""
     if index < _SHORT_PLACES:
         return bytes((index,))
     return (index - _SHORT_PLACES + 0x8000).to_bytes(2, "big")

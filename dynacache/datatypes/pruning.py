@@ -16,8 +16,6 @@ from dynacache.versioning.collecting import hidden_until
 from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.pruning import pruned
 
-__all__ = ["prune"]
-
 _Sum = Callable[[Sequence[bytes]], bytes]
 
 _INCREMENTS: dict[int, tuple[int, _Sum]] = {

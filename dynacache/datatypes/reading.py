@@ -1,13 +1,8 @@
-"""Reading: what a record says to a reader at one moment, whatever types its versions have.
+"""Reads any record into a ``View``.
 
-What: ``read`` resolves the versions of a record into one View: the winner's value and times, and the siblings that live
-on beside it. A number with increments on top reads as their sum; the type of the newest visible version decides.
-
-Invariant: equal records read equal at equal times, on every replica; reading changes nothing. An expired version is not
-found even before the clean-up has visited it, and its older siblings do not take its place.
-
-Why one function for all types: the caller has bytes and wants a value. Code on the hot path looks at the header itself
-when the record's kind is VALUE, and comes here for everything else.
+The newest visible version decides the type, and a number with increments reads as their sum. Equal records give equal
+views at the same time. An expired version is a miss even before it is cleaned up, and its older siblings do not take
+its place. The hot path reads a plain VALUE's header itself.
 """
 
 from functools import reduce
@@ -26,12 +21,10 @@ from dynacache.versioning.kernel import COLLECTION, EXPIRED, RAW, SLIDING, TAGGE
 from dynacache.versioning.layout import COLLECTED, ENTRY_BYTES, HEADER, HEADER_BYTES, MANY, TOMBSTONE, decode
 from dynacache.versioning.successors import plain_counter
 
-__all__ = ["Sibling", "View", "read"]
-
 
 @attrs.frozen
 class Sibling:
-    """A value that lives beside the winner; the fields mean what they mean in a View."""
+    """A concurrent value that lost. The fields are those of a ``View``."""
 
     flags: int
     payload: bytes
@@ -42,13 +35,11 @@ class Sibling:
 
 @attrs.define(unsafe_hash=True)
 class View:
-    """What a reader gets.
+    """What a reader sees.
 
-    ``found``: there is a visible value, and ``flags`` (kernel.RAW ...), ``payload``, ``time`` (hybrid timestamp),
-    ``expire_ms`` and ``created_ms`` are its. ``tombstone``: nothing visible, but a delete or an expiry is on record as
-    a tombstone. Where nothing is visible, ``time`` is that of the newest version, and ``flags & kernel.EXPIRED`` says
-    that it expired and was not deleted. ``siblings`` are newest first and do not include the winner.
-    ``attached`` is what stood before the value in its payload (``versioning.attachments``), as ``flags`` say.
+    If ``found``, the fields describe the visible value, and ``attached`` has its ``versioning.attachments``. Otherwise
+    ``time`` is that of the newest version, ``flags & EXPIRED`` distinguishes an expiry from a delete, and ``tombstone``
+    says whether the record has one. ``siblings`` are newest first, without the winner.
     """
 
     found: bool
@@ -61,16 +52,14 @@ class View:
     siblings: tuple[Sibling, ...] = ()
     attached: bytes = b""
     collection: int = 0
-    """Code of the type of a collection (``operations``), 0 for a plain value; ``payload`` is empty then."""
+    """The type code of a collection, whose ``payload`` is empty. 0 for a plain value."""
 
     @property
     def tags(self) -> tuple[bytes, ...]:
-        """The tags of the value that is visible."""
         return tags_of(self.flags, self.attached)
 
     @property
     def sibling_count(self) -> int:
-        """How many values live beside the winner."""
         return len(self.siblings)
 
 
@@ -79,7 +68,7 @@ _counter = Counter()
 
 
 def read(record: bytes, now_ms: int) -> View:
-    """Return what a well-formed record says at ``now_ms`` on the hybrid clock."""
+    """Read a well-formed record at ``now_ms`` on the hybrid clock."""
     _, kind, flags, count, _, time, expire_ms, created_ms = HEADER.unpack_from(record)
     if kind == MANY:
         if flags & COLLECTED:
@@ -87,7 +76,7 @@ def read(record: bytes, now_ms: int) -> View:
         versions = None if 0 < expire_ms <= now_ms else plain_counter(record)
         if versions is None or (value := plain_sum(versions)) is None:
             return _read_many(decode(record), now_ms)
-        for version in versions:  # in the order of their dots, which decides between equal times
+        for version in versions:  # in dot order, which breaks ties
             if version[4] == time:
                 flags = version[3]
         return View(True, False, flags, pack(value), time, expire_ms, min([version[6] for version in versions]))
@@ -102,7 +91,7 @@ def read(record: bytes, now_ms: int) -> View:
 
 
 def _read_collected(record: bytes, now_ms: int) -> View:
-    """Read a key that has members, or had. Without any that are visible it is as a deleted one."""
+    """Read a collection record. Without visible members, it reads as deleted."""
     collection = expire(opened(record), now_ms)
     state = collection.state
     seen = kernel.resolve(state.dots, None)

@@ -15,8 +15,6 @@ from dynacache.datatypes.contract import Cell
 from dynacache.versioning.attachments import ATTACHED, value_start
 from dynacache.versioning.kernel import COMPRESSED, RAW, REGISTER
 
-__all__ = ["Register", "decimal_of", "number_of"]
-
 _NUMBER_LIMIT_BYTES = 21
 """The longest encoded number: a string header, a sign and 19 digits."""
 
@@ -50,7 +48,7 @@ def number_of(flags: int, payload: bytes, digits: bool = True) -> int | float | 
         return None
     try:
         number = payload if flags & RAW else msgpack.unpackb(payload, raw=True, strict_map_key=False)
-    except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map whose keys cannot be keys here
+    except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map with unhashable keys
         return None
     if type(number) is bytes:
         return int(number) if digits and _DIGITS.fullmatch(number) else None

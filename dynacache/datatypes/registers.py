@@ -1,16 +1,14 @@
-"""Registers of a HyperLogLog: blocks of them, their union, and how many distinct items they stand for.
+"""HyperLogLog registers: their encoding, union and estimate.
 
-What: an item's hash chooses one of 16,384 registers and gives it a rank, the place of its first one bit; a register
-keeps the highest. 256 registers are a block. A *block list* is ``[number, payload, ...]``, ascending, without blocks
-that are all zero; it is what nodes return and take, and clients merge the lists of several keys here. A payload has
-192 bytes, 6 bits a register, or, where fewer than 96 registers are above zero, their places and then their values, one
-byte each.
+An item's hash selects one of 16,384 registers, which keeps the highest rank (position of the first one bit) seen. Nodes
+accept and return a block list, ``[number, payload, ...]``, ascending and without empty blocks. Clients merge such
+lists.
 
-Invariant: equal registers have equal payloads, and taking maxima forgets nothing, in whatever order and however often.
+A block has 256 registers. Its canonical payload is 192 bytes, at 6 bits per register, packed as base64 digits are. With
+fewer than 96 nonzero registers, it is their indexes and then their values, one byte each.
 
-The estimate is Ertl's improved raw estimator, "New cardinality estimation algorithms for HyperLogLog sketches" (arXiv
-1702.01284), algorithm 6: it needs no table of biases and no thresholds. Its standard error is 0.81 % here. Six bits
-are what a character of base64 holds, so packing is left to ``binascii``.
+The estimate is Ertl's improved raw estimator (arXiv 1702.01284, algorithm 6), which needs no bias tables or thresholds.
+Its standard error here is 0.81%.
 """
 
 import math
@@ -23,30 +21,15 @@ import mmh3
 
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "BLOCK_REGISTERS",
-    "ESTIMATE_LIMIT",
-    "REGISTERS",
-    "check_block",
-    "estimate",
-    "merged",
-    "pack_registers",
-    "register_of",
-    "union",
-    "unpack_registers",
-]
-
 REGISTERS: Final = 1 << 14
-"""Registers of a HyperLogLog."""
 
 BLOCK_REGISTERS: Final = 256
-"""Registers in a block."""
 
 ESTIMATE_LIMIT: Final = 2**63 - 1
-"""The highest estimate, for registers that are nearly all at their limit; no items of this world bring them there."""
+"""Caps the estimate if nearly all registers are at their limit, which real data never reaches."""
 
 _RANK_BITS = 50
-"""Bits of a hash that do not choose the register."""
+"""The bits of a hash that do not select the register."""
 _RANK_LIMIT = _RANK_BITS + 1
 _DENSE_BYTES = BLOCK_REGISTERS * 6 // 8
 _SPARSE_LIMIT = _DENSE_BYTES // 2 - 1
@@ -61,7 +44,7 @@ _hash = mmh3.mmh3_x64_128_utupledigest
 
 
 def register_of(item: bytes) -> tuple[int, int, int]:
-    """Return (block, place in it, rank) of an item."""
+    """Return (block, index in the block, rank) of an item."""
     digest = _hash(item, _SEED)[0]
     rest = digest >> 14
     return digest >> 8 & 63, digest & 255, _RANK_LIMIT - rest.bit_length()
@@ -87,7 +70,7 @@ def unpack_registers(payload: bytes) -> bytearray:
 
 
 def check_block(name: str, payload: Any) -> bytes:
-    """Return a payload that came from elsewhere; raise InvalidRequest unless it is a block in its only form."""
+    """Accept a block in canonical form. Raises InvalidRequest."""
     if type(payload) is bytes and 0 < len(payload) <= _DENSE_BYTES and len(payload) % 2 == 0:
         registers = unpack_registers(payload)
         if max(registers) <= _RANK_LIMIT and pack_registers(registers) == payload:
@@ -96,14 +79,14 @@ def check_block(name: str, payload: Any) -> bytes:
 
 
 def union(payloads: Sequence[bytes]) -> bytes:
-    """Return the payload whose registers are the highest of one or more others."""
+    """Return the payload with the maximum of each register."""
     if len(payloads) == 1:
         return payloads[0]
     return pack_registers(bytes(map(max, *map(unpack_registers, payloads))))
 
 
 def merged(block_lists: Iterable[Sequence[Any]]) -> list[Any]:
-    """Return the block list that stands for the items of all the others."""
+    """Return the union of block lists."""
     blocks: dict[int, list[bytes]] = {}
     for block_list in block_lists:
         for number, payload in zip(block_list[::2], block_list[1::2], strict=True):
@@ -112,7 +95,7 @@ def merged(block_lists: Iterable[Sequence[Any]]) -> list[Any]:
 
 
 def estimate(payloads: Iterable[bytes]) -> int:
-    """Return how many distinct items the blocks stand for, about."""
+    """Return the estimated number of distinct items."""
     registers = b"".join(map(unpack_registers, payloads))
     counts = [registers.count(value) for value in range(_RANK_LIMIT + 1)]
     counts[0] += REGISTERS - len(registers)
@@ -128,7 +111,7 @@ def estimate(payloads: Iterable[bytes]) -> int:
 
 
 def _sigma(share: float) -> float:
-    """Ertl's sigma: what registers at zero add, for a share below 1."""
+    """Ertl's sigma: the contribution of registers at zero, for a share below 1."""
     weight, result, before = 1.0, share, -1.0
     while result != before:
         share *= share
@@ -139,7 +122,7 @@ def _sigma(share: float) -> float:
 
 
 def _tau(share: float) -> float:
-    """Ertl's tau: what registers at their limit add."""
+    """Ertl's tau: the contribution of registers at their limit."""
     if share in (0.0, 1.0):
         return 0.0
     weight, result, before = 1.0, 1 - share, -1.0

@@ -1,11 +1,8 @@
-"""Removals of members that stand between two places of an order, as many as they may be.
+"""Removes a range of a sort order over several turns (``Outcome.rest``).
 
-What: ``remove_between`` removes a turn's share and says how to go on (``Outcome.rest``). What it costs is pages that
-are looked into. A range that has few of the members is taken from its beginning; they are scattered over the pages, so
-a share is small. Of any other range the next pages are freed of all that lies in it.
-
-Invariant: what lies between the two places when its turn comes is removed, and nothing else. A member that comes or
-goes meanwhile, or gets another score, may be met or not: the call and its writer are concurrent.
+The cost is the number of pages decoded. A small range is scattered over the pages, so it is removed from its start in
+small batches. A large one is removed by scanning all pages. A member that is added or rescored in the meantime is
+concurrent with the call, and may or may not be removed.
 """
 
 from functools import partial
@@ -13,23 +10,23 @@ from typing import Any, Final
 
 from dynacache.datatypes.members import Call, Change, Members, Operate, Order, Outcome
 
-__all__ = ["LOOKED_AT", "SCATTERED", "remove_between"]
-
 SCATTERED: Final = 256
-"""Members that are removed in one turn wherever they stand."""
+"""The number of scattered members removed per turn."""
 
 LOOKED_AT: Final = 512
-"""Members that stand together and are looked at in one turn."""
+"""The number of members scanned per turn."""
 
 _FEW: Final = 32
-"""To take one member from its page costs as much as to look at so many that stand together."""
+"""Removing one scattered member costs as much as scanning this many."""
 
 
 def remove_between(
     order: Order, first: Any, last: Any, start: Any, members: Members, arguments: Any, call: Call
 ) -> Outcome:
-    """Remove members from one place to another, both included; a place is a tuple that ends with its member. ``start``
-    is where to look on, None at first."""
+    """Remove the members from sort key ``first`` to ``last``, inclusive.
+
+    A sort key is a tuple that ends with its member. ``start`` is the scan cursor, initially None.
+    """
     if start is None:
         ordered = members.ordered(order)
         low, high = ordered.bisect_left(first), ordered.bisect_right(last)

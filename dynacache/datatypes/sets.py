@@ -1,12 +1,7 @@
-"""The set: members that are there or not.
+"""The add-wins set, after Bieniusa et al. (arXiv 1210.3368) and riak_dt's ORSWOT.
 
-What: one cell a member, with an empty payload. A member is there while it has a cell.
-
-Invariants: add wins. An add writes its cell anew even where the member is there already, so a concurrent remove, which
-names only cells that it saw, leaves it. Drawn members are distinct.
-
-Why no tombstones: what was removed stays removed by the clock of the whole record, which costs nothing a member. After
-Bieniusa et al., "An optimized conflict-free replicated set" (arXiv 1210.3368), and riak_dt's ORSWOT.
+A member exists while it has a cell, whose payload is empty. An add always writes a new cell, which a concurrent remove
+has not seen. The record's clock remembers removals, so members need no tombstones.
 """
 
 from collections.abc import Sequence
@@ -15,26 +10,24 @@ from typing import Any
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Members, Outcome
 
-__all__ = ["add", "contains", "list_members", "pop", "random", "remove", "size"]
-
 _DRAWS_A_MEMBER = 16
-"""Draws for each member wanted before all are listed instead: what a record counts may be of another type."""
+"""Draws per requested member before listing all instead. Draws can hit members of another type."""
 
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add members; return how many are new."""
+    """Add members, and return how many are new."""
     changes = [replaced(members, member, b"") for member in dict.fromkeys(arguments[0])]
     return Outcome(sum(not change.replaces for change in changes), changes)
 
 
 def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove members; return how many were there."""
+    """Remove members, and return how many existed."""
     changes = removed(members, dict.fromkeys(arguments[0]))
     return Outcome(len(changes), changes)
 
 
 def contains(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return for each member whether it is there."""
+    """Return whether each member exists."""
     return Outcome([bool(members.cells(member)) for member in arguments[0]])
 
 
@@ -44,7 +37,7 @@ def list_members(members: Members, arguments: Sequence[Any], call: Call) -> Outc
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many members there are."""
+    """Return the number of members."""
     return Outcome(len(members))
 
 
@@ -60,7 +53,7 @@ def pop(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def _drawn(members: Members, count: int, call: Call) -> list[bytes]:
-    """Draw one by one, which does not look at the whole set, unless about half of it or more is wanted."""
+    """Draw distinct members one by one, unless at least half of the set is requested."""
     if 2 * count < len(members):
         drawn: dict[bytes, None] = {}
         for _ in range(_DRAWS_A_MEMBER * (count + 1)):

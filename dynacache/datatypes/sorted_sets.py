@@ -1,17 +1,14 @@
-"""The sorted set: members with scores, in the order of (score, member).
+"""The sorted set: members ordered by (score, member).
 
-What: a member has one *score* cell, the msgpack of the score, and beside it one *increment* cell for each actor that
-added to it, ``[0xc1]`` and the msgpack of the sum of what it added. Its score is the newest score cell plus all
-increments. Integral scores are packed as integers, which makes most of them one to five bytes.
+A member has a score cell, ``[score as msgpack]``, and one increment cell per actor, ``[0xc1][subtotal as msgpack]``.
+Its score is the newest score cell plus all increments. Integral scores are packed as integers, usually in one to five
+bytes.
 
-Invariants: concurrent increments add up; setting a score replaces every cell that was seen. No score is NaN: whoever
-would add up opposite infinities is refused, and where merging brings them together the newest one is the score.
+No score is NaN. Adding opposite infinities is refused, and if a merge brings them together, the newest wins. As in a
+hash, an increment concurrent with a set or remove brings back its actor's earlier increments.
 
-Why places and not a tree of our own: ``Members.ordered`` keeps the order up to date, so a rank, a range or a count
-costs O(log n) and its answer. Bounds are looked up as tuples of one element, which sort before every place with that
-score.
-
-Known limit: as in the hash, an increment concurrent with a set or a remove brings back what its actor had added before.
+Ranks, ranges and counts use a cached order (``Members.ordered``). A score bound is a tuple of one element, which sorts
+before every member with that score.
 """
 
 import math
@@ -28,37 +25,8 @@ from dynacache.datatypes.sums import each_actor_once, own_increments, total
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.encoding import pack
 
-__all__ = [
-    "ABOVE_MINIMUM",
-    "BELOW_MAXIMUM",
-    "BY_MEMBER",
-    "BY_SCORE",
-    "COUNT_CHANGED",
-    "INCREMENT",
-    "ONLY_HIGHER",
-    "ONLY_LOWER",
-    "ONLY_NEW",
-    "ONLY_PRESENT",
-    "add",
-    "check_flags",
-    "count",
-    "get_range",
-    "increment",
-    "pop_max",
-    "pop_min",
-    "range_by_member",
-    "range_by_score",
-    "rank",
-    "remove",
-    "remove_by_score",
-    "remove_range",
-    "scores",
-    "size",
-    "sum_increments",
-]
-
 ONLY_NEW: Final = 1
-"""Flag of ``add``: leave members that are there as they are (NX)."""
+"""Flag of ``add``: do not change existing members (NX)."""
 ONLY_PRESENT: Final = 2
 """Flag of ``add``: add no new members (XX)."""
 ONLY_HIGHER: Final = 4
@@ -66,12 +34,12 @@ ONLY_HIGHER: Final = 4
 ONLY_LOWER: Final = 8
 """Flag of ``add``: change a score only to a lower one (LT)."""
 COUNT_CHANGED: Final = 16
-"""Flag of ``add``: return how many are new or have another score (CH)."""
+"""Flag of ``add``: count changed scores as well as new members (CH)."""
 
 ABOVE_MINIMUM: Final = 1
-"""Flag of ranges: leave out what equals the minimum."""
+"""Range flag: exclude the minimum."""
 BELOW_MAXIMUM: Final = 2
-"""Flag of ranges: leave out what equals the maximum."""
+"""Range flag: exclude the maximum."""
 
 _ONLY_CHANGES = ONLY_PRESENT | ONLY_HIGHER | ONLY_LOWER
 INCREMENT = 0xC1
@@ -81,7 +49,7 @@ _unpack = msgpack.unpackb
 
 
 def check_flags(name: str, value: Any) -> int:
-    """Return the flags of ``add``; raise InvalidRequest for ones that contradict each other."""
+    """Accept the flags of ``add``, unless they conflict. Raises InvalidRequest."""
     checked: int = flags(ONLY_NEW | _ONLY_CHANGES | COUNT_CHANGED)(name, value)
     if checked & ONLY_NEW and checked & _ONLY_CHANGES:
         raise InvalidRequest("only_new cannot be combined with only_present, only_higher or only_lower")
@@ -107,7 +75,7 @@ BY_MEMBER = Order("member", lambda member, cells: member, lambda member, payload
 
 
 def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add members with scores, or change their scores; return how many are new."""
+    """Add members or change their scores, and return how many are new."""
     entries, conditions = arguments
     written: dict[bytes, float] = {}
     new = changed = 0
@@ -122,7 +90,7 @@ def add(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def increment(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Add to the score of a member, 0 where it is not there; return the score after it."""
+    """Add to a member's score, which defaults to 0, and return the new score."""
     member, by = arguments
     held = members.cells(member)
     cells = each_actor_once(held, INCREMENT)
@@ -141,23 +109,23 @@ def sum_increments(payloads: Sequence[bytes]) -> bytes:
 
 
 def remove(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove members; return how many were there."""
+    """Remove members, and return how many existed."""
     changes = removed(members, dict.fromkeys(arguments[0]))
     return Outcome(len(changes), changes)
 
 
 def scores(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the score of each member, None where it is not there."""
+    """Return the score of each member, or None if it is missing."""
     return Outcome([_score_of(members, member) for member in arguments[0]])
 
 
 def size(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many members there are."""
+    """Return the number of members."""
     return Outcome(len(members))
 
 
 def rank(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return [rank, score] of a member, counted from the lowest score or, in reverse, from the highest; else None."""
+    """Return [rank, score] of a member, or None. With `reverse`, ranks count from the highest score."""
     member, reverse = arguments
     score = _score_of(members, member)
     if score is None:
@@ -173,14 +141,14 @@ def get_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome
 
 
 def range_by_score(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the members with a score between two, each followed by its score; `count` of them from `offset` on."""
+    """Return up to `count` members in a score range, from `offset`, each followed by its score."""
     minimum, maximum, exclusive, reverse, offset, limit = arguments
     ordered = members.ordered(BY_SCORE)
     return Outcome(_flat(_page(ordered, *_between(ordered, minimum, maximum, exclusive), reverse, offset, limit)))
 
 
 def range_by_member(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return the members that lie between two, in the order of their bytes, each followed by its score."""
+    """Return the members in a lexicographic range, each followed by its score."""
     minimum, maximum, exclusive, reverse, offset, limit = arguments
     ordered = members.ordered(BY_MEMBER)
     low, high = 0, len(ordered)
@@ -193,7 +161,7 @@ def range_by_member(members: Members, arguments: Sequence[Any], call: Call) -> O
 
 
 def count(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Return how many members have a score between two."""
+    """Return the number of members in a score range."""
     low, high = _between(members.ordered(BY_SCORE), *arguments)
     return Outcome(max(high - low, 0))
 
@@ -209,7 +177,7 @@ def pop_max(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
 
 
 def remove_range(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove the members of a slice of ranks; return how many."""
+    """Remove a slice of ranks, and return how many members it had."""
     start, stop = arguments
     ordered = members.ordered(BY_SCORE)
     low, high, _ = slice(start, stop).indices(len(ordered))
@@ -217,7 +185,7 @@ def remove_range(members: Members, arguments: Sequence[Any], call: Call) -> Outc
 
 
 def remove_by_score(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
-    """Remove the members whose score lies between two; return how many."""
+    """Remove a score range, and return how many members it had."""
     ordered = members.ordered(BY_SCORE)
     return _removed(members, ordered, *_between(ordered, *arguments), call)
 
@@ -265,26 +233,26 @@ def _check_sum(addends: list[float]) -> None:
 
 
 def _between(ordered: Ordered, minimum: float, maximum: float, exclusive: int) -> tuple[int, int]:
-    """Return the first place between two scores and the first after them."""
+    """Return the ranks [low, high) of a score range."""
     low = _first_place(ordered, minimum, bool(exclusive & ABOVE_MINIMUM))
     return low, _first_place(ordered, maximum, not exclusive & BELOW_MAXIMUM)
 
 
 def _first_place(ordered: Ordered, score: float, above: bool) -> int:
-    """Return the first place with this score or a higher one; with a higher one only, if ``above``."""
+    """Return the first rank with at least this score, or with a higher one if ``above``."""
     if not above:
         return ordered.bisect_left((score,))
     return len(ordered) if score == math.inf else ordered.bisect_left((math.nextafter(score, math.inf),))
 
 
 def _slice(ordered: Ordered, start: int, stop: int | None, reverse: bool) -> list[Any]:
-    """Return the places that a Python slice takes of the order, or of its reverse."""
+    """Return a Python slice of the order, or of its reverse."""
     low, high, _ = slice(start, stop).indices(len(ordered))
     return _page(ordered, 0, len(ordered), reverse, low, max(high - low, 0))
 
 
 def _page(ordered: Ordered, low: int, high: int, reverse: bool, offset: int, limit: int | None) -> list[Any]:
-    """Return ``limit`` places from ``offset`` on between two places, counted from the upper one in reverse."""
+    """Return up to ``limit`` entries of [low, high), skipping ``offset``. ``reverse`` starts at the top."""
     if reverse:
         high = max(high - offset, 0)
         low = low if limit is None else max(low, high - limit)

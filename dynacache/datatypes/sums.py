@@ -1,13 +1,7 @@
-"""Sums of numbers that several actors added up: the same whatever the order, and within bounds.
+"""Increment cells and overflow checks, shared by counters, hashes and sorted sets.
 
-What: a number here is an int of 64 signed bits or a finite float; a sum with a float in it is a float. ``total`` is for
-readers and clamps, ``bounded`` and ``bounded_total`` are for writers and refuse.
-
-Invariant: neither depends on the order of its numbers (``math.fsum``), so replicas that hold the same cells answer the
-same bytes.
-
-Why a reader clamps: each of two concurrent increments may be within the bounds and their sum beyond them. Nobody is
-left to be refused by then.
+Writers refuse an overflow. Readers clamp instead (``totals.total``), because two valid concurrent increments can
+overflow when merged.
 """
 
 import math
@@ -18,22 +12,12 @@ from dynacache.errors import InvalidRequest
 from dynacache.versioning.actors import Actor
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
 
-__all__ = [
-    "INTEGER_MAXIMUM",
-    "INTEGER_MINIMUM",
-    "Number",
-    "bounded",
-    "bounded_total",
-    "check_increment",
-    "each_actor_once",
-    "own_increments",
-    "total",
-]
-
 
 def each_actor_once(cells: Sequence[MemberCell], mark: int) -> Sequence[MemberCell]:
-    """Return a member's cells, newest first, without increments (payloads that begin with ``mark``) of which the same
-    actor has a newer one. That one has the whole sum; a copy that missed the change between the two holds both."""
+    """Return a member's cells with only the newest increment (first byte ``mark``) of each actor.
+
+    The newest has the whole subtotal. A replica that missed the delta between two increments holds both.
+    """
     if len(cells) < 2:
         return cells
     kept: list[MemberCell] = []
@@ -48,13 +32,12 @@ def each_actor_once(cells: Sequence[MemberCell], mark: int) -> Sequence[MemberCe
 
 
 def own_increments(cells: Sequence[MemberCell], mark: int, actor: Actor | None) -> list[MemberCell]:
-    """Return the increments of one actor among a member's cells, newest first. The first one has the whole sum; its
-    next increment replaces them all."""
+    """Return one actor's increment cells, newest first. The first has its subtotal."""
     return [cell for cell in cells if cell.dot[0] == actor and cell.payload[0] == mark]
 
 
 def bounded(number: Number) -> Number:
-    """Return the number; raise InvalidRequest beyond 64 signed bits or a finite float."""
+    """Return the number if it is a signed 64-bit int or a finite float. Raises InvalidRequest."""
     fits = INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM if isinstance(number, int) else math.isfinite(number)
     if not fits:
         raise InvalidRequest(f"counter overflow: {number} is not a signed 64-bit integer or a finite float")
@@ -62,14 +45,14 @@ def bounded(number: Number) -> Number:
 
 
 def bounded_total(numbers: Sequence[Number]) -> Number:
-    """Return the sum, whatever the order; raise InvalidRequest if it is an integer beyond 64 signed bits."""
+    """Return the sum. Raises InvalidRequest if an integer sum overflows."""
     if all(isinstance(number, int) for number in numbers):
         return bounded(sum(numbers))
     return total(numbers)
 
 
 def check_increment(number: Number) -> None:
-    """Raise InvalidRequest for what cannot be added."""
+    """Raise InvalidRequest unless the number is a valid increment."""
     if type(number) is int:
         if not INTEGER_MINIMUM <= number <= INTEGER_MAXIMUM:
             raise InvalidRequest(f"increment by {number}, expected a signed 64-bit integer")

@@ -1,12 +1,6 @@
-"""Bytes and text as sequences: joined, measured and cut where they are stored.
+"""``append``, ``length`` and ``range``, which run on the node so that a large value need not cross the network.
 
-What: functions of a payload and its flags, for ``append``, ``length`` and ``range``: of bytes they count bytes, of text
-(a string of msgpack) characters, as Python does.
-
-Invariant: pure. Whatever is neither, or is compressed where it would have to be looked into, is a ``WrongType`` that
-says so.
-
-Why at the node: a value of megabytes need not cross the network for its length, or for a line more.
+They count bytes in a bytes value and characters in a string. Any other value, or a compressed one, raises WrongType.
 """
 
 import msgpack
@@ -14,18 +8,16 @@ import msgpack
 from dynacache.errors import WrongType
 from dynacache.versioning.kernel import COMPRESSED, RAW
 
-__all__ = ["cut", "joined", "length_of"]
-
 
 def _sequence(flags: int, payload: bytes, what: str) -> bytes | str:
-    """Return the value, which is bytes or text."""
+    """Decode a bytes or string value."""
     if flags & COMPRESSED:
         raise WrongType(f"{what}: not supported for a compressed value")
     if flags & RAW:
         return payload
     try:
         value = msgpack.unpackb(payload, strict_map_key=False)
-    except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map whose keys cannot be keys here
+    except (ValueError, TypeError, msgpack.UnpackException):  # TypeError: a map with unhashable keys
         value = None
     if not isinstance(value, str):
         raise WrongType(f"{what}: the value is neither bytes nor text")
@@ -33,7 +25,7 @@ def _sequence(flags: int, payload: bytes, what: str) -> bytes | str:
 
 
 def joined(flags: int, payload: bytes, more_flags: int, more: bytes, *, is_first: bool = False) -> tuple[int, bytes]:
-    """Return (length, payload) of a value with more of its kind behind it; ``is_first``: there is no value yet."""
+    """Append ``more`` and return (new length, payload). ``is_first`` means that there is no value yet."""
     added = _sequence(more_flags, more, "append")
     if is_first:
         return len(added), more
@@ -52,7 +44,7 @@ def length_of(flags: int, payload: bytes) -> int:
 
 
 def cut(flags: int, payload: bytes, start: int | None, stop: int | None) -> bytes:
-    """Return the payload of a part of a value; places are those of a Python slice."""
+    """Return the payload of a Python slice of a value."""
     part = _sequence(flags, payload, "range")[start:stop]
     return part if isinstance(part, bytes) else msgpack.packb(part)
 

@@ -1,1 +1,1 @@
-"""Versions: the hybrid clock, actors, the causal kernel, and the packed record that is stored and sent."""
+"""Versioning: the hybrid clock, dotted version vectors, and the packed record that is stored and sent."""

@@ -1,15 +1,14 @@
 """Actors: the writers that a key's vector clock counts.
 
-A dot is (actor, n). An actor is (birth, writer): the hybrid time at which it was created, and a number that identifies
-the process. Actors sort by age, so one timestamp can stand for all the old actors of a clock (``pruning``). Protocol 1
-nodes use (incarnation, sequence number), which sorts by the start of the process.
+An actor is (birth, writer): the hybrid time of its creation, and a number that identifies the process. Actors sort by
+age, so one timestamp can replace all the old actors of a clock (``pruning``). Protocol 1 nodes use (incarnation,
+sequence number), which sorts by the start of the process.
 
-Two writes never share a dot. An actor belongs to one unbroken residence of one key in one process, so n counts up in
-the record itself and nothing has to be remembered once the record is gone.
+Two writes never share a dot. An actor lasts only while one process holds the key continuously, so its counter is kept
+in the record and nothing has to be remembered once the record is gone.
 
-A process never resumes an actor that came back through a merge: later dots of it may exist elsewhere, and minting one
-of them again loses a write. On random traces that shortcut loses writes in 1.4 % of the runs, and a counter that
-restarts after an eviction in 25 %. tests/versioning/test_replicas.py plants both.
+A process never resumes an actor that came back through a merge. Later dots of that actor may exist elsewhere, and
+reusing one loses a write. tests/versioning/test_replicas.py demonstrates this.
 """
 
 from collections.abc import Mapping
@@ -17,21 +16,6 @@ from collections.abc import Mapping
 import attrs
 
 from dynacache.errors import InvalidRequest
-
-__all__ = [
-    "ACTIVE_ACTORS",
-    "FLOOR",
-    "INCARNATION_LIMIT",
-    "WRITER_LIMIT",
-    "WRITER_STEP",
-    "Actor",
-    "ActorIssuer",
-    "Dot",
-    "active_actor",
-    "active_since",
-    "may_write_members",
-    "process_of",
-]
 
 Actor = tuple[int, int]
 """(birth: 64 bits and never 0, writer: 32 bits)."""
@@ -49,10 +33,10 @@ INCARNATION_LIMIT = 2**64 - 1
 WRITER_LIMIT = 2**32 - 1
 
 _VERSIONS_ONLY = 1 << 31
-"""Set in the writer of an actor that writes no collection members."""
+"""Set in the writer number of an actor that writes no collection members."""
 
 WRITER_STEP = 0x9E3779B1
-"""Far from the numbers of processes that started at about the same time."""
+"""Large enough to avoid the numbers of processes that started at about the same time."""
 
 
 def process_of(number: int) -> int:
@@ -87,9 +71,9 @@ class ActorIssuer:
     incarnation: int
     last_birth: int = 0
     writer: int = attrs.field(init=False)
-    """Of the actors that write versions."""
+    """The writer number for versions."""
     member_writer: int = attrs.field(init=False)
-    """Of the actors that write collection members."""
+    """The writer number for collection members."""
 
     def __attrs_post_init__(self) -> None:
         if not 0 <= self.incarnation <= INCARNATION_LIMIT:
@@ -98,9 +82,10 @@ class ActorIssuer:
         self.writer = self.member_writer | _VERSIONS_ONLY
 
     def set_back(self, time: int) -> None:
-        """Follow a clock that had run ahead. Actors born after ``time`` may still return through a merge.
+        """Follow a clock that was set back to ``time``.
 
-        They would then be this writer's youngest, and it would resume them. So it continues under another number.
+        Actors born after ``time`` can return in a merge. They would be this writer's youngest and would be resumed, so
+        the process switches to another writer number.
         """
         if self.last_birth > time:
             self.last_birth = time

@@ -1,16 +1,18 @@
-"""A cell: one write of a member of a collection.
+"""Cells: one write of one collection member.
 
-What: ``birth 8 B, writer 4 B, n 4 B, hybrid time 8 B, [origin], payload``. The three highest bits of the time,
-which no clock reaches, say what the origin has: ``[the time of the oldest that is in it, 8 B][tags][since when it has
-each tag, 8 B each]`` (tags as in ``attachments``). Most cells have none of it.
+::
 
-Invariants: only pruning changes a cell; what replaces it has a new dot. So its tags are those that its write gave
-it, on every replica and whatever came before or after: copies may merge and learn of invalidations in any order, and
-agree.
+    birth 8 B | writer 4 B | n 4 B | hybrid time 8 B | [origin] | payload
+    origin: [oldest time 8 B] [tags, as in ``attachments``] [the time each tag was added, 8 B each]
 
-Why an oldest time: some writes take over what a member had before, as an increment does, or one more bit beside others.
-What had been invalidated by then, at nodes that this writer did not reach, would come back under the new time.
-Why a time for each tag: one that a later write adds must not end the cell by an invalidation from before that write.
+The top three bits of the hybrid time say which parts of the origin are present. Most cells have none.
+
+Only pruning changes a cell; a write replaces it under a new dot. A cell therefore has the same tags on every replica,
+and replicas agree in whatever order they merge and learn of invalidations.
+
+A write such as an increment builds on the member's previous payload. The oldest time dates that content, which would
+otherwise escape an invalidation that the writer had not seen. Each tag has its own time, so that a tag added later does
+not match an invalidation from before it was added.
 """
 
 import struct
@@ -21,51 +23,35 @@ from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, is_well_formed_attachment, join_tags, tags_of, united, value_start
 from dynacache.versioning.kernel import TAGGED
 
-__all__ = [
-    "CELL_BYTES",
-    "LEAST_MARK",
-    "MARKS_AT",
-    "TIME_LIMIT",
-    "Cells",
-    "cell_dated_tags",
-    "cell_dot",
-    "cell_head",
-    "cell_origin",
-    "cell_payload",
-    "cell_time",
-    "continued_cell",
-    "is_cell",
-    "listed",
-    "make_cell",
-    "newest_payload",
-]
-
 _HEAD = struct.Struct(">QIIQ")
 CELL_BYTES: Final = _HEAD.size
-"""What precedes the origin: dot and hybrid time."""
+"""The size of the dot and the hybrid time."""
 
 TIME_LIMIT: Final = 1 << 61
-"""No hybrid time is as late."""
+"""Greater than every hybrid time."""
 
 _HAS_TAGS, _HAS_OLDEST, _HAS_SINCE = 4 * TIME_LIMIT, 2 * TIME_LIMIT, TIME_LIMIT
 MARKS_AT: Final = 16
-"""Where the byte with the marks of a cell stands."""
+"""The offset of the byte that holds the origin flags."""
 _TAGS_MARK, _OLDEST_MARK, _SINCE_MARK = 0x80, 0x40, 0x20
 LEAST_MARK = _SINCE_MARK
-"""The least byte that has any mark."""
+"""The smallest value of that byte with any flag set."""
 _TIME = struct.Struct(">Q")
 
 _read_time = struct.Struct(">16xQ").unpack_from
 
 Cells = bytes | list[bytes]
-"""A member's cells: one, or several in the order of their dots; an empty list in a delta that removes the member."""
+"""A member's cells: one, or several sorted by dot. In a delta, an empty list removes the member."""
 
 
 def make_cell(
     dot: Dot, time: int, payload: bytes, tags: bytes = b"", oldest: int | None = None, since: Sequence[int] = ()
 ) -> bytes:
-    """Pack a cell. ``tags`` are packed, empty for none; ``oldest`` is the time of the oldest that the payload has taken
-    over, if any; ``since`` the time of each tag, unless all are as old as that."""
+    """Pack a cell.
+
+    ``tags`` are packed. ``oldest`` is the time of the oldest content that the payload builds on. ``since`` has the time
+    of each tag, unless all date from ``oldest``.
+    """
     origin = tags
     if tags:
         time |= _HAS_TAGS
@@ -79,7 +65,7 @@ def make_cell(
 
 
 def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over: Sequence[bytes]) -> bytes:
-    """Pack a cell whose payload includes those of others. It keeps their oldest time, and of each tag the earliest."""
+    """Pack a cell that builds on others. It keeps their oldest time, and the earliest time of each tag."""
     origins = [cell_origin(cell) for cell in taken_over]
     if len(origins) == 1 and not tags and not origins[0][1]:
         return make_cell(dot, time, payload, b"", origins[0][0])
@@ -100,7 +86,7 @@ def cell_dot(cell: bytes) -> Dot:
 
 
 def cell_head(cell: bytes) -> tuple[int, Dot]:
-    """Return hybrid time and dot of a cell."""
+    """Return the hybrid time and the dot of a cell."""
     birth, writer, n, time = _HEAD.unpack_from(cell)
     return time % TIME_LIMIT, ((birth, writer), n)
 
@@ -112,12 +98,12 @@ def cell_time(cell: bytes) -> int:
 
 
 def cell_payload(cell: bytes) -> bytes:
-    """Return what was written."""
+    """Return the payload of a cell."""
     return cell[CELL_BYTES:] if cell[MARKS_AT] < LEAST_MARK else cell[_payload_start(cell) :]
 
 
 def cell_origin(cell: bytes) -> tuple[int, bytes]:
-    """Return the time of the oldest that is in a cell, and its packed tags."""
+    """Return the time of a cell's oldest content, and its packed tags."""
     time: int = _read_time(cell)[0]
     if time < TIME_LIMIT:
         return time, b""
@@ -130,15 +116,14 @@ def cell_origin(cell: bytes) -> tuple[int, bytes]:
 
 
 def cell_dated_tags(cell: bytes) -> list[tuple[int, bytes]]:
-    """Return by what invalidations judge a cell, as (time, packed tags): it ends when a value with any of these
-    would."""
+    """Return (time, packed tags) pairs. The cell is invalidated if a value with any of these pairs would be."""
     if not cell[MARKS_AT] & _SINCE_MARK:
         return [cell_origin(cell)]
     return [(cell_origin(cell)[0], b""), *[(since, join_tags((tag,))) for tag, since in _tags_since(cell)]]
 
 
 def is_cell(cell: object) -> bool:
-    """Return whether something from elsewhere is a cell; never raises."""
+    """Return whether untrusted input is a cell. Never raises."""
     if type(cell) is not bytes or len(cell) < CELL_BYTES:
         return False
     marks = cell[MARKS_AT]
@@ -155,7 +140,7 @@ def is_cell(cell: object) -> bool:
 
 
 def listed(cells: Cells | None) -> list[bytes]:
-    """Return a member's cells as a list, whether there are none, one or more."""
+    """Return a member's cells as a list."""
     if cells is None:
         return []
     return [cells] if isinstance(cells, bytes) else cells
@@ -179,7 +164,7 @@ def _payload_start(cell: bytes) -> int:
 
 
 def _tags_since(cell: bytes) -> list[tuple[bytes, int]]:
-    """Return each tag of a cell with the time since which it has it."""
+    """Return each tag of a cell with the time it was added."""
     oldest, block = cell_origin(cell)
     tags = tags_of(TAGGED, block) if block else ()
     if not cell[MARKS_AT] & _SINCE_MARK:
@@ -188,7 +173,7 @@ def _tags_since(cell: bytes) -> list[tuple[bytes, int]]:
 
 
 def _has_sound_times(cell: bytes) -> bool:
-    """Return whether the times of a cell's tags are all there, lie within its own, and say something."""
+    """Return whether the tag times are complete, within the cell's time span, and not redundant."""
     if not cell[MARKS_AT] & _TAGS_MARK or len(cell) < _payload_start(cell):
         return False
     oldest, times = cell_origin(cell)[0], [since for _, since in _tags_since(cell)]

@@ -1,22 +1,17 @@
-"""The record of a key that holds a collection, or did: versions, and members in pages.
+"""The record of a collection: versions, and members in pages.
 
-What: the record begins as every other (``layout``), with the flag COLLECTED, and goes on::
+It has the usual header (``layout``) with the flag COLLECTED, followed by::
 
-    clock | own 4 B  members 4 B  length of versions 4 B  digest 16 B | versions | members
+    clock | own 4 B  member count 4 B  length of versions 4 B  digest 16 B | versions | members
 
-``versions`` is a msgpack list of the dots beyond the clock (``cloud``, packed as the clock is) and of the versions; the
-newest of kind COLLECTION says of what type the key is, how long it lives and what tags it has. ``members`` is a msgpack
-list: a list of the starts of the pages, then the pages. A ``Collection`` is all that taken apart.
+``versions`` is a msgpack list of the dot cloud (packed like the clock) and the versions. The newest version of kind
+COLLECTION has the key's type, TTL and tags. ``members`` is a msgpack list of the page starts, then the pages.
 
-A *delta* (flag PARTIAL) is what one write changed: it lists some members, a member without cells being removed, and its
-cloud is exactly the dots that it brings or replaces. It means something only to a copy that holds the rest.
+A delta (flag PARTIAL) is the change made by one write. It lists the changed members, with no cells for removed ones.
+Its cloud has exactly the dots that it adds or replaces. Only a replica that holds the collection can apply it.
 
-Invariants: equal states have equal heads, but for byte 0, the oldest time and ``own``, which are this process's;
-so heads are what is compared. A record of more than one page is held as a ``Collected``: the head as bytes, with the
-pages beside it, so that a write copies one page; ``flat`` makes it one string again before it leaves the process.
-
-Why the length of a ``Collected`` is that of everything: whoever counts memory asks for the length of a record, and
-nobody has to know that it is more than its head.
+Equal states have equal heads, except for byte 0, the oldest time and ``own``, which are local. Replicas therefore
+compare heads. A record of several pages is kept as a ``Collected``, so that a write copies only one page.
 """
 
 import hashlib
@@ -47,39 +42,19 @@ from dynacache.versioning.layout import (
 )
 from dynacache.versioning.pages import DIGEST_BYTES, NO_PAGES, Pages, assembled, one_page
 
-__all__ = [
-    "COLLECTED",
-    "PARTIAL",
-    "SLIDES",
-    "Collected",
-    "Collection",
-    "delta",
-    "flat",
-    "held",
-    "is_collected",
-    "is_emptied",
-    "is_partial",
-    "is_single",
-    "member_count",
-    "opened",
-    "packed_head",
-    "sealed",
-    "stripped",
-]
-
 PARTIAL: Final = 2
-"""Flag of a collected record that is a delta."""
+"""Record flag: this is a delta."""
 
 SLIDES: Final = 4
-"""Flag of a collected record whose life its reads renew."""
+"""Record flag: the collection has a sliding TTL."""
 
 _COUNT_AT: Final = 4
 _SINGLE: Final = b"\x92\xc4\x00\x91"
-"""How the versions begin, as msgpack: a list of no bytes, and of a list of one."""
+"""The msgpack prefix of an empty cloud and a list of one version."""
 _ONE_PAGE: Final = 0x92
-"""How the members begin where there is one page: a list of the starts, and of that page."""
+"""The msgpack prefix of the members if there is one page."""
 _CONTAINER_BYTES: Final = 1_200
-"""What a ``Collected`` costs beside its head and pages: its dictionary, the versions as objects, two tuples."""
+"""The memory overhead of a ``Collected``: its dictionary, the version objects and two tuples."""
 
 _RECENT_BYTES: Final = 4096
 _RECENT_COUNT: Final = 32
@@ -92,17 +67,20 @@ _length = bytes.__len__
 
 @attrs.define(eq=False)
 class Collection:
-    """What a record holds, taken apart; ``state`` has the versions but not the members."""
+    """A decoded record. ``state`` has the versions, and ``pages`` the members."""
 
     state: State
     pages: Pages = NO_PAGES
     own_members: int = 0
-    """Nonzero if this process has held the key without a break since it last wrote members."""
+    """Nonzero if this process has held the key continuously since it last wrote members."""
     is_partial: bool = False
 
 
 class Collected(bytes):
-    """A record whose pages stand beside it. As bytes it is the head alone; its length is what all of it takes."""
+    """A record whose bytes are only the head.
+
+    ``len`` includes the pages, so memory accounting needs no special case.
+    """
 
     content: Collection
 
@@ -111,23 +89,23 @@ class Collected(bytes):
 
 
 def is_collected(record: bytes) -> bool:
-    """Tell whether a record has members, or had."""
+    """Return whether a record has the collection format."""
     return record[1] == MANY and record[2] & COLLECTED != 0
 
 
 def is_partial(record: bytes) -> bool:
-    """Tell whether a record is a delta, which says nothing of the rest."""
+    """Return whether a record is a delta."""
     return record[1] == MANY and record[2] & PARTIAL != 0
 
 
 def is_single(record: bytes) -> bool:
-    """Tell, by a look at four bytes, whether a collected record has one version and no cloud, as nearly all have."""
+    """Return whether a collection record has one version and no cloud, without decoding it."""
     start = HEADER_BYTES + ENTRY_BYTES * record[3] + COLLECTED_HEAD.size
     return record[start : start + len(_SINGLE)] == _SINGLE
 
 
 def opened(record: bytes) -> Collection:
-    """Take a well-formed record of any kind apart."""
+    """Decode a well-formed record of any kind."""
     if isinstance(record, Collected):
         return record.content
     if not is_collected(record):
@@ -160,14 +138,14 @@ def member_count(record: bytes) -> int:
 
 
 def is_emptied(record: bytes | None) -> bool:
-    """Tell whether a record is a collection that has no member here, and has not ended: others may have some."""
+    """Return whether a record is a live collection with no members here. Other replicas may have some."""
     return record is not None and is_collected(record) and not member_count(record)
 
 
 def sealed(collection: Collection, local: int) -> bytes:
-    """Pack a collection; one that has no members, nor a version that says it may, becomes an ordinary record.
+    """Encode a collection. Without members or a COLLECTION version, it becomes an ordinary record.
 
-    Raises as ``layout.fitted``.
+    Raises like ``layout.fitted``.
     """
     state, pages = collection.state, collection.pages
     if not collection.is_partial and not pages.count and all(v.kind != COLLECTION for v in state.dots.values()):
@@ -206,8 +184,10 @@ def sealed(collection: Collection, local: int) -> bytes:
 
 
 def delta(dot: Dot, version: Version, seen: Iterable[bytes], members: dict[bytes, Cells]) -> bytes:
-    """Return, as it travels, what one write changed: its version, the members that it lists with their new cells, and
-    the dots that it has seen, packed: with those of a hundred thousand members as objects it would take its time."""
+    """Encode the delta of one write: its version, the new cells of the changed members, and the dots it has seen.
+
+    ``seen`` is already packed, because objects for the dots of a very large write would be slow.
+    """
     page, oldest = one_page(members)
     versions = pack([b"".join(sorted(seen)), [[*dot[0], dot[1], *version.fields()]]])
     flags = COLLECTED | PARTIAL | (SLIDES if version.flags & SLIDING and version.kind == COLLECTION else 0)
@@ -222,7 +202,7 @@ def delta(dot: Dot, version: Version, seen: Iterable[bytes], members: dict[bytes
 
 
 def flat(record: bytes) -> bytes:
-    """Return a record as one string, as it travels."""
+    """Return a record as one byte string, with its pages."""
     return b"".join((record, _pack_pages(record.content.pages))) if isinstance(record, Collected) else record
 
 
@@ -234,7 +214,7 @@ def stripped(record: Collected) -> Collected:
 
 
 def held(record: bytes) -> bytes:
-    """Return a record that came as one string as it is best kept."""
+    """Return a received record in the form in which it is stored."""
     if type(record) is not bytes or not is_collected(record):
         return record
     start = HEADER_BYTES + ENTRY_BYTES * record[3]
@@ -244,7 +224,7 @@ def held(record: bytes) -> bytes:
 
 
 def packed_head(record: bytes) -> bytes:
-    """Return what tells the state of a collected record from every other of the key: equal for equal states."""
+    """Return a digest that identifies the state of a collection record."""
     end = HEADER_BYTES + ENTRY_BYTES * record[3]
     _, _, length, _ = COLLECTED_HEAD.unpack_from(record, end)
     rest = record[end + _COUNT_AT : end + COLLECTED_HEAD.size + length]

@@ -1,18 +1,16 @@
-"""What happens to collections: they are merged, expire, are invalidated, and lose what a stale copy may not keep.
+"""Merge, expiry and invalidation of collections: the kernel's rules, extended to members.
 
-What: functions from ``Collection`` to ``Collection``, each the kernel's rule of the same name extended to members.
+``merge`` treats each cell as the kernel treats a version: it survives if both sides have it, or if the other side has
+not seen its dot. A delta affects only the members it lists. Equal pages are skipped, so the cost follows the
+difference.
 
-Invariants: ``merge`` gives what the kernel's merge would give if every cell were a version: a cell lives if both sides
-have it, or one has it and the other never saw its dot. A delta concerns the members that it lists and no others. Pages
-that are equal on both sides are not looked into, so a merge costs what differs.
+When a collection expires, the dots of its members are forgotten too. The members may survive on a replica that has seen
+a longer TTL, and must then be able to merge back. This is why members have their own actors. Older members cannot
+return, because the tombstone of the last write hides them by timestamp (``kernel.expire``).
 
-When a collection expires its members go *without* the memory of their dots: on a copy that has heard of a longer life
-they live on, and the two must agree on them again. What keeps older members from coming back is the tombstone that the
-last write leaves (``kernel.expire``), which hides by time. For the same reason members have actors of their own.
-
-A collection that was begun without asking others (YIELDING) may not hide by time: there may be an older one that nobody
-here has seen. Its dots stay in the memory instead, and end exactly what was seen, until a copy is met that has heard of
-a longer life.
+A collection created without a quorum read (YIELDING) must not hide by timestamp, because an older collection may exist
+elsewhere. It keeps the dots of its members instead, and so removes only those it has seen, until it merges with a
+replica that has a longer TTL.
 """
 
 from collections.abc import Callable
@@ -31,37 +29,24 @@ from dynacache.versioning.kernel import BLIND, COLLECTION, TAGGED, TOMBSTONE, UN
 from dynacache.versioning.layout import closed
 from dynacache.versioning.pages import DIGEST_BYTES, NEVER_OLD, NO_PAGES, Pages, pages_of, unpack_page
 
-__all__ = [
-    "NOTHING_HIDDEN",
-    "Outlasting",
-    "expire",
-    "hidden_until",
-    "invalidate",
-    "merge",
-    "merge_members",
-    "newer",
-    "uncovered",
-    "without_hidden",
-]
-
 _ANY_BLOCK: Final = join_tags((ANY_TAG,))
 _RISEN_COUNT: Final = 1_024
-"""So many tags are looked for in a page at most; then all is looked through anew."""
+"""After this many tag invalidations, the cache of checked pages is cleared."""
 _UNKNOWN: Final = -1
 
 NOTHING_HIDDEN: Final = (-1, ((0, 0), 0))
-"""What `hidden_until` returns where nothing hides a member."""
+"""The result of `hidden_until` if no member is hidden."""
 
 
 def merge(first: Collection, second: Collection) -> Collection:
-    """Join what two replicas know of a key. The result is a delta only if both are."""
+    """Merge two replicas of a key. The result is a delta only if both are."""
     if first.is_partial and not second.is_partial:
         first, second = second, first
     first, second = _expired_as(first, second), _expired_as(second, first)
     first, second = _corrected(first, second), _corrected(second, first)
     state = kernel.merge(first.state, second.state)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
-        return Collection(state)  # members that a delta did not list: who replaced their collection had seen them
+        return Collection(state)  # the write that replaced the collection had seen the unlisted members
     if second.is_partial:
         pages = merge_members(first, dict(second.pages.items()), second.state)
     else:
@@ -70,7 +55,7 @@ def merge(first: Collection, second: Collection) -> Collection:
 
 
 def expire(collection: Collection, now_ms: int) -> Collection:
-    """Let versions expire; the same collection if none does. Members go with the last write of the collection."""
+    """Expire versions. Members go with the last COLLECTION version. Returns the argument if nothing expires."""
     state = kernel.expire(collection.state, now_ms)
     if state is collection.state:
         return collection
@@ -85,10 +70,10 @@ def expire(collection: Collection, now_ms: int) -> Collection:
 
 @attrs.define(eq=False)
 class Outlasting:
-    """Pages of members that no invalidation of a tag has ended anything in, by their digests; and whole collections.
+    """A cache of pages and whole collections, by digest, that have no member with an invalidated tag.
 
-    ``risen`` has the tags that were invalidated since the first was noted, as they stand in pages. With each page
-    stands how many of these it has met, so that only younger ones are looked for in it.
+    ``risen`` lists the tags invalidated since the first entry, encoded as in pages. Each entry records how many of them
+    it was checked against, so that only later ones are searched for.
     """
 
     pages: dict[bytes, int] = attrs.field(factory=dict)
@@ -96,20 +81,19 @@ class Outlasting:
     risen: list[bytes] = attrs.field(factory=list)
 
     def rise(self, tag: bytes) -> None:
-        """Take note that a tag was invalidated."""
+        """Record that a tag was invalidated."""
         if len(self.risen) >= _RISEN_COUNT:
             self.clear()
         elif self.pages or self.wholes:
             self.risen.append(bytes((len(tag),)) + tag)
 
     def clear(self) -> None:
-        """Forget everything."""
         self.pages.clear()
         self.wholes.clear()
         self.risen.clear()
 
     def has(self, page: bytes) -> bool:
-        """Tell whether nothing in a page has ended, as far as is known."""
+        """Return whether a page is known to have no invalidated member."""
         met, count = self.pages.get(page[:DIGEST_BYTES], _UNKNOWN), len(self.risen)
         if met == count:
             return True
@@ -119,17 +103,19 @@ class Outlasting:
         return True
 
     def add(self, page: bytes, members: dict[bytes, Cells]) -> None:
-        """Note a page in which nothing has ended; not one that has a cell with ANY_TAG, which the next tag may end.
-        ``members``: those of the page, none if it has no such cell."""
+        """Record a page with no invalidated member, unless a cell has ANY_TAG, which the next invalidation matches.
+
+        ``members`` may be empty if the page has no such cell.
+        """
         if not any(cell_origin(cell)[1] == _ANY_BLOCK for cells in members.values() for cell in listed(cells)):
             self.pages[page[:DIGEST_BYTES]] = len(self.risen)
 
 
 def invalidate(collection: Collection, fate: Fate, outlasting: Outlasting | None = None) -> Collection:
-    """Let every version and every member meet its fate; the same collection if all stay.
+    """Apply invalidations to versions and members. Returns the argument if nothing changes.
 
-    A member has the tags of its own cells. The collection itself ends by one of its tags when no member is left, or at
-    once if all have the same. ``outlasting``: pages in which no tag has ended anything, to be added to.
+    A member has the tags of its own cells. A tag removes the collection itself once no member is left, or at once if
+    all members have the same tags. ``outlasting`` is read and updated.
     """
     versions = [version for version in collection.state.dots.values() if version.kind == COLLECTION]
     if not versions:
@@ -137,14 +123,14 @@ def invalidate(collection: Collection, fate: Fate, outlasting: Outlasting | None
         return collection if state is collection.state else attrs.evolve(collection, state=state, pages=NO_PAGES)
 
     def spares_some(version: Version) -> bool:
-        """Tell whether members may outlast what ends their collection: one of several tags."""
+        """Return whether a version is invalidated by a tag that only some members have."""
         return version.kind == COLLECTION and version.flags & UNEVEN != 0 and fate(version) == DEAD
 
     if any(fate(version) == ALIVE or spares_some(version) for version in versions):
         pages = _living(collection, versions, fate, Outlasting() if outlasting is None else outlasting)
     else:
         pages = NO_PAGES
-    # Where a change was missed, the members that it wrote may be elsewhere, and have other tags.
+    # If this replica missed a delta, members with other tags may exist elsewhere.
     has_more = pages.count > 0 or collection.is_partial or bool(collection.state.cloud)
     state = fates.invalidate(collection.state, lambda each: ALIVE if has_more and spares_some(each) else fate(each))
     if state is collection.state and pages is collection.pages:
@@ -153,7 +139,7 @@ def invalidate(collection: Collection, fate: Fate, outlasting: Outlasting | None
 
 
 def _living(collection: Collection, versions: list[Version], fate: Fate, outlasting: Outlasting) -> Pages:
-    """Return the members that have not ended; the same pages if none has."""
+    """Return the pages without invalidated members, or the same pages if there are none."""
     pages = collection.pages
     if not pages.count:
         return pages
@@ -162,8 +148,8 @@ def _living(collection: Collection, versions: list[Version], fate: Fate, outlast
         return _kept(pages, is_dead, collection.is_partial)
     if outlasting.wholes.get(pages.digest) == len(outlasting.risen):
         return pages
-    # All tags of members are among those of the collection, and stand in the bytes of their pages: most need not be
-    # taken apart.
+    # The collection has all the tags of its members, and tags appear literally in the bytes of a page. Most pages
+    # therefore need no decoding.
     tags = {tag for version in versions for tag in tags_of(version.flags, version.payload)}
     ended = [tag for tag in sorted(tags) if fate(_with_tags(pages.oldest, join_tags((tag,)))) != ALIVE]
     ended = [bytes((len(tag),)) + tag for tag in ended]
@@ -184,8 +170,11 @@ def _living(collection: Collection, versions: list[Version], fate: Fate, outlast
 
 
 def _judge(fate: Fate) -> Callable[[bytes], bool]:
-    """Return what tells whether a cell has ended. Of cells with the same tags, all that are older than one that has
-    ended have as well, so that few meet their fate themselves."""
+    """Return a predicate for invalidated cells.
+
+    Among cells with the same tags, those older than an invalidated one are invalidated too, which saves most calls of
+    ``fate``.
+    """
     borders: dict[bytes, tuple[int, int]] = {}
 
     def has_ended(oldest: int, tags: bytes) -> bool:
@@ -202,18 +191,16 @@ def _judge(fate: Fate) -> Callable[[bytes], bool]:
 
 
 def _with_tags(time: int, tags: bytes) -> Version:
-    """Return a version as invalidations see a cell."""
+    """Return a version that represents a cell for ``fate``."""
     return Version(COLLECTION, TAGGED if tags else 0, time, 0, 0, tags)
 
 
 def newer(collection: Collection, time: int) -> Collection | None:
-    """Return what is not older than a hybrid time, with a context of exactly that; the same collection if that is all,
-    None if it is nothing.
+    """Return the part written at or after ``time``, with a context of exactly its dots, or None if it is empty.
 
-    What is left of a whole collection is whole, though the rest may be elsewhere: where it is not, nobody could
-    complete a delta, and no reader would be shown what is left. If no version of a collection is left, an ordinary
-    record may be all that is, whose clock covers the earlier dots of its actors; where such a dot would be left out,
-    nothing is.
+    The part of a full collection is not a delta: if the rest exists nowhere, a delta could never be completed or read.
+    Without a COLLECTION version, the result may become an ordinary record, whose clock covers the earlier dots of its
+    actors. If one of those would be dropped, or if nothing would, the argument is returned.
     """
     state = collection.state
     versions = {dot: version for dot, version in state.dots.items() if version.time >= time}
@@ -234,7 +221,7 @@ def newer(collection: Collection, time: int) -> Collection | None:
 
 
 def hidden_until(state: State) -> tuple[int, Dot]:
-    """Return the (time, dot) up to which a delete or an expiry, whose writer did not see everything, hides members."""
+    """Return the (time, dot) up to which a blind delete or an expiry hides members."""
     hidden = NOTHING_HIDDEN
     for dot, version in state.dots.items():
         if version.flags & BLIND and version.kind == TOMBSTONE:
@@ -271,7 +258,7 @@ def _expired_as(collection: Collection, other: Collection) -> Collection:
 
 
 def _corrected(collection: Collection, other: Collection) -> Collection:
-    """Return the collection without the memory of members if it has ended, yielding, and lives on in another."""
+    """Forget the member dots of an expired YIELDING collection that is still live on the other replica."""
     if collection.pages.count:
         return collection
     for dot, version in collection.state.dots.items():
@@ -284,8 +271,10 @@ def _corrected(collection: Collection, other: Collection) -> Collection:
 
 
 def _has_any(collection: Collection, seen: State) -> bool:
-    """Tell whether a collection may have members that a context covers. If not, whoever replaced what had ended there
-    had seen it end, and the memory of it, and of all that ended beside it, still holds."""
+    """Return whether a collection may have members that ``seen`` covers.
+
+    If not, the write that replaced the expired version had seen it expire, so its member dots must stay covered.
+    """
     cells = (cell for _, cells in collection.pages.items() for cell in listed(cells))
     return collection.is_partial or any(kernel.covers(seen, cell_dot(cell)) for cell in cells)
 
@@ -297,7 +286,7 @@ def merge_members(first: Collection, coming: dict[bytes, Cells], delta: State) -
     def join(member: bytes, held: Cells | None) -> Cells | None:
         cells = coming[member]
         if not cells and type(held) is bytes and cell_dot(held) in seen:
-            joined = None  # as of nearly all that are removed
+            joined = None  # the usual removal
         else:
             joined = _join(held, first.state, cells, delta)
         return [] if joined is None and first.is_partial else joined
@@ -306,7 +295,7 @@ def merge_members(first: Collection, coming: dict[bytes, Cells], delta: State) -
 
 
 def _merge_all(first: Collection, second: Collection) -> Pages:
-    """Merge two whole collections, page by page of the first."""
+    """Merge two full collections, following the pages of the first."""
     mine, theirs = first.pages, second.pages
     if mine.digest == theirs.digest and mine.count == theirs.count:
         return mine
@@ -337,13 +326,13 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
 
 
 def _regrouped(mine: Pages, theirs: Pages) -> dict[int, dict[bytes, Cells]]:
-    """Return the members of other pages by the place that they would have in ours."""
+    """Group the members of ``theirs`` by the index of the page they would have in ``mine``."""
     members = dict(theirs.items())
     return {place: {name: members[name] for name in names} for place, names in mine.grouped(members).items()}
 
 
 def _join(first: Cells | None, first_state: State, second: Cells | None, second_state: State) -> Cells | None:
-    """Join the cells of one member: what both have, and what one has and the other never saw."""
+    """Merge the cells of one member: keep those that both have, and those that the other side has not seen."""
     if first == second:
         return first
     if first is None and type(second) is bytes:
@@ -356,7 +345,7 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     theirs = {cell_dot(cell): cell for cell in listed(second)}
     kept = [cell for dot, cell in theirs.items() if dot not in mine and not kernel.covers(first_state, dot)]
     for dot, cell in mine.items():
-        if dot in theirs:  # they differ only where pruning has added increments to one
+        if dot in theirs:  # they differ only if pruning has added increments to one
             kept.append(max(cell, theirs[dot], key=lambda each: (cell_time(each), each)))
         elif not kernel.covers(second_state, dot):
             kept.append(cell)
@@ -366,7 +355,7 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
 
 
 def without_hidden(collection: Collection) -> Collection:
-    """Return the collection as it is seen, without members that a delete hides; the same one if none is hidden."""
+    """Return the collection without members that a tombstone hides, or the argument if there are none."""
     pages = collection.pages
     until = hidden_until(collection.state)
     if pages.oldest > until[0]:
@@ -381,7 +370,7 @@ def uncovered(pages: Pages, seen: State) -> Pages:
 
 
 def _kept(pages: Pages, is_gone: Callable[[bytes], bool], keeps_empty: bool) -> Pages:
-    """Return the pages without some cells."""
+    """Return the pages without the cells that match ``is_gone``."""
     kept: dict[bytes, Cells] = {}
     for member, cells in pages.items():
         left = [cell for cell in listed(cells) if not is_gone(cell)]
@@ -391,7 +380,7 @@ def _kept(pages: Pages, is_gone: Callable[[bytes], bool], keeps_empty: bool) -> 
 
 
 def _includes(larger: State, smaller: State) -> bool:
-    """Tell whether one context covers all of another."""
+    """Return whether one context covers all of another."""
     return kernel.clock_includes(larger.context, smaller.context) and all(
         kernel.covers(larger, dot) for dot in smaller.cloud
     )

@@ -1,10 +1,7 @@
-"""Validation of collected records, as ``validation`` does it for all others.
+"""Validation of collection records, after ``validation`` has checked the clock.
 
-What: ``is_collection`` accepts what ``collected.sealed`` and ``flat`` can have made, its clock having been checked.
-
-Invariant: it never raises, and every function of ``collected`` and ``collecting`` accepts what it accepted. The digests
-of pages are added up and not computed afresh, which would cost half a microsecond a member: a peer that lies about them
-makes copies differ, and harms nothing else.
+``collected`` and ``collecting`` can process every accepted record. Page digests are combined but not recomputed, which
+would cost half a microsecond per member. A wrong digest only makes replicas differ.
 """
 
 import struct
@@ -37,8 +34,6 @@ from dynacache.versioning.kernel import (
 from dynacache.versioning.layout import COLLECTED, COLLECTED_HEAD, ENTRY, ENTRY_BYTES, HEADER_BYTES, N_LIMIT
 from dynacache.versioning.pages import DIGEST_BYTES, END, unpack_page
 
-__all__ = ["is_collection"]
-
 _FLAGS = {
     REGISTER: RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED,
     TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING,
@@ -52,7 +47,7 @@ _CLOUD_LIMIT = 1_000_000
 
 
 def is_collection(record: bytes) -> bool:
-    """Return whether the bytes are a collected record as it travels; never raises."""
+    """Return whether the bytes are a collection record in wire form. Never raises."""
     if record[2] & ~(COLLECTED | PARTIAL | SLIDES) or record[4]:
         return False
     try:
@@ -80,7 +75,7 @@ def _are_versions(listed: Any) -> bool:
 
 
 def _is_dot(birth: object, writer: object, n: object) -> bool:
-    """Tell whether a clock can hold the dot: a merge may put it into one."""
+    """Return whether a dot fits in a clock, where a merge may put it."""
     return (
         type(birth) is type(writer) is type(n) is int
         and 0 < birth <= INCARNATION_LIMIT
@@ -103,7 +98,7 @@ def _is_version(version: Version) -> bool:
 
 
 def _is_type_at_end(version: Version) -> bool:
-    """Tell whether a collection's tags are followed by its type alone, or by those that it was begun with and that."""
+    """Return whether a collection's tags are followed by its type, or by its initial tags and its type."""
     begun = version.payload[value_start(version.flags, version.payload, 0) : -1]
     if not begun or not version.flags & UNEVEN:
         return not begun and len(version.payload) > value_start(version.flags, version.payload, 0)
@@ -119,7 +114,7 @@ def _are_pages(collection: Collection) -> bool:
         if set(map(type, members)) - {bytes} or not all(map(_are_cells, members.values())):
             return False
         if not collection.is_partial and not all(members.values()):
-            return False  # only a delta names members that are no more
+            return False  # only a delta lists removed members
     starts = pages.starts
     if any(type(start) is not bytes for start in starts) or starts[0] or starts[-1] >= END:
         return False

@@ -1,14 +1,14 @@
-"""Contexts: the opaque version tokens that readers carry back to writers.
+"""Causal contexts: the opaque version tokens that a read returns and a write passes back.
 
-What: ``first byte | fingerprint of the key, 8 B | packed clock``. A write with a context supersedes exactly what the
-context covers; a conditional write demands that its context is current. The first byte is the format, and says whether
-there was a value to read: what a value leaves when it expires or is invalidated has the clock of the value.
+::
 
-Invariant: a token taken for one key is refused for every other, and no bytes from outside make anything but a Context
-or an InvalidContext that names what is wrong with them.
+    format 1 B | fingerprint of the key 8 B | packed clock
 
-Why bound to the key: a clock of one key covers dots of another only by chance, and then a write would silently
-supersede what its writer never read. Why opaque: clients that cannot look inside cannot come to depend on the layout.
+A write with a context supersedes exactly what the context covers. A conditional write requires it to be current. The
+first byte also says whether the read found a value, because expiry and invalidation do not change the clock.
+
+A token is refused for any other key. Its clock could cover that key's dots by chance, and the write would supersede
+versions that were never read.
 """
 
 import struct
@@ -29,29 +29,17 @@ from dynacache.versioning.layout import (
     decode_clock,
 )
 
-__all__ = [
-    "CONTEXT_LIMIT_BYTES",
-    "Context",
-    "covers",
-    "current",
-    "make_context",
-    "may_end",
-    "parse_context",
-    "reaches",
-]
-
 _OF_A_MISS, _OF_A_VALUE = range(2)
-"""First byte of every token; another format takes other numbers."""
+"""The first byte of a token. A new format needs other numbers."""
 
 _PREFIX = struct.Struct(">BQ")
 
 CONTEXT_LIMIT_BYTES = _PREFIX.size + ENTRY_BYTES * ENTRY_LIMIT
-"""Length of the longest token."""
 
 
 @attrs.frozen
 class Context:
-    """What a reader had seen of one key: a version vector, and the same vector packed; ``found``: there was a value."""
+    """The version vector that a reader saw, decoded and packed, and whether it found a value."""
 
     clock: dict[Actor, int]
     packed: bytes
@@ -59,14 +47,13 @@ class Context:
 
 
 def make_context(record: bytes | None, fingerprint: int, found: bool = True) -> bytes:
-    """Return the token for what ``record`` holds of the key with this 64-bit fingerprint; None is a key never seen.
-    ``found``: its reader is shown a value."""
+    """Return the token for ``record`` (None for an unknown key). ``fingerprint`` has 64 bits."""
     entries = b"" if record is None else record[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * record[3]]
     return _PREFIX.pack(_OF_A_VALUE if found else _OF_A_MISS, fingerprint) + entries
 
 
 def parse_context(token: bytes, fingerprint: int) -> Context:
-    """Read a token back. Raises InvalidContext if it is malformed or was made for a key of another fingerprint."""
+    """Parse a token. Raises InvalidContext if it is malformed or belongs to another key."""
     if not isinstance(token, bytes):
         raise InvalidContext(f"invalid version: got {type(token).__name__}, expected bytes")
     if not _PREFIX.size <= len(token) <= CONTEXT_LIMIT_BYTES:
@@ -88,7 +75,7 @@ def parse_context(token: bytes, fingerprint: int) -> Context:
 
 
 def covers(context: Context, record: bytes) -> bool:
-    """Return whether the reader had seen every version that lives in the record."""
+    """Return whether the reader saw every live version of the record."""
     if record[1] == MANY:
         return all(clock_covers(context.clock, dot) for dot in decode(record).dots)
     start = HEADER_BYTES + ENTRY_BYTES * record[4]
@@ -97,7 +84,7 @@ def covers(context: Context, record: bytes) -> bool:
 
 
 def reaches(record: bytes, context: Context) -> bool:
-    """Return whether the record includes all that the reader had seen (a session's reads must not go back)."""
+    """Return whether the record includes everything that the reader saw."""
     entries = record[HEADER_BYTES : HEADER_BYTES + ENTRY_BYTES * record[3]]
     if entries == context.packed:
         return True
@@ -105,14 +92,12 @@ def reaches(record: bytes, context: Context) -> bool:
 
 
 def current(context: Context, record: bytes, found: bool = True) -> bool:
-    """Return whether the record is the very version that was read: nothing in it is newer, it misses nothing, and a
-    value is ``found`` in it if there was one. What has ended by its time or an epoch is superseded by nothing."""
+    """Return whether the record is exactly the version that was read, and has not expired or been invalidated since."""
     return context.found == found and covers(context, record) and reaches(record, context)
 
 
 def may_end(context: Context, record: bytes) -> bool:
-    """Return whether a delete with this context may end anything: a version or a member in the record, or what the
-    record has never seen, which another replica may hold."""
+    """Return whether a delete with this context may remove a version or member, here or on another replica."""
     if not reaches(record, context) or covers(context, record):
         return True
     if record[1] != MANY:

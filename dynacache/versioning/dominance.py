@@ -1,35 +1,28 @@
-"""Dominance: whether one packed record of a single version includes another whole, decided on bytes.
+"""The fast path of a merge: compare the clocks of two single-version records without decoding them.
 
-What: ``dominating`` compares two clocks entry by entry. Nearly every merge meets either the next version under the same
-actors, or one that it already has; in both cases one of the two records is the result as it stands.
-
-Invariant: an answer is exactly what the kernel's merge would give; None means only "ask the kernel".
-
-Why a case of its own for clocks of equal length: with as many actors on both sides these are nearly always the same
-actors, and comparing two tuples of numbers costs half of comparing two mappings.
+Nearly every merge meets the next version or one that it already has, so one of the records is the result. Clocks with
+the same actors are compared as tuples, which costs half as much as mappings.
 """
 
 import struct
 
 from dynacache.versioning.layout import ENTRY_BYTES, FLOOR_MARK, HEADER_BYTES, has_dots_below_floor
 
-__all__ = ["FAST_ENTRY_LIMIT", "dominating"]
-
 FAST_ENTRY_LIMIT = 24
-"""Clocks of more actors than this are left to the kernel."""
+"""Longer clocks take the general path."""
 
 _FLOOR = slice(HEADER_BYTES, HEADER_BYTES + ENTRY_BYTES)
 
-# For each length of a clock, its entries as a flat tuple: actor as bytes, n, actor, n ...
+# For each clock length, a reader that returns a flat tuple: actor as bytes, n, actor, n, ...
 _CLOCK_READERS = tuple(
     struct.Struct(f">{HEADER_BYTES}x" + "12sI" * count).unpack_from for count in range(FAST_ENTRY_LIMIT + 1)
 )
 
 
 def dominating(first: bytes, second: bytes) -> bytes | None:
-    """Return the record that includes the other whole, or None if neither does or it is not plain to see.
+    """Return the record that dominates the other, or None if the kernel must decide.
 
-    Neither record is of kind MANY. Two forms of the same dot are not plain to see.
+    Neither may be of kind MANY. Two forms of the same dot give None.
     """
     first_count, second_count = first[3], second[3]
     if first_count > FAST_ENTRY_LIMIT or second_count > FAST_ENTRY_LIMIT:

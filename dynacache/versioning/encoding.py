@@ -5,8 +5,6 @@ A shared encoder is not thread-safe and never releases its largest buffer.
 
 import msgpack
 
-__all__ = ["pack"]
-
 
 def pack(value: object) -> bytes:
     """Encode a value with a new encoder."""

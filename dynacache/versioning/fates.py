@@ -1,13 +1,10 @@
-"""Fates: what an invalidation makes of the versions of a key, and what these leave.
+"""The effect of invalidations on the versions of a key.
 
-What: a *fate* says of a version whether it has ended, and how; ``invalidate`` lets every version of a state meet it.
+``invalidate`` commutes with ``kernel.merge`` as long as invalidated versions leave tombstones. Replicas that know the
+same invalidations therefore agree, whatever arrived first.
 
-Invariants: the answer depends on the state and the fates alone, and ``invalidate`` is a homomorphism of
-``kernel.merge`` where ended versions leave their tombstones: copies that know the same invalidations agree, whichever
-they met first.
-
-Why a counter's cell is judged by its first increment: it is a sum. An actor that had not heard of an invalidation goes
-on from what had ended, which would come back under the time of its latest increment. A cell ends with what it sums up.
+A counter cell is dated by its first increment. An actor that missed an invalidation keeps adding to its subtotal, which
+would otherwise return under the time of the latest increment.
 """
 
 from collections.abc import Callable
@@ -27,22 +24,18 @@ from dynacache.versioning.kernel import (
     remains,
 )
 
-__all__ = ["ALIVE", "DEAD", "GUARDED", "WIPED", "Fate", "invalidate", "oldest_of"]
-
 ALIVE, DEAD, GUARDED, WIPED = range(4)
-"""Nothing has happened to a version; it ends, as by an expiry; it ends, and leaves a tombstone in any case; it goes
-without a trace, as does all that it ever superseded."""
+"""Unaffected; removed as by expiry; removed with a tombstone; removed without a trace, like all it superseded."""
 
 Fate = Callable[[Version], int]
-"""Says which of the four a version meets."""
+"""Returns the outcome for a version."""
 
 
 def invalidate(state: State, fate: Fate) -> State:
-    """Let every version meet its ``fate``; the same state if all stay as they are.
+    """Apply ``fate`` to every version. Returns the argument if nothing changes.
 
-    A DEAD version leaves the tombstone that its expiry would leave, so that neither an older sibling nor an older
-    version elsewhere takes its place, a GUARDED one such a tombstone that is not forgotten (``is_spent``) until it is
-    reaped; deletes stay. A WIPED one leaves only its dot in the context.
+    A DEAD version leaves the tombstone that its expiry would, so that no older version takes its place. The tombstone
+    of a GUARDED version is kept until it is reaped (``is_spent``). A WIPED version leaves only its dot in the context.
     """
     dots: dict[Dot, Version] = {}
     changed = False
@@ -59,7 +52,7 @@ def invalidate(state: State, fate: Fate) -> State:
 
 
 def oldest_of(version: Version) -> int:
-    """Return the hybrid time of the oldest that is in a version: of a counter's first increment its millisecond."""
+    """Return the hybrid time of a version's oldest content. For a counter cell, that is its first increment."""
     began = version.created_ms << 16
     return began if version.kind == COUNTER and began < version.time >> 16 << 16 else version.time
 
@@ -69,6 +62,6 @@ def _left_by(version: Version, met: int) -> Version:
     if met == GUARDED:
         return attrs.evolve(left, flags=left.flags | MAY_BE_OUTLIVED)
     if version.kind == COLLECTION:
-        # By a tag: members that it had not seen may have others, so nothing is hidden by time.
+        # Members that this replica has not seen may have other tags, so the tombstone must not hide by timestamp.
         return attrs.evolve(left, flags=left.flags & ~(BLIND | YIELDING))
     return left

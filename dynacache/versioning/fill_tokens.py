@@ -1,13 +1,11 @@
-"""Fill tokens: what a reader who missed brings back with the value that it then loaded.
+"""Fill tokens: a miss returns one, and the client passes it back with the value that it loaded.
 
-What: ``version byte | fingerprint of the key, 8 B | hybrid time of the miss, 8 B | packed clock`` of what the read had
-found instead of a value. A fill is written at the token's time, and supersedes exactly what the clock covers.
+::
 
-Invariant: as for contexts: a token taken for one key is refused for every other, and no bytes from outside make
-anything but a FillToken or an InvalidContext that names what is wrong with them.
+    format 1 B | fingerprint of the key 8 B | hybrid time of the miss 8 B | packed clock
 
-Why the time of the miss and not of the write: the value was loaded after the miss, so whatever is invalidated, set or
-deleted after it may not be in the value; dated so, the fill loses to all of it, wherever the two meet.
+A fill supersedes exactly what the clock covers, and is dated at the miss. The loaded value may not reflect a later set,
+delete or invalidation, so it must lose to all of them. Like a context, a token is refused for any other key.
 """
 
 import struct
@@ -17,34 +15,31 @@ import attrs
 from dynacache.errors import InvalidContext
 from dynacache.versioning.context import CONTEXT_LIMIT_BYTES, Context, make_context, parse_context
 
-__all__ = ["FILL_TOKEN_LIMIT_BYTES", "FILL_TOKEN_VERSION", "FillToken", "make_fill_token", "parse_fill_token"]
-
 FILL_TOKEN_VERSION = 0x81
-"""First byte of every token; no context begins with it."""
+"""The first byte of a token. No context starts with it."""
 
 _TIME = struct.Struct(">Q")
 _HEAD = struct.Struct(">BQ")
 
 FILL_TOKEN_LIMIT_BYTES = CONTEXT_LIMIT_BYTES + _TIME.size
-"""Length of the longest token."""
 
 
 @attrs.frozen
 class FillToken:
-    """When a reader missed, and what it had seen of the key."""
+    """The time of a miss, and the context that it saw."""
 
     time: int
     context: Context
 
 
 def make_fill_token(record: bytes | None, fingerprint: int, time: int) -> bytes:
-    """Return the token of a miss at a hybrid ``time`` that found ``record`` (no value in it; None for nothing)."""
+    """Return the token of a miss at hybrid ``time``. ``record`` is None or has no visible value."""
     entries = make_context(record, fingerprint)[_HEAD.size :]
     return _HEAD.pack(FILL_TOKEN_VERSION, fingerprint) + _TIME.pack(time) + entries
 
 
 def parse_fill_token(token: object, fingerprint: int) -> FillToken:
-    """Read a token back. Raises InvalidContext if it is malformed or was made for a key of another fingerprint."""
+    """Parse a token. Raises InvalidContext if it is malformed or belongs to another key."""
     if not isinstance(token, bytes) or not _HEAD.size + _TIME.size <= len(token) <= FILL_TOKEN_LIMIT_BYTES:
         shown = f"{len(token)} bytes" if isinstance(token, bytes) else type(token).__name__
         raise InvalidContext(f"fill: got {shown}, expected a fill token returned by a miss")

@@ -1,28 +1,17 @@
-"""The hybrid logical clock: physical milliseconds that never run backwards and respect causality.
+"""The hybrid logical clock (Kulkarni et al., "Logical Physical Clocks", 2014), with a skew bound as in CockroachDB.
 
-What: a timestamp is one integer, ``milliseconds << 16 | counter``. A local event takes the larger of the wall clock and
-the last timestamp plus one; a timestamp that arrives pulls the clock up to it.
+A timestamp is ``milliseconds << 16 | counter``, so a counter overflow carries into the milliseconds. Between calls of
+``set_back``, ``tick`` is strictly increasing and exceeds every observed timestamp. Expiry uses this clock, so a node
+that hears from one that saw an expiry sees it too.
 
-Invariant: ``tick`` is strictly increasing between two calls of ``set_back``, and exceeds every timestamp that
-``observe`` accepted before. A counter that overflows carries into the milliseconds by plain addition, so there is no
-special case.
-
-Why: expiries are evaluated on this clock, so whoever has heard from a node that saw an expiry has seen it too. A
-timestamp further ahead of the wall clock than the stated skew is refused whole, because one wild clock would otherwise
-drag every clock of the cluster along with it for good. Ahead of the wall clock means ahead of the highest that it has
-ever shown: when all machines of a cluster are set back together, they understand each other at once, and their hybrid
-clocks count on from where they were until the wall clocks have caught up. That bound does not creep, since only this
-machine's own wall clock moves it.
-
-After Kulkarni et al., "Logical Physical Clocks" (2014), with the skew bound that CockroachDB applies.
+A timestamp too far ahead is refused, because one wrong clock would otherwise advance the whole cluster permanently. The
+bound is relative to the highest wall time that this machine has shown. Machines that are all set back together
+therefore keep accepting each other's timestamps, and no peer can move the bound.
 """
 
 import attrs
 
-__all__ = ["COUNTER_BITS", "HybridClock", "milliseconds"]
-
 COUNTER_BITS = 16
-"""Bits of a timestamp below its milliseconds."""
 
 
 def milliseconds(timestamp: int) -> int:
@@ -32,13 +21,12 @@ def milliseconds(timestamp: int) -> int:
 
 @attrs.define
 class HybridClock:
-    """One node's clock; the wall clock (milliseconds since 1970) is an argument of every call."""
+    """One node's clock. Every call takes the wall time, in milliseconds since 1970."""
 
     max_skew_ms: int = 500
     last: int = 0
-    """The newest timestamp issued or observed; 0 before the first."""
+    """The newest timestamp issued or observed."""
     highest_wall_ms: int = 0
-    """The latest that the wall clock has shown."""
 
     def tick(self, wall_ms: int) -> int:
         """Return a timestamp above every one issued or observed before."""
@@ -52,7 +40,7 @@ class HybridClock:
         return last
 
     def observe(self, remote: int, wall_ms: int) -> bool:
-        """Take in another node's timestamp; False, and nothing taken in, if it is over ``max_skew_ms`` ahead of us."""
+        """Advance to a remote timestamp. Returns False and ignores it if it is more than ``max_skew_ms`` ahead."""
         if remote >> 16 > wall_ms + self.max_skew_ms and remote >> 16 > self.highest_wall_ms + self.max_skew_ms:
             return False
         if remote > self.last:
@@ -60,7 +48,6 @@ class HybridClock:
         return True
 
     def set_back(self, wall_ms: int) -> None:
-        """Forget every timestamp beyond the wall clock: for a node whose clock had run ahead, after it has removed all
-        that it dated so."""
+        """Return to the wall time after running ahead. The caller must first remove all data with later timestamps."""
         self.last = min(self.last, wall_ms << COUNTER_BITS)
         self.highest_wall_ms = wall_ms

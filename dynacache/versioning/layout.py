@@ -1,4 +1,4 @@
-"""The layout of a packed record, and its translation to and from the kernel's state.
+"""The binary format of a record, and its conversion to and from the kernel's state.
 
 ::
 
@@ -7,18 +7,18 @@
 
 An entry is (birth 8 B, writer 4 B, n 4 B). A pruned clock begins with (0 8 B, floor 8 B).
 
-Kind VALUE is exactly one live register whose n is also its actor's n in
-the context; TOMBSTONE likewise, without payload; the dot is that of entry ``dot_index``. MANY is everything else: its
-payload is a msgpack list of ``[entry_index, n, kind, flags, time, expire_ms, created_ms, payload]``, sorted by dot, and
-its header carries the newest ``time`` and in ``expire_ms`` the next instant at which something expires. With the flag
-COLLECTED it has another payload, and members (``collected``); ``decode`` returns its versions alone.
-A version whose TTL was shortened in place has a ninth field, ``ttl_time``.
+- VALUE is a single live register, whose dot is the entry at ``dot_index``.
+- TOMBSTONE is the same without a payload.
+- MANY is everything else. The payload is a msgpack list of ``[entry_index, n, kind, flags, time, expire_ms, created_ms,
+  payload]``, sorted by dot. A version whose TTL was shortened in place adds ``ttl_time``. The header has the newest
+  ``time`` and the next expiry. With the flag COLLECTED the payload is different (``collected``), and ``decode`` returns
+  only the versions.
 
-Invariant: equal states have equal bytes but for byte 0, which is this process's own and always 0 on the wire. Integers
-are big-endian and entries sorted, so that packed clocks compare as bytes.
+Equal states have equal bytes, except for byte 0, which is local to the process and 0 on the wire. Integers are
+big-endian, so packed clocks compare as bytes.
 
-Why one immutable ``bytes``: an entry costs a third of what objects cost, the collector never visits it, and it is
-stored, logged and sent as it is.
+One ``bytes`` object takes a third of the memory of separate objects, is invisible to the garbage collector, and is
+stored, logged and sent unchanged.
 """
 
 import struct
@@ -34,30 +34,6 @@ from dynacache.versioning.kernel import COUNTER, REGISTER, State, Version, next_
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.pruning import pruned
 
-__all__ = [
-    "COLLECTED",
-    "COLLECTED_HEAD",
-    "ENTRY",
-    "ENTRY_BYTES",
-    "ENTRY_LIMIT",
-    "FLOOR_MARK",
-    "HEADER",
-    "HEADER_BYTES",
-    "MANY",
-    "N_LIMIT",
-    "OWN_BASE",
-    "OWN_MEMBERS",
-    "TOMBSTONE",
-    "VALUE",
-    "closed",
-    "decode",
-    "decode_clock",
-    "encode",
-    "encode_clock",
-    "fitted",
-    "has_dots_below_floor",
-]
-
 HEADER = struct.Struct(">BBBBBQQQ")
 """local, kind, flags, entry_count, dot_index, time, expire_ms, created_ms."""
 
@@ -69,28 +45,28 @@ ENTRY = struct.Struct(">QII")
 ENTRY_BYTES = ENTRY.size
 
 FLOOR_MARK = bytes(8)
-"""How a pruned clock begins."""
+"""The prefix of a pruned clock."""
 
 OWN_BASE = 1
-"""Bit of byte 0: this process coordinates the key under an actor it has held without a break since it took it."""
+"""Bit of byte 0: this process has held the key continuously since it created its actor."""
 
 OWN_MEMBERS = 2
-"""Bit of byte 0 beside OWN_BASE, where a collection was deleted: our actor of its members may write the next one's."""
+"""Bit of byte 0, with OWN_BASE: the collection was deleted, and our member actor may write the next one."""
 
 VALUE, TOMBSTONE, MANY = REGISTER, TOMBSTONE_VERSION, 3
-"""Kinds of a record; the first two have the numbers of their only version's kind."""
+"""Record kinds. The first two equal the kind of their only version."""
 
 COLLECTED = 1
 """Flag of a record of kind MANY: members follow its versions."""
 
 COLLECTED_HEAD = struct.Struct(">III16s")
-"""Of such a record, after the clock: own members, count of members, length of the versions, digest of the members."""
+"""Follows the clock of a collection: own members, member count, length of the versions, digest of the members."""
 
 ENTRY_LIMIT = 255
-"""Actors that one record's clock can hold."""
+"""The maximum number of actors in a clock."""
 
 N_LIMIT = 2**32 - 1
-"""The largest n of a dot; beyond it a coordinator takes a new actor."""
+"""The largest counter of a dot. After it, the coordinator takes a new actor."""
 
 _unpack = msgpack.unpackb
 
@@ -117,8 +93,7 @@ def has_dots_below_floor(record: bytes) -> bool:
 
 
 def closed(state: State) -> State:
-    """Return a state without cloud, for a record that cannot hold one. Who saw an actor's later dot is after all of its
-    earlier ones, even where they never came here."""
+    """Fold the dot cloud into the clock, for a record that cannot hold one. A dot implies its actor's earlier dots."""
     if not state.cloud:
         return state
     context = dict(state.context)
@@ -134,7 +109,7 @@ def encode_clock(context: Mapping[Actor, int] | Iterable[Dot]) -> bytes:
 
 
 def decode_clock(entries: bytes) -> dict[Actor, int]:
-    """Unpack the entries of a clock; their length must be a multiple of ENTRY_BYTES."""
+    """Unpack a clock. Its length must be a multiple of ENTRY_BYTES."""
     return dict(_entries(entries))
 
 
@@ -145,7 +120,7 @@ def _entries(packed: bytes) -> list[Dot]:
 
 
 def encode(state: State, local: int) -> bytes:
-    """Pack a state without cloud. Raises as ``fitted``."""
+    """Pack a state that has no cloud. Raises like ``fitted``."""
     assert not state.cloud, "a record without members holds whole states, never deltas"
     state = fitted(state)
     context = dict(state.context)
@@ -162,7 +137,7 @@ def encode(state: State, local: int) -> bytes:
 
 
 def decode(record: bytes) -> State:
-    """Unpack a well-formed record; byte 0 is not part of the state."""
+    """Unpack a well-formed record, ignoring byte 0."""
     _, kind, flags, count, index, time, expire_ms, created_ms = HEADER.unpack_from(record)
     end = HEADER_BYTES + ENTRY_BYTES * count
     if kind == MANY and flags & COLLECTED:

@@ -1,17 +1,14 @@
-"""Last write wins: of several concurrent versions the newest alone is kept.
+"""The `last_write_wins` mode: keep only the newest of several concurrent versions.
 
-What: ``keep_newest`` is what a store in a namespace of mode `last_write_wins` makes of a merged record.
+Versions are totally ordered by (not a fill, time, dot), and the context still covers the losers. Replicas therefore
+converge in any merge order, even while some do not know the mode yet.
 
-Invariant: the newest is a maximum in one total order, (no fill, time, dot), and what is left out stays covered by the
-context, so that it counts as superseded everywhere. Replicas therefore end with equal records in whatever order they
-merged and reduced, also while some of them do not know the mode yet. Deletes compete by time like values. Counter cells
-and collections are left alone: they merge, and none of them replaces another. Nor does the tombstone that one of them
-leaves compete, if it is EXPIRED without BLIND. It hides nothing: beating a delete, it would bring back what that hid;
-beating a value, it would drop one that it never replaced.
+Deletes compete like values. Counter cells and collections merge instead. Their tombstones (EXPIRED without BLIND) hide
+nothing and do not compete either: beating a delete would restore what it hid, and beating a value would drop one that
+was never replaced.
 
-Why the flag: a version that wins may end before one it has beaten, and a replica that never met the winner would then
-bring the loser back. MAY_BE_OUTLIVED makes the winner leave a tombstone when it ends, as it does for a version that a
-write supersedes; of two forms of one version the kernel keeps the one with the flag.
+A winner that may expire before a loser gets MAY_BE_OUTLIVED. It then leaves a tombstone, so that a replica that never
+saw it cannot bring the loser back.
 """
 
 import attrs
@@ -23,11 +20,9 @@ from dynacache.versioning.collected import is_collected, opened, sealed
 from dynacache.versioning.kernel import BLIND, COUNTER, EXPIRED, FILL, MAY_BE_OUTLIVED, REGISTER, TAGGED, State, Version
 from dynacache.versioning.layout import decode, encode
 
-__all__ = ["keep_newest", "newest_of"]
-
 
 def keep_newest(record: bytes) -> tuple[bytes, int]:
-    """Return a record of several versions with one of them, and how many values that leaves out."""
+    """Return the record without the losing versions, and the number of values dropped."""
     state = decode(record)
     reduced, lost = newest_of(state)
     if reduced is state:
@@ -38,8 +33,7 @@ def keep_newest(record: bytes) -> tuple[bytes, int]:
 
 
 def newest_of(state: State) -> tuple[State, int]:
-    """Return the state with its newest version and all that does not compete, and how many values are left out; the
-    same state if it holds no more than that."""
+    """Like ``keep_newest``, on a decoded state. Returns the same state if there is no conflict."""
     rivals = {dot: version for dot, version in state.dots.items() if _competes(version)}
     if len(rivals) < 2:
         return state, 0
@@ -60,7 +54,7 @@ def _order(dot: Dot, version: Version) -> tuple[bool, int, Dot]:
 
 
 def _marked(winner: Version, losers: dict[Dot, Version]) -> Version:
-    """Return the winner, flagged where one that it has beaten may live longer, or lacks one of its tags."""
+    """Return the winner, with MAY_BE_OUTLIVED if a loser may expire later or lacks one of its tags."""
     end_ms = winner.created_ms if winner.flags & EXPIRED else winner.expire_ms
     if not kernel.outlives(losers, end_ms):
         tagged = winner.kind == REGISTER and winner.flags & TAGGED

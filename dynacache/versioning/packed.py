@@ -1,14 +1,10 @@
-"""Operations on packed records: the hot path of every merge and comparison, and with ``writing`` of every write.
+"""Merge, expiry and comparison of packed records (``layout``).
 
-What: each function takes the bytes of ``layout`` and returns bytes; the old record is never changed. The cases that
-make up nearly all traffic (one live version; a clock that dominates the other) are decided on the bytes; the rest goes
-through the kernel, or through ``collecting`` where a key has members.
+Common cases, such as one live version or a dominating clock, are decided on the bytes, which is about ten times cheaper
+than decoding. The rest goes through ``kernel`` or ``collecting``. Both paths give the same canonical bytes, and the
+tests compare them.
 
-Invariants: every result equals what the kernel says of the decoded states, in canonical form, whatever path was taken.
-Byte 0 never leaves the process: what is sent has gone through ``wire``.
-
-Why two paths: decoding to a state costs some ten times what comparing bytes costs, and a cluster does one write and two
-merges for each acknowledged SET. The tests drive both over the same traces.
+Byte 0 never leaves the process: pass a record through ``wire`` before sending it.
 """
 
 import hashlib
@@ -113,9 +109,9 @@ _MANY_PREFIX = b"M"
 
 
 def merge(old: bytes, incoming: bytes) -> bytes:
-    """Join two records; ``old`` itself if ``incoming`` adds nothing. Keeps byte 0 of ``old``.
+    """Merge two records, keeping byte 0 of ``old``. Returns ``old`` itself if ``incoming`` adds nothing.
 
-    A joined clock that overflows the record is pruned; raises as ``layout.fitted``.
+    A clock that overflows the record is pruned. Raises like ``layout.fitted``.
     """
     kind, count, actor, n = _read_only_entry(old)
     incoming_kind, incoming_count, incoming_actor, incoming_n = _read_only_entry(incoming)
@@ -138,9 +134,9 @@ def merge(old: bytes, incoming: bytes) -> bytes:
 
 
 def touch(old: bytes, expire_ms: int, dot: Dot | None = None) -> bytes:
-    """Raise the expiry of what a reader sees to ``expire_ms`` (0 never); ``old`` itself if that changes nothing.
+    """Extend the visible value's expiry to ``expire_ms`` (0 for never). Returns ``old`` itself if nothing changes.
 
-    With ``dot`` nothing happens unless it is part of what a reader sees. The caller has cleaned an expired record.
+    ``dot``, if given, must be part of the visible value. The caller must ``clean`` an expired record first.
     """
     kind = old[1]
     if kind == TOMBSTONE:
@@ -167,8 +163,7 @@ def set_expiry(old: bytes, expire_ms: int, time: int, now_ms: int) -> bytes:
 
 
 def clean(record: bytes, now_ms: int) -> bytes | None:
-    """Return what remains at ``now_ms`` on the hybrid clock: the record itself, a record in which expired versions have
-    become tombstones, or None if it may be forgotten without one. Deletes stay until they are reaped."""
+    """Turn expired versions into tombstones. Returns None if no tombstone is needed. Deletes stay until reaped."""
     expire_ms: int = _EXPIRY.unpack_from(record, _EXPIRY_AT)[0]
     if expire_ms == 0 or now_ms < expire_ms:
         return record
@@ -185,12 +180,13 @@ def clean(record: bytes, now_ms: int) -> bytes | None:
 
 
 def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | None:
-    """Return what of a record is not older than ``time``, with a context of exactly that; None if that is nothing.
+    """Return the versions written at or after ``time``, or None if there are none.
 
-    What is left out is left out with its context, so that it is removed nowhere else. ``with_context`` keeps all other
-    context, and with it what is known of versions that had been superseded before. A record in which that cannot be
-    done (one actor minted on both sides of ``time``) is returned whole. What is left is no unbroken residence: our own
-    actor, forgotten here, may come back by a merge, and going on from there would mint a dot twice.
+    The dots of dropped versions leave the context, so that they are not removed on other replicas. ``with_context``
+    keeps the rest of the context, which covers superseded versions. A record in which one actor wrote on both sides of
+    ``time`` cannot be split, and is returned whole.
+
+    OWN_BASE is cleared: a forgotten actor can return in a merge, and resuming it would reuse a dot.
     """
     if record[1] != MANY:
         return None if time_of(record) < time else record
@@ -221,7 +217,7 @@ def since(record: bytes, time: int, *, with_context: bool = False) -> bytes | No
 
 
 def version_prefix(record: bytes) -> bytes:
-    """Return the bytes that tell this version set from every other of the same key, without its payload."""
+    """Return bytes that identify the record's versions among those of its key, without the payload."""
     if record[1] != MANY:
         return record[1 : HEADER_BYTES + ENTRY_BYTES * record[3]]
     if is_collected(record):
@@ -230,30 +226,30 @@ def version_prefix(record: bytes) -> bytes:
 
 
 def matches_prefix(record: bytes, prefix: bytes) -> bool:
-    """Return whether the record is of the version set that ``prefix`` was taken from."""
+    """Return whether the record has the versions that ``prefix`` identifies."""
     return version_prefix(record) == prefix
 
 
 def version_digest(record: bytes) -> int:
-    """Return a 64-bit digest of the version set; not proof against an adversary."""
+    """Return a non-cryptographic 64-bit digest of the record's versions."""
     digest: int = mmh3.hash64(version_prefix(record), signed=False)[0]
     return digest
 
 
 def strip_local(record: bytes) -> bytes:
-    """Return the record with byte 0 clear: what has left this copy, and may be merged into another."""
+    """Return the record with byte 0 clear."""
     if record[0] == 0:
         return record
     return stripped(record) if isinstance(record, Collected) else _WIRE + record[1:]
 
 
 def wire(record: bytes) -> bytes:
-    """Return the record as it leaves the process: byte 0 clear, and one string."""
+    """Return the record in wire form: one byte string, with byte 0 clear."""
     return flat(record) if record[0] == 0 else _WIRE + flat(record)[1:]
 
 
 def without_members(record: bytes) -> bytes:
-    """Return what a change of life alone has to tell others: of a collection its versions, as a delta."""
+    """Return the record that replicates a TTL change. For a collection, that is a delta of its versions."""
     if not is_collected(record):
         return strip_local(record)
     dots = decode(record).dots
@@ -261,7 +257,7 @@ def without_members(record: bytes) -> bytes:
 
 
 def same(first: bytes | None, second: bytes | None) -> bool:
-    """Return whether two records of a key say the same, whatever their pages and byte 0."""
+    """Return whether two records have the same state, ignoring page boundaries and byte 0."""
     if first is None or second is None or first is second:
         return first is second
     if is_collected(first) and is_collected(second):
@@ -283,7 +279,7 @@ def live_dot(record: bytes) -> Dot:
 
 def _merge_collected(old: bytes, incoming: bytes) -> bytes:
     if is_collected(old) and is_collected(incoming) and is_partial(old) == is_partial(incoming) and same(old, incoming):
-        return old  # as at nearly every read of a quorum
+        return old  # the usual case in a quorum read
     ours = opened(old)
     merged = attrs.evolve(merge_collections(ours, opened(incoming)), own_members=ours.own_members)
     record = sealed(merged, old[0] if ours.pages.count else _local_after(old, ours, merged))
@@ -291,8 +287,7 @@ def _merge_collected(old: bytes, incoming: bytes) -> bytes:
 
 
 def _local_after(record: bytes, before: Collection, after: Collection) -> int:
-    """Return byte 0 for what has become of a record. Who forgets own actors may meet them again, as they were: to go on
-    from there would mint a dot twice."""
+    """Return byte 0 for a changed record. A forgotten actor can return in a merge, and must not be resumed."""
     had, has = before.state.context, after.state.context
     if kernel.clock_includes(has, had):
         return record[0]
@@ -301,8 +296,7 @@ def _local_after(record: bytes, before: Collection, after: Collection) -> int:
 
 
 def _since_collected(record: bytes, time: int, with_context: bool) -> bytes | None:
-    """Return what of a collection is not older than ``time``: all or nothing ``with_context``, for a newer state of it
-    may have older members; else those versions and members alone."""
+    """``since`` for a collection. ``with_context`` keeps all or nothing, because a new version can have old members."""
     if with_context:
         return None if time_of(record) < time else record
     collection = opened(record)

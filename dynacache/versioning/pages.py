@@ -1,21 +1,14 @@
-"""The members of one collection, in pages that are never changed.
+"""The members of a collection, in immutable pages.
 
-What: a member has one cell (``cells``) for each write of it that no other has replaced. Members stand in *pages* by
-their addresses; a page is ``digest 16 B`` and a msgpack map from members to cells (one as bytes, several as a sorted
-list). ``Pages`` is all of them, with their count and digest.
+A page is a 16-byte digest and a msgpack map from members to their cells (``cells``). It covers the addresses from its
+start to the next page's, and is split when it grows too large. Replicas may split differently. A digest is the XOR over
+all cells, so it does not depend on page boundaries.
 
-Invariants: nothing is changed in place: a change makes one new page and shares all others. A page covers the addresses
-from its start to the next one's; it is cut in two when it has more than ``PAGE_MEMBERS``, so replicas may cut them
-differently. The digest is the XOR over all cells, whatever the pages, so equal members have equal digests on every
-replica.
+A member's address is its hash, which spreads members evenly. A list element is its own address (``IN_ORDER``), so
+neighbours share a page, an index is found by counting, and a range decodes only the pages it touches.
 
-Why two kinds of addresses: hashes spread members evenly, whatever their names. An element of a list is its own address
-(``IN_ORDER``), so neighbours share a page: an index is found by counting pages, and a range, a pop or a trim looks into
-those alone that it concerns.
-
-Why pages: one packed value would have to be copied for each new member, a dictionary of members costs four times the
-memory and is walked by the collector. A write copies some kilobytes whatever the collection has, and two replicas that
-differ in one member differ in one page.
+A write copies one page and shares the rest, and replicas that differ in one member differ in one page. A single packed
+value would be copied on every write. A dictionary would take four times the memory and slow the garbage collector.
 """
 
 from bisect import bisect_left, bisect_right
@@ -30,45 +23,28 @@ import msgpack
 from dynacache.versioning.cells import Cells, cell_origin, listed
 from dynacache.versioning.encoding import pack
 
-__all__ = [
-    "DIGEST_BYTES",
-    "END",
-    "IN_ORDER",
-    "NEVER_OLD",
-    "NO_PAGES",
-    "PAGE_BYTES",
-    "PAGE_MEMBERS",
-    "Pages",
-    "address",
-    "assembled",
-    "cells_digest",
-    "one_page",
-    "pages_of",
-    "unpack_page",
-]
-
 PAGE_MEMBERS: Final = 64
-"""Members of a page, beyond which it is halved."""
+"""A page with more members is split."""
 
 PAGE_BYTES: Final = 16_384
-"""Bytes of a page, beyond which it is halved if it has more than one member."""
+"""A larger page is split, unless it has only one member."""
 
 DIGEST_BYTES: Final = 16
 
 NEVER_OLD: Final = 2**64 - 1
-"""The oldest time of no members at all."""
+"""The oldest time of an empty collection."""
 
 IN_ORDER: Final = b"\x04"
-"""What a member begins with that stands in the order of the members' names: an element of a list."""
+"""The prefix of list elements, which are ordered by name."""
 
 END: Final = b"\xff" * 5
-"""What is above every address."""
+"""Greater than every address."""
 
 _OBJECT_BYTES: Final = 65
-"""What a page costs beside its bytes: the head of the object, its places in three tuples, its start."""
+"""The memory overhead of a page: the object header, its slots in three tuples, and its start."""
 
 _LARGE_MAP: Final = 0xDE
-"""How msgpack begins a map of more than 15 entries, whose number follows in 2 bytes, and after the next code in 4."""
+"""The msgpack code of a map with a 2-byte length. The next code has a 4-byte length."""
 
 _unpack = msgpack.unpackb
 _hash: Callable[[bytes, int], bytes] = mmh3.mmh3_32_digest
@@ -76,12 +52,12 @@ _digest: Callable[[bytes, int], int] = mmh3.mmh3_x64_128_uintdigest
 
 
 def address(member: bytes) -> bytes:
-    """Return that by which a member has its page."""
+    """Return the address that determines a member's page."""
     return member if member.startswith(IN_ORDER) else _hash(member, 0)
 
 
 def cells_digest(member: bytes, cells: Cells | None) -> int:
-    """Return what a member adds to a digest. Not proof against an adversary who may write."""
+    """Return a member's contribution to the digest. It is not cryptographic."""
     if type(cells) is bytes:
         return _digest(member + cells, len(member))
     digest = 0
@@ -98,9 +74,10 @@ def unpack_page(page: bytes) -> dict[bytes, Cells]:
 
 @attrs.define(eq=False)
 class Pages:
-    """All members of one collection. ``starts[i]`` is the first address of ``pages[i]``; the first start is empty.
+    """All members of one collection.
 
-    ``oldest`` is no later than anything that is in a cell.
+    ``starts[i]`` is the first address of ``pages[i]``, and ``starts[0]`` is empty. ``oldest`` is a lower bound on the
+    time of any cell's content.
     """
 
     starts: tuple[bytes, ...]
@@ -108,37 +85,35 @@ class Pages:
     count: int
     digest: int
     size_bytes: int
-    """What the pages take in memory."""
+    """The memory that the pages use."""
     oldest: int
     counts: tuple[int, ...]
-    """How many members each page has."""
+    """The number of members in each page."""
     _firsts: list[int] | None = attrs.field(default=None, init=False, repr=False)
 
     @property
     def firsts(self) -> Sequence[int]:
-        """How many members stand before each page, and after the last one: the index of a page's first member, where
-        members are in order."""
+        """The number of members before each page, followed by the total."""
         if self._firsts is None:
             self._firsts = list(accumulate(self.counts, initial=0))
         return self._firsts
 
     def find(self, member: bytes) -> Cells | None:
-        """Return a member's cells, None if it is not there."""
+        """Return a member's cells, or None."""
         page = self.pages[self.place_of(member)]
-        # To search the bytes for a name costs a tenth of unpacking them, and new members are looked for as well.
+        # Searching the bytes costs a tenth of decoding them, and many lookups are for new members.
         return unpack_page(page).get(member) if member in page else None
 
     def place_of(self, member: bytes) -> int:
-        """Return the place of the page that a member stands in, if it is there."""
+        """Return the index of the page that covers a member's address."""
         return bisect_right(self.starts, address(member)) - 1
 
     def items(self) -> Iterator[tuple[bytes, Cells]]:
-        """Yield every member with its cells."""
         for page in self.pages:
             yield from unpack_page(page).items()
 
     def grouped(self, members: Iterable[bytes]) -> dict[int, list[bytes]]:
-        """Return members by the place of their page."""
+        """Group members by the index of their page."""
         starts = self.starts
         if len(starts) == 1:
             names = list(members)
@@ -149,7 +124,7 @@ class Pages:
         return grouped
 
     def changed(self, members: Iterable[bytes], change: Callable[[bytes, Cells | None], Cells | None]) -> "Pages":
-        """Return the pages with what ``change(member, its cells or None)`` makes of members; None takes one out."""
+        """Replace each member's cells with ``change(member, cells or None)``. A result of None removes the member."""
         fresh: dict[int, list[tuple[bytes, bytes]]] = {}
         count, difference, oldest = self.count, 0, self.oldest
         for place, names in self.grouped(members).items():
@@ -177,7 +152,7 @@ class Pages:
         return self._with(fresh, count, self.digest ^ difference, oldest) if count else NO_PAGES
 
     def without(self, members: Iterable[bytes]) -> tuple["Pages", list[bytes]]:
-        """Return the pages without some members, and all cells that these had."""
+        """Return the pages without some members, and the removed cells."""
         fresh: dict[int, list[tuple[bytes, bytes]]] = {}
         taken: list[Cells] = []
         count, difference = self.count, 0
@@ -187,7 +162,7 @@ class Pages:
             gone = {member: contents.pop(member) for member in names if member in contents}
             if gone:
                 before = int.from_bytes(page[:DIGEST_BYTES], "big")
-                # Of what goes and what stays, the lesser part says what the digest will be.
+                # Hash the removed or the remaining members, whichever are fewer.
                 digest = before ^ _digest_of(gone) if len(gone) <= len(contents) else _digest_of(contents)
                 difference ^= before ^ digest
                 count -= len(gone)
@@ -199,20 +174,20 @@ class Pages:
         return (self._with(fresh, count, self.digest ^ difference, self.oldest) if count else NO_PAGES), cells
 
     def updated(self, changes: Mapping[bytes, Cells | None]) -> "Pages":
-        """Return the pages with other cells for some members; None takes a member out."""
+        """Return the pages with new cells for some members. None removes a member."""
         return self.changed(changes, lambda member, _: changes[member])
 
     def _repacked(self, place: int, contents: dict[bytes, Cells], digest: int) -> list[tuple[bytes, bytes]]:
-        """Return what stands in place of a page, as (start, page), when it has other contents."""
+        """Return the (start, page) pairs that replace a page whose contents changed."""
         if not contents and place:
-            return []  # the page before it covers its addresses from now on
+            return []  # the previous page takes over its addresses
         page = digest.to_bytes(DIGEST_BYTES, "big") + pack(contents)
         if len(contents) > PAGE_MEMBERS or (len(page) > PAGE_BYTES and len(contents) > 1):
             return _cut(self.starts[place], self._end(place), contents)
         return [(self.starts[place], page)]
 
     def _with(self, fresh: dict[int, list[tuple[bytes, bytes]]], count: int, digest: int, oldest: int) -> "Pages":
-        """Return the pages with others in some places; one copy of the rest, however many those are."""
+        """Replace the pages at some indexes, copying the tuples only once."""
         pages, counts, size = list(self.pages), list(self.counts), self.size_bytes
         if len(fresh) == 1:
             ((place, parts),) = fresh.items()
@@ -223,7 +198,7 @@ class Pages:
                 counts[place] += count - self.count
                 return Pages(self.starts, tuple(pages), count, digest, size, oldest, tuple(counts))
         starts = list(self.starts)
-        # From the last to the first, so that a halved one does not move those still to come.
+        # Go backwards, so that a split does not shift the remaining indexes.
         for place in sorted(fresh, reverse=True):
             parts = fresh[place]
             size += sum([len(page) + _OBJECT_BYTES for _, page in parts]) - len(pages[place]) - _OBJECT_BYTES
@@ -237,7 +212,7 @@ class Pages:
 
 
 def pages_of(members: dict[bytes, Cells]) -> Pages:
-    """Return the pages of some members."""
+    """Build pages from members."""
     if not members:
         return NO_PAGES
     parts = _cut(b"", END, members)
@@ -258,14 +233,14 @@ def one_page(members: dict[bytes, Cells]) -> tuple[bytes, int]:
 
 
 def assembled(parts: list[tuple[bytes, bytes]], count: int, digest: int, oldest: int) -> Pages:
-    """Return the pages that (start, page) make, whose count, digest and oldest time are known."""
+    """Build ``Pages`` from (start, page) pairs whose count, digest and oldest time are known."""
     starts, pages = zip(*parts, strict=True)
     size = sum(map(len, pages)) + _OBJECT_BYTES * len(pages)
     return Pages(starts, pages, count, digest, size, oldest, tuple(map(_count, pages)))
 
 
 def _count(page: bytes) -> int:
-    """Return how many members a page has: what the head of a msgpack map says."""
+    """Read a page's member count from its msgpack header."""
     head = page[DIGEST_BYTES]
     if head < _LARGE_MAP:
         return head & 15
@@ -273,7 +248,6 @@ def _count(page: bytes) -> int:
 
 
 def _digest_of(members: dict[bytes, Cells]) -> int:
-    """Return the digest of some members."""
     digest = 0
     for member, cells in members.items():
         digest ^= _digest(member + cells, len(member)) if type(cells) is bytes else cells_digest(member, cells)
@@ -289,7 +263,7 @@ def _oldest(cells: Cells) -> int:
 
 
 def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[bytes, bytes]]:
-    """Return (start, page) for members with addresses from ``start`` to ``end``, cut until each page is small."""
+    """Split the members with addresses from ``start`` to ``end`` into small (start, page) pairs."""
     if len(contents) < 2:
         return [(start, _page(contents, pack(contents)))]
     pages, left = [], [(start, end, sorted([(address(member), member) for member in contents]))]
@@ -297,7 +271,7 @@ def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[b
         start, end, members = left.pop()
         lowest = members[0][0]
         border = _border(lowest, members[-1][0])
-        # One member cannot be cut, nor can those beyond the borders of their page, which only a peer that lies has.
+        # A single member cannot be split. Nor can members outside their page's range, which only a faulty peer sends.
         is_whole = not max(start, lowest) < border < end
         if len(members) <= PAGE_MEMBERS or is_whole:
             part = {member: contents[member] for _, member in members}
@@ -315,7 +289,7 @@ def _page(contents: dict[bytes, Cells], packed: bytes) -> bytes:
 
 
 def _border(first: bytes, last: bytes) -> bytes:
-    """Return the roundest address above one, up to another: where a page is cut hardly depends on what is in it."""
+    """Return the roundest address in (first, last], so that split points hardly depend on a page's contents."""
     size = max(len(first), len(last))
     low, high = [int.from_bytes(each.ljust(size, b"\0"), "big") for each in (first, last)]
     zeros = max((low ^ high).bit_length() - 1, 0)

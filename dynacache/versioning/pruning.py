@@ -24,8 +24,6 @@ from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import BLIND, COLLECTION, COUNTER, EXPIRED, FILL, MAY_BE_OUTLIVED, State, Version
 from dynacache.versioning.totals import total
 
-__all__ = ["PRUNE_ABOVE_ACTORS", "pruned"]
-
 PRUNE_ABOVE_ACTORS = 2 * ACTIVE_ACTORS
 """A clock with more entries is pruned in the background."""
 

@@ -1,17 +1,11 @@
-"""How two copies of a large collection tell each other no more than they differ by.
+"""Sketches: replicas of a large collection exchange only the pages that differ.
 
-What: a *sketch* is the head of a record and the start and digest of each of its pages, 22 bytes for some 50 members, 35
-in a list. Whoever is
-asked with one answers with its versions and the members of those pages that differ (``answer``), from which the asker
-makes the other's record anew (``rebuilt``). ``gain`` is what one record has to be told to become another: a delta that
-knows all that the other knows.
+A sketch has the record's head digest, and the start and digest of each page: 22 bytes for about 50 members, or 35 in a
+list. A peer answers with its versions and the members of the pages that differ (``answer``), from which the requester
+reconstructs the peer's record (``rebuilt``). ``gain`` is the delta that brings the peer up to date.
 
-Invariants: ``rebuilt(own, answer(theirs, sketch(own)))`` says the same as ``theirs``, and merging ``gain(theirs,
-merged)`` into ``theirs`` gives ``merged``, for any ``merged`` that includes it. Both hold however the two cut their
-pages: a page of the asker whose borders the other does not have is answered whole.
-
-Why: a write that is under way makes copies differ for a moment, and one that was lost for longer. To send a hundred
-thousand members for one would make reads at a quorum, and repair, cost what the collection has and not what is missing.
+This works for any page boundaries: a page whose boundaries the peer does not share is answered in full. Quorum reads
+and repair thus cost as much as the difference, not the whole collection.
 """
 
 from bisect import bisect_right
@@ -26,35 +20,35 @@ from dynacache.versioning.encoding import pack
 from dynacache.versioning.pages import DIGEST_BYTES, END, Pages, address, cells_digest, pages_of, unpack_page
 from dynacache.versioning.validation import is_well_formed
 
-__all__ = ["SKETCHED_PAGES", "answer", "gain", "is_large", "is_sketch", "rebuilt", "sketch", "told_by_difference"]
-
 SKETCHED_PAGES: Final = 16
-"""A collection of more pages than this is told by its differences."""
+"""A collection with more pages is compared by sketch."""
 
 _MARK: Final = b"S"
 _HEAD_BYTES: Final = 17
 
 
 def is_large(record: bytes) -> bool:
-    """Tell whether a record is worth a sketch."""
+    """Return whether a record is large enough for a sketch."""
     return isinstance(record, Collected) and len(record.content.pages.pages) > SKETCHED_PAGES
 
 
 def sketch(record: bytes) -> bytes:
-    """Return the head of a large record, and the starts and digests of its pages."""
+    """Return the sketch of a large record."""
     pages = opened(record).pages
     digests = b"".join([page[:DIGEST_BYTES] for page in pages.pages])
     return b"".join((_MARK, packed_head(record), pack([digests, *pages.starts])))
 
 
 def is_sketch(prefix: object) -> bool:
-    """Tell whether a question came with a sketch."""
+    """Return whether a read request's version prefix is a sketch."""
     return type(prefix) is bytes and prefix[:1] == _MARK
 
 
 def answer(record: bytes, asked: bytes) -> Any:
-    """Return what tells a well-formed record to whoever has the one of the sketch: True if they say the same, else
-    [versions and some members as a record, the addresses at which their pages begin and end]. Raises ValueError."""
+    """Answer the sketch ``asked``. Raises ValueError if it is malformed.
+
+    Returns True if the records are equal, or else [a delta of the differing pages, their packed address ranges].
+    """
     if asked[1 : 1 + _HEAD_BYTES] == packed_head(record):
         return True
     digests, *starts = _unpacked(memoryview(asked)[1 + _HEAD_BYTES :])
@@ -76,8 +70,7 @@ def answer(record: bytes, asked: bytes) -> Any:
 
 
 def told_by_difference(own: bytes, told: object) -> bytes | None:
-    """Return the record that a peer's answer stands for by what it has in common with ours: the same, or ours with
-    other members; None for an answer that stands by itself, or that is malformed."""
+    """Reconstruct a peer's record from its answer to our sketch. Returns None for a full or malformed answer."""
     if told is True:
         return own
     if type(told) is not list or len(told) != 2 or type(told[1]) is not bytes or not is_well_formed(told[0]):
@@ -89,7 +82,7 @@ def told_by_difference(own: bytes, told: object) -> bytes | None:
 
 
 def rebuilt(own: bytes, told: list[Any]) -> bytes:
-    """Return the record that was answered, made from ``own``, whose sketch was asked with. Raises ValueError."""
+    """Apply an answer to ``own``, the record that was sketched. Raises ValueError."""
     part, borders = opened(told[0]), _unpacked(told[1])
     if len(borders) % 2:
         raise ValueError(f"borders: got {len(borders)} addresses, expected pairs")
@@ -101,7 +94,7 @@ def rebuilt(own: bytes, told: list[Any]) -> bytes:
 
 
 def gain(theirs: bytes, merged: bytes) -> bytes:
-    """Return what makes ``merged`` of ``theirs`` when it is merged into it, as it travels."""
+    """Return the delta, in wire form, that turns ``theirs`` into ``merged``, which must include it."""
     before, after = opened(theirs), opened(merged)
     listing: dict[bytes, Cells] = {}
     for member in _differing(before.pages, after.pages):
@@ -110,7 +103,7 @@ def gain(theirs: bytes, merged: bytes) -> bytes:
 
 
 def _differing(before: Pages, after: Pages) -> list[bytes]:
-    """Return the members whose cells are not the same."""
+    """Return the members whose cells differ."""
     old = dict(zip(before.starts, before.pages, strict=True))
     new = dict(zip(after.starts, after.pages, strict=True))
     held: dict[bytes, Cells] = {}
@@ -130,7 +123,7 @@ def _differing(before: Pages, after: Pages) -> list[bytes]:
 
 
 def _unpacked(packed: bytes | memoryview) -> list[bytes]:
-    """Return the byte strings that a peer has packed as a list. Raises ValueError."""
+    """Decode a peer's list of byte strings. Raises ValueError."""
     try:
         listed = msgpack.unpackb(packed)
     except (TypeError, ValueError):
@@ -141,7 +134,7 @@ def _unpacked(packed: bytes | memoryview) -> list[bytes]:
 
 
 def _between(pages: Pages, borders: list[bytes]) -> dict[bytes, Cells]:
-    """Return the members whose addresses lie in [start, end) of some pairs, which ascend."""
+    """Return the members whose addresses lie in one of the ascending [start, end) ranges."""
     found: dict[bytes, Cells] = {}
     for low, high in zip(borders[::2], borders[1::2], strict=True):
         place = bisect_right(pages.starts, low) - 1
@@ -153,5 +146,4 @@ def _between(pages: Pages, borders: list[bytes]) -> dict[bytes, Cells]:
 
 
 def _ends(starts: Sequence[bytes]) -> tuple[bytes, ...]:
-    """Return where the pages end that begin at these addresses."""
     return (*starts[1:], END)

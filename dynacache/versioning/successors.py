@@ -1,8 +1,8 @@
-"""The next write of a counter or collection, applied directly to the record that it follows.
+"""The fast path for applying the next write of a counter or collection at a replica.
 
-Nearly every record that a replica receives is the successor of the one that it holds. The functions here read what is
-new in it, build the record that a coordinator would have sent for that, and compare the bytes. That one comparison
-stands for validation and for the kernel's merge. They return None for anything else, which takes the general path.
+Nearly every record that a replica receives directly follows the one it holds. These functions read the new fields,
+build the record that a coordinator would have sent, and compare the bytes. That comparison replaces both validation and
+the general merge. They return None for anything else.
 """
 
 import struct
@@ -29,8 +29,6 @@ from dynacache.versioning.layout import (
 )
 from dynacache.versioning.pages import unpack_page
 from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM
-
-__all__ = ["plain_counter", "successor", "with_cell"]
 
 _MALFORMED: Final = (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError, struct.error)
 _DELTA_VERSIONS_AT: Final = HEADER_BYTES + COLLECTED_HEAD.size

@@ -8,20 +8,15 @@ import sys
 from collections.abc import Iterable
 from fractions import Fraction
 
-__all__ = ["INTEGER_MAXIMUM", "INTEGER_MINIMUM", "Number", "total"]
-
 INTEGER_MAXIMUM = 2**63 - 1
-"""The largest integer that is counted."""
 
 INTEGER_MINIMUM = -(2**63)
-"""The smallest integer that is counted."""
 
 Number = int | float
-"""What is counted in."""
 
 
 def total(numbers: Iterable[Number]) -> Number:
-    """Return the sum, whatever the order: an int clamped to 64 signed bits, or a finite float if any of them is one."""
+    """Return the sum: an int clamped to 64 signed bits, or a finite float if any number is a float."""
     listed = list(numbers)
     if all(isinstance(number, int) for number in listed):
         return int(min(max(sum(listed), INTEGER_MINIMUM), INTEGER_MAXIMUM))
@@ -32,7 +27,7 @@ def total(numbers: Iterable[Number]) -> Number:
 
 
 def _exact_total(numbers: list[Number]) -> float:
-    """Return a sum on whose way floats overflow, clamped to the largest float."""
+    """Return the sum without intermediate overflow, clamped to the largest float."""
     exact = sum(map(Fraction, numbers), Fraction())
     try:
         return float(exact)

@@ -1,12 +1,9 @@
-"""Validation: whether bytes from a peer are a record, before anything trusts them.
+"""Validation of records received from peers.
 
-What: ``is_well_formed`` accepts exactly the records that this release can write, in canonical form, with byte 0 clear.
+Only canonical records are accepted, because two encodings of one state would have different digests, and anti-entropy
+would exchange them forever. ``packed`` can process every accepted record.
 
-Invariant: it never raises, whatever the bytes; and every function of ``packed`` accepts what it accepted.
-
-Why the canonical form is demanded: two encodings of one state would differ in their version digest for ever, and repair
-would exchange them for ever. A VALUE is checked by its header and clock alone, for it is the hot case; MANY is rare and
-is decoded and packed again.
+A VALUE is the hot case, and needs only its header and clock checked. MANY is decoded and encoded again.
 """
 
 import math
@@ -47,10 +44,8 @@ from dynacache.versioning.layout import (
     encode,
 )
 
-__all__ = ["DOT_LIMIT", "is_well_formed"]
-
 DOT_LIMIT = 2048
-"""Versions in one record that we accept from a peer: 255 actors with 8 siblings each come to 2,040."""
+"""The maximum number of versions in a record: 255 actors with 8 siblings each make 2,040."""
 
 _TOMBSTONE_FLAGS = MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING
 _VALUE_FLAGS = RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED
@@ -60,7 +55,7 @@ _U64 = 2**64
 
 
 def is_well_formed(record: object) -> bool:
-    """Return whether the bytes are a canonical record with byte 0 clear; never raises."""
+    """Return whether the bytes are a canonical record with byte 0 clear. Never raises."""
     if not isinstance(record, bytes) or len(record) < HEADER_BYTES + ENTRY_BYTES:
         return False
     local, kind, flags, count, index, _, expire_ms, _ = HEADER.unpack_from(record)
