@@ -20,7 +20,7 @@ import attrs
 ROOT = Path(__file__).resolve().parent.parent
 
 RANKS: dict[str, float] = {
-    "types": 0,
+    **dict.fromkeys(("types", "fast_paths"), 0),
     "errors": 0.1,
     **dict.fromkeys(("parsing", "formatting"), 0.15),
     "config": 0.2,

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.datatypes.elements import Elements
 from dynacache.datatypes.members import Call, Index, MemberCell, Operate, Outcome, cells_of
 from dynacache.datatypes.operations import BITMAP, HASH, HYPERLOGLOG, LIST, SET, SORTED_SET
@@ -269,7 +270,7 @@ def _shape(state: State, type_code: int, terms: Terms, begins: bool) -> Shape:
     Written members get the request's tags, or else those that the collection was created with.
     """
     versions = list(state.dots.values())
-    if len(versions) == 1 and not (begins or terms.tags or terms.life_ms):
+    if len(versions) == 1 and not (begins or terms.tags or terms.life_ms) and fast_paths.enabled:
         last = versions[0]
         if last.kind == COLLECTION and not last.flags & (TAGGED | SLIDING | UNEVEN):  # only the expiry can change
             kept_ms = last.expire_ms if terms.expire_ms is None else terms.expire_ms

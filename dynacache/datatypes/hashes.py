@@ -12,6 +12,7 @@ from typing import Any
 
 import msgpack
 
+from dynacache import fast_paths
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of
 from dynacache.datatypes.register import decimal_of, number_of
@@ -124,8 +125,9 @@ def _entries(members: Members) -> list[bytes | int]:
     """Return every field, followed by its payload flags and its payload."""
     packed, _ = members.part(None, len(members))
     entries: list[bytes | int] = []
+    least_mark = LEAST_MARK if fast_paths.enabled else 0
     for field, cells in packed.items():
-        if type(cells) is bytes and cells[MARKS_AT] < LEAST_MARK and (flags := cells[CELL_BYTES]) != INCREMENT:
+        if type(cells) is bytes and cells[MARKS_AT] < least_mark and (flags := cells[CELL_BYTES]) != INCREMENT:
             entries += field, flags, cells[CELL_BYTES + 1 :]
         else:
             entries += field, *_value(cells_of(cells))

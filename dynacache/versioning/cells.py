@@ -19,6 +19,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
+from dynacache import fast_paths
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.attachments import ANY_TAG, is_well_formed_attachment, join_tags, tags_of, united, value_start
 from dynacache.versioning.kernel import TAGGED
@@ -67,7 +68,7 @@ def make_cell(
 def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over: Sequence[bytes]) -> bytes:
     """Pack a cell that builds on others. It keeps their oldest time, and the earliest time of each tag."""
     origins = [cell_origin(cell) for cell in taken_over]
-    if len(origins) == 1 and not tags and not origins[0][1]:
+    if len(origins) == 1 and not tags and not origins[0][1] and fast_paths.enabled:
         return make_cell(dot, time, payload, b"", origins[0][0])
     oldest = min([each for each, _ in origins], default=time)
     tags = united([tags, *(each for _, each in origins)])

@@ -21,6 +21,7 @@ from typing import Final
 import attrs
 import msgpack
 
+from dynacache import fast_paths
 from dynacache.versioning.actors import Dot
 from dynacache.versioning.cells import Cells
 from dynacache.versioning.encoding import pack
@@ -154,7 +155,7 @@ def sealed(collection: Collection, local: int) -> bytes:
     if state is not collection.state:
         collection = attrs.evolve(collection, state=state)
     flags = COLLECTED | (PARTIAL if collection.is_partial else 0)
-    if len(state.dots) == 1:
+    if len(state.dots) == 1 and fast_paths.enabled:
         (((actor, n), version),) = state.dots.items()
         slides = version.flags & SLIDING and version.kind == COLLECTION
         newest, change_ms = version.time, version.expire_ms

@@ -19,6 +19,7 @@ from typing import Final
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.versioning import fates, kernel
 from dynacache.versioning.actors import Dot, may_write_members
 from dynacache.versioning.attachments import ANY_TAG, join_tags, tags_of
@@ -335,7 +336,7 @@ def _join(first: Cells | None, first_state: State, second: Cells | None, second_
     """Merge the cells of one member: keep those that both have, and those that the other side has not seen."""
     if first == second:
         return first
-    if first is None and type(second) is bytes:
+    if first is None and type(second) is bytes and fast_paths.enabled:
         return None if kernel.covers(first_state, cell_dot(second)) else second
     if type(first) is bytes and type(second) is bytes:
         replaced = kernel.covers(second_state, cell_dot(first)) and not kernel.covers(first_state, cell_dot(second))

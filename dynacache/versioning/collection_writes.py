@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot, active_actor
 from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, value_start
 from dynacache.versioning.cells import Cells, cell_dot, continued_cell, listed, make_cell
@@ -188,7 +189,7 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
 
 def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
     """Return the newest blind delete and the newest expiry, while a replica may bring something older to hide."""
-    if len(state.dots) == 1 and next(iter(state.dots.values())).kind != TOMBSTONE:
+    if len(state.dots) == 1 and next(iter(state.dots.values())).kind != TOMBSTONE and fast_paths.enabled:
         return {}
     hiding = [
         (v.time, dot)

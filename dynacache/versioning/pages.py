@@ -20,6 +20,7 @@ import attrs
 import mmh3
 import msgpack
 
+from dynacache import fast_paths
 from dynacache.versioning.cells import Cells, cell_origin, listed
 from dynacache.versioning.encoding import pack
 
@@ -115,7 +116,7 @@ class Pages:
     def grouped(self, members: Iterable[bytes]) -> dict[int, list[bytes]]:
         """Group members by the index of their page."""
         starts = self.starts
-        if len(starts) == 1:
+        if len(starts) == 1 and fast_paths.enabled:
             names = list(members)
             return {0: names} if names else {}
         grouped: dict[int, list[bytes]] = {}
@@ -189,7 +190,7 @@ class Pages:
     def _with(self, fresh: dict[int, list[tuple[bytes, bytes]]], count: int, digest: int, oldest: int) -> "Pages":
         """Replace the pages at some indexes, copying the tuples only once."""
         pages, counts, size = list(self.pages), list(self.counts), self.size_bytes
-        if len(fresh) == 1:
+        if len(fresh) == 1 and fast_paths.enabled:
             ((place, parts),) = fresh.items()
             if len(parts) == 1:  # the usual write: one page is replaced
                 page = parts[0][1]

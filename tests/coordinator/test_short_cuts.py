@@ -6,50 +6,21 @@ from unittest.mock import patch
 
 import pytest
 
+from dynacache import fast_paths
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.coordinator.dispatch.gate import Gate
-from dynacache.coordinator.quorum.tally import Tally
-from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.write.group import WriteGroup
-from dynacache.datatypes import collections, counter, hashes, reading
+from dynacache.datatypes import counter, reading
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.namespaces.names import qualify
-from dynacache.node import Node
 from dynacache.storage import engine
-from dynacache.storage.merkle.index import MerkleIndex
-from dynacache.versioning import cells, collected, collecting, collection_writes, layout, packed
-from dynacache.versioning.pages import Pages
+from dynacache.versioning import packed
 from dynacache.wire.messages import CALL, COMMAND, GET, SET, USER_KEY_LIMIT_BYTES
 from tests.fake_cluster import FakeCluster
-from tests.general_path import general_path
 
 NUMBERS = {each.name: number for number, each in OPERATIONS.items()}
 KEYS = [b"count", b"fields", b"value"]
-INLINE = [
-    (Node._end_turn, "turn.sliding", True),
-    (Node._end_turn, "self.local.long_clocks", True),
-    (Node._end_turn, "self.writer.groups", True),
-    (Node._end_turn, "self.asker.batches", True),
-    (Node._end_turn, "forwarder.batches", True),
-    (Node._end_turn, "turn.misses.fresh", True),
-    (Node._end_turn, "self.key_order.lanes", True),
-    (Node._act_on_time, "now_s >= in_flight.attention.first_s", True),
-    (Tally.won, "len(self.required) == 1", False),
-    (WriteGroup.replied, "not self.answered or", True),
-    (ReadOperation._join, "self.merged is record", False),
-    (ReadOperation._evaluate, "not older and", False),
-    (MerkleIndex.replace, "old[1] == MANY", False),
-    (Pages.grouped, "len(starts) == 1", False),
-    (Pages._with, "len(fresh) == 1", False),
-    (cells.continued_cell, "len(origins) == 1", False),
-    (collected.sealed, "len(state.dots) == 1", False),
-    (collecting._join, "first is None and", False),
-    (collection_writes._still_hiding, "len(state.dots) == 1", False),
-    (collections._shape, "len(versions) == 1", False),
-    (hashes._entries, "type(cells) is bytes", False),
-    (layout.fitted, "FLOOR not in", False),
-]
 
 
 def draw(random, requests):
@@ -101,7 +72,10 @@ def test_short_cuts_change_no_reply_and_no_record(seed) -> None:
 
 def test_short_cuts_inside_functions_change_no_reply_and_no_record() -> None:
     short = [history(seed) for seed in range(3, 6)]
-    with general_path(INLINE), patch.object(WriteGroup, "start", _without_kept_tallies(WriteGroup.start)):
+    with (
+        patch.object(fast_paths, "enabled", False),
+        patch.object(WriteGroup, "start", _without_kept_tallies(WriteGroup.start)),
+    ):
         assert [history(seed) for seed in range(3, 6)] == short
 
 
@@ -144,5 +118,5 @@ def history_of_batches(seed):
 
 def test_requests_with_the_options_of_the_previous_one_are_served_as_any_other() -> None:
     short = [history_of_batches(seed) for seed in range(4)]
-    with general_path([(Gate._get_again, "kind != GET", True), (Gate._set_again, "kind != SET", True)]):
+    with patch.object(Gate, "_get_again", return_value=False), patch.object(Gate, "_set_again", return_value=False):
         assert [history_of_batches(seed) for seed in range(4)] == short

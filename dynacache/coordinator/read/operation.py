@@ -18,6 +18,7 @@ from typing import Any, Protocol
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight
 from dynacache.coordinator.local_store import LocalStore
@@ -277,7 +278,8 @@ class ReadOperation:
     def _join(self, record: bytes) -> bool:
         """Merge a record into the result. Return False if their vector clocks are too large together."""
         try:
-            merged = record if self.merged is None or self.merged is record else packed.merge(self.merged, record)
+            is_same = self.merged is record and fast_paths.enabled
+            merged = record if self.merged is None or is_same else packed.merge(self.merged, record)
         except Overloaded:
             return False
         # Count discarded siblings here: the replicas that are repaired never see both versions.
@@ -368,7 +370,7 @@ class ReadOperation:
         self._repair_self()
         older, unfilled = self._repair_targets()
         self._fill(self._restore(unfilled))
-        if not older and len(self.route.owner_sets) == 1:
+        if not older and len(self.route.owner_sets) == 1 and fast_paths.enabled:
             self._finish(unrepaired=False)
             return
         tally = self._holders()

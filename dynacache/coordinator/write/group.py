@@ -12,6 +12,7 @@ from collections.abc import Callable
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.in_flight import InFlight, Pending
 from dynacache.coordinator.local_store import LocalStore
@@ -135,7 +136,7 @@ class WriteGroup(Pending):
             self._acknowledged(target)
         if self.waiting:
             return False
-        if not self.answered or self._solos or self.route.absent:
+        if not self.answered or self._solos or self.route.absent or not fast_paths.enabled:
             self.overdue()
         return True
 

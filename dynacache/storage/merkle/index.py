@@ -10,6 +10,7 @@ from itertools import islice
 
 import attrs
 
+from dynacache import fast_paths
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.accounting import Budget
 from dynacache.storage.merkle.contributions import (
@@ -94,7 +95,7 @@ class MerkleIndex:
         """Account for an overwritten key that is not in ``pending``: later if possible, otherwise now."""
         head = old[HEAD]
         is_plain = head in PLAIN_HEADS
-        if (is_plain or old[1] == MANY) and len(self.pending) < self.pending_limit:
+        if (is_plain or (old[1] == MANY and fast_paths.enabled)) and len(self.pending) < self.pending_limit:
             self.pending[key] = (old[PLAIN_PREFIX] if is_plain else version_prefix(old)) + shard.to_bytes(_SHARD_BYTES)
             self.budget.used_bytes += PENDING_BYTES
             return
