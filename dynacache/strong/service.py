@@ -79,8 +79,8 @@ class Service:
         check_request(request)
         key = request.key
         partition = partition_of_key(key, self.group.cluster.partition_shift)
-        is_retry = not is_read and request.flags & FLAG_RETRY
-        is_elsewhere = follows or (not is_retry and self.forwarder.earlier_owners(partition, hops))
+        is_retry = not is_read and bool(request.flags & FLAG_RETRY)
+        is_elsewhere = follows or self._has_earlier_proposer(partition, hops, is_retry)
         if is_elsewhere and not self.key_order.is_proposing(connection, key):
             slow_ms = self.settings.replica_timeout_ms // 2 if is_read else None
             self.forwarder.forward(connection, message, request.timeout_ms, hops, slow_ms)
@@ -90,6 +90,15 @@ class Service:
         self.group.wake()
         operation = KeyOperation(self.group, connection, request.rid, request, namespace)
         self.proposer.submit(pack_cursor(partition, key), operation, is_read, request.timeout_ms)
+
+    def _has_earlier_proposer(self, partition: int, hops: int, is_retry: bool) -> bool:
+        """Return whether to forward. A retry counts as a timeout of the first owner, until that answers again."""
+        earlier = self.forwarder.earlier_owners(partition, hops)
+        if not earlier:
+            return False
+        link = self.group.cluster.links.by_connection[earlier[0]]
+        link.failures = max(link.failures, int(is_retry))
+        return not link.failures
 
     def _parse(self, message: Message) -> Request:
         kind, settings = message[0], self.settings

@@ -19,10 +19,14 @@ def test_a_retried_write_is_served_at_once_and_applied_once(asked):
     mark_retry(call.message)
     began_s = nodes.now_s
     assert nodes.call(owners[asked], call) == 1
+    assert nodes.on(owners[asked]).increment("k") == 2
     assert nodes.now_s - began_s < 0.1
     nodes.paused.clear()
     assert first_attempt() == 1
-    assert nodes.on(owners[0]).get("k") == 1
+    nodes.run(0.1)
+    forwarded = nodes.nodes[owners[asked]].counters.forwarded
+    assert [nodes.on(owners[asked]).get("k") for _ in range(2)] == [2, 2]
+    assert nodes.nodes[owners[asked]].counters.forwarded > forwarded
 
 
 @pytest.mark.parametrize("asked", [1, 2])
