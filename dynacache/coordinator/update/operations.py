@@ -37,7 +37,7 @@ from dynacache.types import WriteCondition
 from dynacache.versioning import packed
 from dynacache.versioning.actors import active_since
 from dynacache.versioning.attachments import attach_life, join_tags
-from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
+from dynacache.versioning.context import Context, covers, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
 from dynacache.versioning.kernel import longest
 from dynacache.wire.messages import (
@@ -214,9 +214,18 @@ class Operations:
         """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value."""
         blind = update.blind or update.context is None
         time = update.time or self.turn.timestamp()
+        if self._spares_value(update):
+            time = packed.time_of(update.held or b"") - 1
         records = packed.delete(update.held, self.local.issuer, time, self.turn.now_ms, update.context, blind)
         self.local.count_resolved(update.held)
         return Change(*records, (DONE, update.request.rid, update.found))
+
+    def _spares_value(self, update: Update) -> bool:
+        """Return whether a delete of an older version must lose to the current value, where the last write wins."""
+        held, context = update.held, update.context
+        if context is None or held is None or held[1] != packed.VALUE:
+            return False
+        return self.namespaces.keeps_newest(update.request.key) and not covers(context, held)
 
     def _increment(self, update: Update, route: Route) -> Change:
         ttl_ms = self._ttl_of_increment(update)
