@@ -32,6 +32,10 @@ if TYPE_CHECKING:
     from dynacache.client.io.patterns.blocking import BackedCache
     from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
     from dynacache.client.near import NearCache, NearCacheStatistics
+    from dynacache.client.patterns.decorator import CachedFunction
+    from dynacache.client.patterns.policy import LoadOptions
+    from dynacache.client.patterns.stores import AsyncStore, Change, RowRefused, Store
+    from dynacache.client.patterns.write_behind import WriteBehind
     from dynacache.client.results import Fetched, Receipt, Sibling, Written
     from dynacache.client.retries import RetryPolicy
     from dynacache.client.scanning import ScanPage
@@ -68,10 +72,6 @@ if TYPE_CHECKING:
         VersionMismatch,
         WrongType,
     )
-    from dynacache.patterns.decorator import CachedFunction
-    from dynacache.patterns.policy import LoadOptions
-    from dynacache.patterns.stores import AsyncStore, Change, RowRefused, Store
-    from dynacache.patterns.write_behind import WriteBehind
     from dynacache.types import KeyChange, Level, MissReason
 
 __all__ = [
@@ -164,7 +164,7 @@ _HOMES = {
     "AsyncLock": "dynacache.client.io.locks",
     "AsyncNamespace": "dynacache.client.io.asynchronous.client",
     "AsyncPipeline": "dynacache.client.io.pipelines",
-    "AsyncStore": "dynacache.patterns.stores",
+    "AsyncStore": "dynacache.client.patterns.stores",
     "AsyncSubscription": "dynacache.client.io.asynchronous.subscription",
     "AtOnce": "dynacache.client.handles.base",
     "Awaited": "dynacache.client.handles.base",
@@ -173,8 +173,8 @@ _HOMES = {
     "Bitmap": "dynacache.client.handles.bitmaps",
     "Bits": "dynacache.client.handles.bitmaps",
     "CacheSession": "dynacache.client.io.blocking.client",
-    "CachedFunction": "dynacache.patterns.decorator",
-    "Change": "dynacache.patterns.stores",
+    "CachedFunction": "dynacache.client.patterns.decorator",
+    "Change": "dynacache.client.patterns.stores",
     "Client": "dynacache.client.io.blocking.client",
     "Counter": "dynacache.client.handles.counters",
     "EventsLost": "dynacache.client.watching",
@@ -185,7 +185,7 @@ _HOMES = {
     "KeyEvent": "dynacache.client.watching",
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
-    "LoadOptions": "dynacache.patterns.policy",
+    "LoadOptions": "dynacache.client.patterns.policy",
     "Lock": "dynacache.client.io.locks",
     "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
@@ -196,15 +196,15 @@ _HOMES = {
     "Pipeline": "dynacache.client.io.pipelines",
     "Receipt": "dynacache.client.results",
     "RetryPolicy": "dynacache.client.retries",
-    "RowRefused": "dynacache.patterns.stores",
+    "RowRefused": "dynacache.client.patterns.stores",
     "ScanPage": "dynacache.client.scanning",
     "Serializer": "dynacache.client.serializers",
     "SetOf": "dynacache.client.handles.sets",
     "Sibling": "dynacache.client.results",
     "SortedSet": "dynacache.client.handles.sorted_sets",
-    "Store": "dynacache.patterns.stores",
+    "Store": "dynacache.client.patterns.stores",
     "Subscription": "dynacache.client.io.blocking.subscription",
-    "WriteBehind": "dynacache.patterns.write_behind",
+    "WriteBehind": "dynacache.client.patterns.write_behind",
     "Written": "dynacache.client.results",
     "connect": "dynacache.client.io.asynchronous.client",
 }

@@ -21,16 +21,16 @@ from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
 from dynacache.client.options import Duration
+from dynacache.client.patterns import cache_aside
+from dynacache.client.patterns.loading import Load
+from dynacache.client.patterns.policy import Policy
+from dynacache.client.patterns.steps import Invoke, Sleep, Step, perform
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.scanning import selection
 from dynacache.client.sessions import Opened, SessionMemory, parse_token, requests_of_session
 from dynacache.client.values import Key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError, InvalidRequest
-from dynacache.patterns import cache_aside
-from dynacache.patterns.loading import Load
-from dynacache.patterns.policy import Policy
-from dynacache.patterns.steps import Invoke, Sleep, Step, perform
 from dynacache.wire.messages import CALL
 
 from .recording.history import OperationKind

@@ -34,7 +34,7 @@ RANKS: dict[str, float] = {
     "persistence.tables": 4.5,
     **dict.fromkeys(("storage", "cluster.swim", "cluster.bootstrap", "coordinator", "repair"), 5),
     **dict.fromkeys(("observability", "client"), 5),
-    **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong", "patterns"), 5.5),
+    **dict.fromkeys(("repair.hints", "cluster.rebalance", "strong"), 5.5),
     **dict.fromkeys(("node", "cluster"), 6),
     "persistence": 6.5,
     "entropy": 7,
@@ -43,7 +43,7 @@ RANKS: dict[str, float] = {
     "gateway": 7.6,
     "harness": 7.7,
     "backup": 7.8,
-    "contrib": 7.7,
+    **dict.fromkeys(("contrib", "patterns"), 7.7),
     "cli": 8,
     "bench": 9,
 }

@@ -22,8 +22,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import IN_BATCH, LEVEL_AT, OPERATION_ID_AT, build
 
-__all__ = ["batch_call"]
-
 _SHOWN_COUNT: Final = 3
 _SHOWN_CHARACTERS: Final = 60
 

@@ -17,8 +17,6 @@ from dynacache.parsing import Address
 from dynacache.wire.messages import CALL, DONE, ERROR, GET, INVALIDATE, SET
 from dynacache.wire.requests import OPERATION_ID_AT, REQUESTS, TIMEOUT_AT, Retry, field_of, only_reads, position
 
-__all__ = ["BATCH_LIMIT_BYTES", "BATCH_LIMIT_CALLS", "PAYLOAD_AT", "Call", "call_of", "chunks"]
-
 ResultT = TypeVar("ResultT", covariant=True)
 
 BATCH_LIMIT_CALLS: Final = 1024

@@ -20,8 +20,6 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.wire.messages import CHANNEL_LIMIT_COUNT, LISTEN, PUBLISH, PUBLISH_LIMIT_BYTES, USER_KEY_LIMIT_BYTES
 
-__all__ = ["PUBLISHERS_LIMIT", "Listening", "Message", "changed_interest", "listening", "publication"]
-
 PUBLISHERS_LIMIT: Final = 4_096
 """The most recent publishers whose order a subscription checks."""
 

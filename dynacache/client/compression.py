@@ -15,8 +15,6 @@ try:
 except ImportError:  # pragma: no cover - the tests take it away and put it back
     zstandard = None  # type: ignore[assignment, unused-ignore]
 
-__all__ = ["COMPRESS_FROM_BYTES", "LEVEL", "compress", "decompress"]
-
 COMPRESS_FROM_BYTES: Final = 1_024
 """The smallest payload worth the attempt."""
 LEVEL: Final = 3

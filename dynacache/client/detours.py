@@ -16,8 +16,6 @@ from dynacache.client.endpoints import Endpoint
 from dynacache.client.routing import Router
 from dynacache.parsing import Address
 
-__all__ = ["DIRECT_SHARE", "JITTER_S", "TRIES_PER_MEMBER", "Detour"]
-
 DIRECT_SHARE: Final = 0.3
 """The share of the connect timeout for a member's own address. A handshake takes three round trips anyway."""
 TRIES_PER_MEMBER: Final = 8

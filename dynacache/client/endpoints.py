@@ -7,8 +7,6 @@ import attrs
 from dynacache.errors import UnavailableError
 from dynacache.parsing import Address, format_address
 
-__all__ = ["AVOID_FIRST_S", "AVOID_LONGEST_S", "FAILURES_BEFORE_AVOIDING", "Endpoint", "Misdirected"]
-
 FAILURES_BEFORE_AVOIDING: Final = 3
 AVOID_FIRST_S: Final = 1.0
 AVOID_LONGEST_S: Final = 10.0

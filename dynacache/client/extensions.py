@@ -15,11 +15,9 @@ from zoneinfo import ZoneInfo
 
 from dynacache.errors import ProtocolError
 
-__all__ = ["CUSTOM", "EXTENDED_TYPES", "JSON", "PICKLE", "TYPED", "decode_extension", "encode_extension"]
-
 JSON, PICKLE, CUSTOM = 16, 17, 18
 TYPED: Final = 19
-"""A result that only its function's return annotation can decode (`dynacache.patterns.typed`)."""
+"""A result that only its function's return annotation can decode (`dynacache.client.patterns.typed`)."""
 
 _Clock = TypeVar("_Clock", datetime, time)
 _TIMEDELTA: Final = struct.Struct(">iii")

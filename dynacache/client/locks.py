@@ -19,8 +19,6 @@ from dynacache.errors import DynacacheError, InvalidRequest, LockLost
 from dynacache.wire.messages import LOCK
 from dynacache.wire.requests import build
 
-__all__ = ["Lease", "LockSteps", "lease_ms_of", "wait_s_of"]
-
 _FIRST_PAUSE_S: Final = 0.002
 _LONGEST_PAUSE_S: Final = 0.1
 _RENEWALS_PER_TTL: Final = 3

@@ -15,17 +15,6 @@ from dynacache.client.values import Key, encode_keys, listed
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.wire.messages import PAYLOAD_RAW, VALUE
 
-__all__ = [
-    "Bulk",
-    "delete_calls",
-    "delete_many",
-    "found_values",
-    "get_calls",
-    "raise_failed",
-    "set_calls",
-    "set_many",
-]
-
 R = TypeVar("R")
 Bulk = tuple[Sequence[Call[Any]], Callable[[int], R]]
 """Calls to run, and a function that then takes the wall clock in milliseconds and returns their combined result."""

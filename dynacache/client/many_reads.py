@@ -13,8 +13,6 @@ from dynacache.types import Level
 from dynacache.wire.messages import GET, GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW
 from dynacache.wire.requests import LEVEL_AT, TIMEOUT_AT
 
-__all__ = ["Grouping", "ManyReads", "get_many"]
-
 Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
 """Returns the keys that each node should be asked for. It may leave keys out."""
 

@@ -22,8 +22,6 @@ from typing import Any, Final
 from dynacache.client.values import DEPTH_LIMIT, INTEGER_MAX, INTEGER_MIN
 from dynacache.errors import InvalidRequest, ProtocolError
 
-__all__ = ["Member", "decode_member", "encode_member"]
-
 Member = str | bytes | int | float | tuple[Any, ...] | None
 """A member, field or item; tuples hold members."""
 

@@ -31,8 +31,6 @@ from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_code, prefi
 from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
 from dynacache.wire.requests import FLAGS_AT
 
-__all__ = ["Changes", "Fill", "Heartbeat", "NearCache", "NearCacheStatistics", "NearStore", "NearView", "Tracking"]
-
 _ENTRY_BYTES: Final = 800
 """The memory of an entry without its key, value and tags."""
 _TAG_BYTES: Final = 320

@@ -17,20 +17,6 @@ from dynacache.namespaces.settings import NEVER_MS
 from dynacache.parsing import parse_duration
 from dynacache.types import Level, WriteCondition
 
-__all__ = [
-    "LEVEL_DEFAULT",
-    "TIMEOUT_LIMIT_S",
-    "Duration",
-    "Options",
-    "checked_flag",
-    "checked_timeout_s",
-    "condition_of",
-    "level_of",
-    "optional_timeout_s",
-    "seconds_of",
-    "ttl_ms_of",
-]
-
 Duration = float | timedelta | str
 """Seconds, a `datetime.timedelta`, or text such as ``"250ms"``, ``"10m"`` or ``"1h30m"``."""
 

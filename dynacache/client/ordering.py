@@ -19,8 +19,6 @@ from dynacache.errors import UncertainError
 from dynacache.wire.messages import DELETE, SET
 from dynacache.wire.requests import OPERATION_ID_AT, field_of
 
-__all__ = ["keep_order", "route"]
-
 
 def route(calls: Sequence[Call[Any]], router: Router, now_s: float) -> dict[Endpoint, list[Call[Any]]]:
     """Choose an endpoint for each call, and return the calls of each endpoint in their original order."""

@@ -26,8 +26,6 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import HELLO_LIMIT_BYTES, Initiator
 from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, ERROR, FRAME_LIMIT_BYTES, GET, STAMP, TIME, TOPOLOGY
 
-__all__ = ["IN_FLIGHT_LIMIT", "TIMEOUT_LIMIT_MS", "UNSENT_LIMIT_BYTES", "ClientProtocol"]
-
 IN_FLIGHT_LIMIT: Final = 16_384
 """The most requests in flight on one connection."""
 UNSENT_LIMIT_BYTES: Final = 64 * 1024 * 1024

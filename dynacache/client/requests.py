@@ -66,8 +66,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import FLAGS_AT, TIMEOUT_AT, build
 
-__all__ = ["CLIENT_ID_BYTES", "DELTA_LIMIT", "LevelName", "Requests"]
-
 CLIENT_ID_BYTES: Final = 8
 DELTA_LIMIT: Final = 2**63 - 1
 """The largest magnitude of an increment."""
@@ -128,7 +126,7 @@ class Requests:
     near_store: NearStore | None = attrs.field(default=None, repr=False, kw_only=True)
     is_of_session: bool = attrs.field(default=False, kw_only=True)
     functions: dict[Any, Any] = attrs.field(factory=dict, repr=False, kw_only=True)
-    """What is known of the client's cached functions (`dynacache.patterns.namesakes`)."""
+    """What is known of the client's cached functions (`dynacache.client.patterns.namesakes`)."""
     head: bytes = attrs.field(init=False, repr=False)
     near: NearView | None = attrs.field(init=False, repr=False)
     """The near cache, for this namespace."""

@@ -19,32 +19,6 @@ from dynacache.types import NO_EXPIRY, Level, MissReason
 from dynacache.wire.codec import Message
 from dynacache.wire.messages import DONE, ERROR, MISS, NUMBER, PAYLOAD_COMPRESSED, PONG, REPORTED, VALUE
 
-__all__ = [
-    "TTL_MINIMUM_S",
-    "Decode",
-    "Decoder",
-    "Fetched",
-    "Receipt",
-    "Reply",
-    "Sibling",
-    "Written",
-    "error_of",
-    "part_reader",
-    "read_applied",
-    "read_expiry",
-    "read_fetched",
-    "read_found",
-    "read_length",
-    "read_number",
-    "read_pong",
-    "read_previous",
-    "read_report",
-    "read_sum",
-    "read_ttl",
-    "read_value",
-    "read_written",
-]
-
 TTL_MINIMUM_S: Final = 0.001
 
 Reply = Message

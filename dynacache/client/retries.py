@@ -37,8 +37,6 @@ from dynacache.errors import (
 from dynacache.wire.messages import SET
 from dynacache.wire.requests import mark_retry
 
-__all__ = ["RetryPolicy", "attempt_deadline_s", "give_up", "settle", "settle_all"]
-
 
 @attrs.frozen
 class RetryPolicy:

@@ -28,8 +28,6 @@ from dynacache.namespaces.names import DEFAULT, FACTOR_LIMIT, check_name, prefix
 from dynacache.parsing import Address, format_address
 from dynacache.types import MEMBER_STOPPING
 
-__all__ = ["MEMBER_ALIVE", "PROBE_S", "Router"]
-
 PROBE_S: Final = 1.0
 """How long one probe of an avoided endpoint may take before the next is sent."""
 MEMBER_ALIVE: Final = 0

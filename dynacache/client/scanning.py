@@ -23,18 +23,6 @@ from dynacache.wire.messages import FLAG_ONE_PARTITION, SCAN, SCANNED, USER_KEY_
 from dynacache.wire.patterns import compile_pattern, literal_prefix
 from dynacache.wire.requests import build
 
-__all__ = [
-    "AHEAD_COUNT",
-    "ScanPage",
-    "ScanWalk",
-    "Selection",
-    "page_call",
-    "prefix_bytes",
-    "qualified_prefix",
-    "read_scanned",
-    "selection",
-]
-
 AHEAD_COUNT: Final = 32
 """Partitions asked for at once above level one, at most."""
 

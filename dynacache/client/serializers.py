@@ -19,8 +19,6 @@ from dynacache.client.values import INTEGER_MAX, INTEGER_MIN, checked_size, deco
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
-__all__ = ["BUILT_IN", "Codec", "Serializer", "codec_of"]
-
 _SCALARS: Final = frozenset({str, bytes, float, bool, type(None)})
 
 

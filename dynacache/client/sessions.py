@@ -26,8 +26,6 @@ from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
 from dynacache.wire.messages import BATCH, GET, INVALIDATE
 from dynacache.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT
 
-__all__ = ["KEYS_LIMIT", "TOKEN_LIMIT", "Opened", "SessionMemory", "parse_token", "requests_of_session"]
-
 KEYS_LIMIT: Final = 64
 """The number of keys whose version a session remembers."""
 

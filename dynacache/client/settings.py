@@ -16,8 +16,6 @@ from dynacache.parsing import Address, parse_bool, parse_duration, parse_level, 
 from dynacache.types import Level
 from dynacache.wire.credentials import is_token
 
-__all__ = ["Settings", "parse_settings"]
-
 _TIMEOUT_S: Final = 5.0
 
 

@@ -16,8 +16,6 @@ from dynacache.client.spreading import Spreader, Trial
 from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
 from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH
 
-__all__ = ["Plan", "Shortcuts"]
-
 
 @attrs.define(eq=False)
 class Plan:

@@ -23,8 +23,6 @@ from dynacache.types import Level
 from dynacache.wire.messages import CALL, FLAG_NEAR, GET
 from dynacache.wire.requests import LEASE_AT, LEVEL_AT, field_of
 
-__all__ = ["KEYS_LIMIT", "READS_LIMIT", "Spreader", "Trial"]
-
 KEYS_LIMIT: Final = 4_096
 """The most recently read keys whose answers are remembered."""
 READS_LIMIT: Final = 16

@@ -12,8 +12,6 @@ from dynacache.types import Level
 from dynacache.wire.messages import FLAG_PREVIOUS
 from dynacache.wire.requests import FLAGS_AT, LEVEL_AT, STRONG_WRITES, position
 
-__all__ = ["exactly_once", "is_strong"]
-
 _CallT = TypeVar("_CallT", bound=Call[Any])
 _STRONG = int(Level.STRONG)
 

@@ -10,8 +10,6 @@ from dynacache.errors import InvalidRequest
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES, TAGS_LIMIT
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
-__all__ = ["appendix", "pattern_bytes", "shortened", "tag_bytes", "tags_field"]
-
 
 def shortened(name: Key, limit_bytes: int = TAG_LIMIT_BYTES) -> Key:
     """Return a tag or key whose end is replaced by a digest if it is too long.

@@ -31,23 +31,6 @@ from dynacache.wire.messages import (
     VALUE_LIMIT_BYTES,
 )
 
-__all__ = [
-    "DEPTH_LIMIT",
-    "INTEGER_MAX",
-    "INTEGER_MIN",
-    "TUPLE",
-    "Key",
-    "checked_size",
-    "decode_value",
-    "encode_element",
-    "encode_key",
-    "encode_keys",
-    "encode_value",
-    "is_too_large",
-    "listed",
-    "pack_checked",
-]
-
 T = TypeVar("T")
 
 Key = str | bytes
@@ -63,7 +46,7 @@ _TAG_OPENS: Final = ord("{")
 _SET, _FROZENSET = 7, 8
 """Extension types."""
 TUPLE: Final = 9
-"""The extension type of a tuple in a loaded value (`dynacache.patterns.exact`)."""
+"""The extension type of a tuple in a loaded value (`dynacache.client.patterns.exact`)."""
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _SCALAR_BASES: Final = (str, int, float, bytes, bytearray, memoryview, *EXTENDED_TYPES)

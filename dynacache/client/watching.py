@@ -35,26 +35,6 @@ from dynacache.errors import (
 from dynacache.types import KeyChange
 from dynacache.wire.messages import DONE, EVENTS, HAPPENED, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
 
-__all__ = [
-    "FAREWELL_S",
-    "LOOK_S",
-    "POLL_WAIT_S",
-    "REFUSED_LONGEST_S",
-    "RETRY_FIRST_S",
-    "RETRY_LONGEST_S",
-    "SPARE_ATTEMPTS",
-    "Conversation",
-    "Conversations",
-    "EventsLost",
-    "Interest",
-    "KeyEvent",
-    "Watch",
-    "patience_s",
-    "rediscovery",
-    "resubscribe_pause_s",
-    "watch",
-]
-
 POLL_WAIT_S: Final = 5.0
 """How long a node holds a poll open when there are no events."""
 

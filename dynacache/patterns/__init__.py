@@ -1,1 +1,1 @@
-"""Caching patterns without I/O: cache-aside, read-through, write-through and write-behind."""
+"""Keeps `dynacache.patterns.stores` importable. The caching patterns are in `dynacache.client.patterns`."""

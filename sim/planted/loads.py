@@ -5,9 +5,9 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.patterns import loading
 from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.read.leases import Leases
-from dynacache.patterns import loading
 
 from ..checkers.i13_loaders import SETTLED_S
 from ..recording.history import OperationKind

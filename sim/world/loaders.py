@@ -1,4 +1,4 @@
-"""Runs the product's loads (`dynacache.patterns`) in virtual time, and records each run of a loader."""
+"""Runs the product's loads (`dynacache.client.patterns`) in virtual time, and records each run of a loader."""
 
 import contextlib
 from collections.abc import Callable, Sequence
@@ -9,9 +9,9 @@ from typing import Any
 import attrs
 
 from dynacache.client.calls import Call
-from dynacache.patterns.loading import Load
-from dynacache.patterns.policy import Policy
-from dynacache.patterns.steps import Invoke, Runtime, Sleep, Steps
+from dynacache.client.patterns.loading import Load
+from dynacache.client.patterns.policy import Policy
+from dynacache.client.patterns.steps import Invoke, Runtime, Sleep, Steps
 from dynacache.wire.messages import FLAG_RECEIPT, GET
 
 from ..recording.history import OperationKind

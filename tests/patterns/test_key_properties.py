@@ -13,9 +13,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from dynacache.client.patterns.descriptions import describe
+from dynacache.client.patterns.keys import KeyMaker
 from dynacache.client.tags import shortened
-from dynacache.patterns.descriptions import describe
-from dynacache.patterns.keys import KeyMaker
 
 
 @dataclasses.dataclass

@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache import InvalidRequest
-from dynacache.patterns.descriptions import describe
-from dynacache.patterns.keys import KeyMaker
+from dynacache.client.patterns.descriptions import describe
+from dynacache.client.patterns.keys import KeyMaker
 
 
 def pair(a, b=None):

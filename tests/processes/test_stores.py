@@ -19,10 +19,10 @@ import pytest
 
 import dynacache
 from dynacache import Change, RowRefused, WriteBehind
+from dynacache.client.patterns import backing, write_behind
 from dynacache.contrib.postgres import PostgresStore
 from dynacache.contrib.sqlite import SQLiteStore
 from dynacache.errors import ReplicasFull
-from dynacache.patterns import backing, write_behind
 from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, GET
 from tests.processes.nodes import HOST, ROOT, free_ports, until
 from tests.processes.postgres import running_postgres

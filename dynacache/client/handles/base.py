@@ -38,23 +38,6 @@ from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import CALL, RESULT
 from dynacache.wire.requests import TIMEOUT_AT
 
-__all__ = [
-    "AtOnce",
-    "Awaited",
-    "Carrier",
-    "Handle",
-    "ModeT",
-    "Noted",
-    "Operation",
-    "Reading",
-    "Several",
-    "Steps",
-    "Writing",
-    "operation",
-    "returned",
-    "several",
-]
-
 _BY_NAME: Final = {operation.name: operation for operation in OPERATIONS.values()}
 _TIMEOUT_POSITION: Final = TIMEOUT_AT[CALL]
 

@@ -15,8 +15,6 @@ from dynacache.client.values import Key
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.bit_chunks import OFFSET_LIMIT, combined, count, positions
 
-__all__ = ["Bitmap", "Bits"]
-
 _PART: Final = 2 * ITEMS_LIMIT
 """The most elements of a chunk list in one call."""
 _plain = returned()

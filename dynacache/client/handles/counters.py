@@ -6,8 +6,6 @@ from dynacache.client.calls import Call
 from dynacache.client.handles.base import Handle, ModeT, Reading, operation
 from dynacache.client.options import Duration
 
-__all__ = ["Counter"]
-
 
 class Counter(Handle[ModeT]):
     """A number that many clients can add to concurrently. A missing key counts as 0."""

@@ -12,8 +12,6 @@ from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.results import Decode
 from dynacache.client.values import listed
 
-__all__ = ["Hash"]
-
 
 def _values(decode: Decode, result: Any, _: Any) -> list[Any]:
     return [decode(flags, payload) for flags, payload in zip(result[::2], result[1::2], strict=True)]

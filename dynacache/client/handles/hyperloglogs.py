@@ -12,8 +12,6 @@ from dynacache.client.options import Duration
 from dynacache.client.values import Key
 from dynacache.datatypes.registers import estimate, merged
 
-__all__ = ["HyperLogLog"]
-
 _plain = returned()
 
 

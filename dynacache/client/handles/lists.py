@@ -10,8 +10,6 @@ from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, opera
 from dynacache.client.results import Decode
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
-__all__ = ["List"]
-
 
 def _values(decode: Decode, result: Any, _: Any) -> list[Any]:
     return [decode(PAYLOAD_MSGPACK, payload) for payload in result]

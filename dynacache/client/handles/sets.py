@@ -12,8 +12,6 @@ from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing
 from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.values import Key, listed
 
-__all__ = ["SetOf"]
-
 _number = returned()
 _first = returned(lambda result, _: bool(result[0]))
 _present = returned(lambda result, members: {each for each, there in zip(members, result, strict=True) if there})

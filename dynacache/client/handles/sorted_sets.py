@@ -21,8 +21,6 @@ from dynacache.datatypes.sorted_sets import (
     ONLY_PRESENT,
 )
 
-__all__ = ["Scored", "SortedSet"]
-
 Scored = tuple[Any, float]
 """A member with its score."""
 

@@ -12,8 +12,6 @@ from dynacache.client.handles.sets import SetOf
 from dynacache.client.handles.sorted_sets import SortedSet
 from dynacache.client.values import Key
 
-__all__ = ["Typed"]
-
 
 class Typed(Generic[ModeT]):
     """Methods that return a handle for each data type."""

@@ -14,8 +14,6 @@ from dynacache.client.requests import LevelName, Requests
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import InvalidRequest
 
-__all__ = ["AsyncBatch", "Batch"]
-
 P = ParamSpec("P")
 
 

@@ -8,8 +8,6 @@ import contextlib
 import socket
 import struct
 
-__all__ = ["close_now"]
-
 _AT_ONCE = struct.pack("ii", 1, 0)
 
 

@@ -47,8 +47,6 @@ from dynacache.security.tls.session import TlsSession
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
 
-__all__ = ["Link"]
-
 _RECEIVE_BYTES: Final = 96 * 1024
 """Below the size from which malloc maps memory for each call."""
 _TERMS: Final = attrgetter("deadline_s", "repeatable", "patient", "attempts", "timeout_position")

@@ -20,8 +20,6 @@ from dynacache.client.requests import Requests
 from dynacache.client.values import Key, encode_key
 from dynacache.errors import DynacacheError, InvalidRequest, LockTimeout
 
-__all__ = ["AsyncLock", "Lock"]
-
 
 class _Lock:
     """What the two kinds of lock share. An acquisition belongs to one process, and a forked child has none."""

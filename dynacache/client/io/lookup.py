@@ -9,8 +9,6 @@ import attrs
 
 from dynacache.parsing import Address
 
-__all__ = ["Lookup"]
-
 
 @attrs.define(eq=False)
 class Lookup:

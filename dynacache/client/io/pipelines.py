@@ -17,8 +17,6 @@ from dynacache.client.requests import Requests
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest
 
-__all__ = ["PIPELINE_LIMIT", "AsyncPipeline", "Pipeline"]
-
 PIPELINE_LIMIT: Final = 65_536
 """The most operations in one pipeline."""
 

@@ -23,8 +23,6 @@ from dynacache.errors import DynacacheError, ProtocolError, UnavailableError
 from dynacache.security.tls.contexts import context_of
 from dynacache.wire.messages import ERROR
 
-__all__ = ["CLOSED", "OperationIds", "Pool", "connect_error", "requests_for"]
-
 CLOSED: Final = "the client is closed"
 
 

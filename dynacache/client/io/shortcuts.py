@@ -13,8 +13,6 @@ from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
 from dynacache.types import Level
 
-__all__ = ["after_fork", "shortcuts_for"]
-
 _all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
 
 

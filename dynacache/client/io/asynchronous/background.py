@@ -17,8 +17,6 @@ import trio
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
 from dynacache.errors import InvalidRequest
 
-__all__ = ["Background", "current_loop"]
-
 
 def current_loop() -> Any:
     """Return what identifies the running event loop."""

@@ -12,8 +12,6 @@ from typing import TypeVar
 import anyio
 import trio
 
-__all__ = ["move_on_after", "uninterrupted"]
-
 T = TypeVar("T")
 
 

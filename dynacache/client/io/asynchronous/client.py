@@ -22,6 +22,7 @@ from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncPipeline
 from dynacache.client.near import NearCache, NearCacheStatistics
 from dynacache.client.options import Duration, checked_timeout_s
+from dynacache.client.patterns import cache_aside
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
 from dynacache.client.scanning import ScanWalk, selection
@@ -31,10 +32,7 @@ from dynacache.client.settings import Settings, parse_settings
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
-from dynacache.patterns import cache_aside
 from dynacache.types import KeyChange, Level
-
-__all__ = ["AsyncCacheSession", "AsyncClient", "AsyncNamespace", "AsyncOperations", "connect"]
 
 P = ParamSpec("P")
 R = TypeVar("R")

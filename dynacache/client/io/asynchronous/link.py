@@ -14,8 +14,6 @@ from dynacache.client.io.link import Link
 from dynacache.client.io.pool import CLOSED
 from dynacache.errors import ConnectionLost, UnavailableError
 
-__all__ = ["SILENCE_LIMIT_S", "AsyncLink"]
-
 SILENCE_LIMIT_S: Final = 10.0
 """A link is replaced when a call times out on it and it has received nothing for this long."""
 

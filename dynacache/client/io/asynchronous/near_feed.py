@@ -13,8 +13,6 @@ from dynacache.client.settings import Settings
 from dynacache.client.watching import RETRY_LONGEST_S, resubscribe_pause_s
 from dynacache.errors import DynacacheError
 
-__all__ = ["AsyncNearFeed"]
-
 
 @attrs.define(eq=False)
 class AsyncNearFeed:

@@ -23,8 +23,6 @@ from dynacache.client.io.pool import CLOSED, Pool
 from dynacache.client.requests import Requests
 from dynacache.errors import ConnectionLost, UnavailableError
 
-__all__ = ["KEEP_ALIVE_S", "TICK_S", "AsyncPool"]
-
 TICK_S = 0.02
 """Deadlines are acted on at most this late."""
 KEEP_ALIVE_S = 60.0

@@ -6,8 +6,6 @@ from typing import Self
 
 import attrs
 
-__all__ = ["AsyncScan"]
-
 
 @attrs.define(eq=False, repr=False)
 class AsyncScan:

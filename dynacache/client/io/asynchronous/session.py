@@ -19,8 +19,6 @@ from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.errors import InvalidRequest, ProtocolError, UnavailableError
 
-__all__ = ["AsyncSession"]
-
 _FLUSH_AT_ONCE: Final = 8
 """A batch of this size is sent without waiting for other tasks to join it."""
 _BLOCKING_CONNECTIONS: Final = 16

@@ -37,8 +37,6 @@ from dynacache.client.watching import (
 from dynacache.entropy import draw_random, wall_ms_now
 from dynacache.errors import DynacacheError
 
-__all__ = ["AsyncSubscription"]
-
 ItemT = TypeVar("ItemT")
 
 

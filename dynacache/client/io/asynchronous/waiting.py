@@ -14,8 +14,6 @@ import anyio
 import attrs
 import trio
 
-__all__ = ["EventWaiter", "TrioWaiter", "Waiter", "waiter_type", "whenever_readable"]
-
 
 class Waiter(Protocol):
     """Counts down; wakes its task at zero."""

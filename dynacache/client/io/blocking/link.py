@@ -12,8 +12,6 @@ from typing import Final
 
 from dynacache.client.io.link import Link
 
-__all__ = ["exchange", "poll"]
-
 _WAIT_LIMIT_S: Final = 60.0
 
 

@@ -15,8 +15,6 @@ from dynacache.client.shortcuts import Shortcuts
 from dynacache.client.watching import resubscribe_pause_s
 from dynacache.errors import DynacacheError
 
-__all__ = ["NearFeed"]
-
 _JOIN_S: Final = 1.0
 _STOP_CHECK_S: Final = 0.1
 

@@ -27,8 +27,6 @@ from dynacache.client.io.pool import CLOSED, Pool
 from dynacache.client.retries import attempt_deadline_s
 from dynacache.errors import DynacacheError, Overloaded, UnavailableError
 
-__all__ = ["IDLE_LIMIT_S", "BlockingPool", "Lease"]
-
 IDLE_LIMIT_S: Final = 60.0
 """A connection that was idle for longer is replaced, because nodes close silent connections."""
 _RECHECK_S: Final = 0.05

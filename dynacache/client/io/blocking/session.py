@@ -18,8 +18,6 @@ from dynacache.client.settings import Settings
 from dynacache.errors import DynacacheError, ProtocolError
 from dynacache.wire.messages import ERROR
 
-__all__ = ["BlockingSession"]
-
 
 class BlockingSession:
     """The connections of one synchronous client."""

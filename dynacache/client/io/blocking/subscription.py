@@ -38,8 +38,6 @@ from dynacache.client.watching import (
 from dynacache.entropy import draw_random, wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
-__all__ = ["Subscription"]
-
 ItemT = TypeVar("ItemT")
 
 

@@ -1,1 +1,1 @@
-"""Runs the caching patterns of `dynacache.patterns` on the two clients, and gives them their public form."""
+"""Runs the caching patterns of `dynacache.client.patterns` on the two clients, and gives them their public form."""

@@ -21,19 +21,17 @@ from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.io.patterns.tasks import Run, TaskRuntime, drive, invoke, perform_in_task, take_step, wrap_async
 from dynacache.client.options import Duration
+from dynacache.client.patterns.backing import Backing
+from dynacache.client.patterns.decorator import Driver
+from dynacache.client.patterns.loading import MISSING, Load, checked_load, peek
+from dynacache.client.patterns.policy import LoadOptions, Policy
+from dynacache.client.patterns.steps import Invoke, Step, Steps
+from dynacache.client.patterns.stores import AsyncStore, Store
+from dynacache.client.patterns.write_behind import WriteBehind
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import InvalidRequest, UnavailableError, UncertainError
-from dynacache.patterns.backing import Backing
-from dynacache.patterns.decorator import Driver
-from dynacache.patterns.loading import MISSING, Load, checked_load, peek
-from dynacache.patterns.policy import LoadOptions, Policy
-from dynacache.patterns.steps import Invoke, Step, Steps
-from dynacache.patterns.stores import AsyncStore, Store
-from dynacache.patterns.write_behind import WriteBehind
-
-__all__ = ["AsyncBackedCache", "AsyncRuntime", "backed_by", "driver_for", "get_or_load"]
 
 K = TypeVar("K")
 V = TypeVar("V")

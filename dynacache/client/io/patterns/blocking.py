@@ -21,19 +21,17 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
 from dynacache.client.io.patterns.tasks import LoopRuntime, perform_in_task, wrap_async
 from dynacache.client.options import Duration
+from dynacache.client.patterns import cache_aside
+from dynacache.client.patterns.backing import Backing
+from dynacache.client.patterns.decorator import Driver
+from dynacache.client.patterns.loading import Load
+from dynacache.client.patterns.policy import LoadOptions, Policy
+from dynacache.client.patterns.steps import Invoke, Sleep, Step, Steps, perform
+from dynacache.client.patterns.stores import Store
+from dynacache.client.patterns.write_behind import WriteBehind
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
-from dynacache.patterns import cache_aside
-from dynacache.patterns.backing import Backing
-from dynacache.patterns.decorator import Driver
-from dynacache.patterns.loading import Load
-from dynacache.patterns.policy import LoadOptions, Policy
-from dynacache.patterns.steps import Invoke, Sleep, Step, Steps, perform
-from dynacache.patterns.stores import Store
-from dynacache.patterns.write_behind import WriteBehind
-
-__all__ = ["BackedCache", "BlockingRuntime", "backed_by", "carry_load", "driver_for", "load_through"]
 
 K = TypeVar("K")
 V = TypeVar("V")

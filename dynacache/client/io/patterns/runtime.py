@@ -9,11 +9,9 @@ from contextvars import ContextVar
 from typing import Final
 
 from dynacache.client.io.pool import Pool
+from dynacache.client.patterns.steps import Runtime, Steps
+from dynacache.client.patterns.stores import RowRefused
 from dynacache.errors import DynacacheError
-from dynacache.patterns.steps import Runtime, Steps
-from dynacache.patterns.stores import RowRefused
-
-__all__ = ["LOADING", "LOG", "RealRuntime"]
 
 LOG: Final = logging.getLogger("dynacache")
 LOADING: Final[ContextVar[tuple[bytes, ...]]] = ContextVar("dynacache.loading", default=())

@@ -15,11 +15,9 @@ from dynacache.client.io.asynchronous.cancellation import move_on_after
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
 from dynacache.client.io.pool import Pool
+from dynacache.client.patterns.loading import MISSING
+from dynacache.client.patterns.steps import Invoke, Sleep, Step, Steps
 from dynacache.client.values import Key
-from dynacache.patterns.loading import MISSING
-from dynacache.patterns.steps import Invoke, Sleep, Step, Steps
-
-__all__ = ["LoopRuntime", "Run", "TaskRuntime", "drive", "invoke", "perform_in_task", "take_step", "wrap_async"]
 
 T = TypeVar("T")
 

@@ -24,20 +24,6 @@ import attrs
 from dynacache.client.values import DEPTH_LIMIT
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "ADVICE",
-    "PLAIN",
-    "PRINTABLE",
-    "attributes_of",
-    "describe",
-    "describe_argument",
-    "is_model",
-    "is_opaque",
-    "name_of",
-    "refused_class",
-    "zone_of",
-]
-
 PLAIN: Final = frozenset({int, str, bytes, float, bool, type(None)})
 PRINTABLE: Final = (str, int, float, datetime, date, time, timedelta, Decimal, Fraction, UUID)
 _WITH_CONTENTS: Final = (*PRINTABLE, tuple, list, dict, set, frozenset)

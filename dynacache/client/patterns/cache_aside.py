@@ -6,15 +6,13 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from dynacache.client.calls import Call
+from dynacache.client.patterns.decorator import CachedDecorator, CachedFunction, Driver, decorated
+from dynacache.client.patterns.keys import KeySpec, TagsSpec
+from dynacache.client.patterns.loading import MISSING, checked_load, peek
+from dynacache.client.patterns.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.decorator import CachedDecorator, CachedFunction, Driver, decorated
-from dynacache.patterns.keys import KeySpec, TagsSpec
-from dynacache.patterns.loading import MISSING, checked_load, peek
-from dynacache.patterns.policy import LoadOptions, Policy
-
-__all__ = ["cached", "driver_for", "get_or_load"]
 
 P = ParamSpec("P")
 T = TypeVar("T")

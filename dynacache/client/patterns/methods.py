@@ -6,9 +6,7 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from dynacache.patterns.annotations import signature_of
-
-__all__ = ["as_method"]
+from dynacache.client.patterns.annotations import signature_of
 
 
 def as_method(wrapper: Any, equip: Callable[..., Any], owner: str) -> Any:

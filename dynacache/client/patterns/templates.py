@@ -11,10 +11,8 @@ import string
 from collections.abc import Mapping
 from typing import Any, Final
 
+from dynacache.client.patterns.descriptions import PRINTABLE, describe, zone_of
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.descriptions import PRINTABLE, describe, zone_of
-
-__all__ = ["Template"]
 
 _QUOTED: Final = r"""(?:'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+")"""
 _CLASS: Final = r"\w++(?:\.(?:\w++|<locals>))++"

@@ -17,8 +17,6 @@ from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.values import TUPLE, Key, decode_value, encode_value, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
 
-__all__ = ["encode_exact", "set_exactly"]
-
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
 _PAYLOAD: Final = slice(3, 5)
 """The payload flags and the payload in the message of a ``set``."""

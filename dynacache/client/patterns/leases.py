@@ -10,12 +10,10 @@ import attrs
 
 from dynacache.client import results
 from dynacache.client.calls import Call
-from dynacache.patterns.steps import Runtime, Sleep, Steps
+from dynacache.client.patterns.steps import Runtime, Sleep, Steps
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE
 from dynacache.wire.requests import LEASE_AT, TIMEOUT_AT
-
-__all__ = ["Lease", "keep_renewed"]
 
 _TIMEOUT_AT: Final = TIMEOUT_AT[LEASE]
 _TICK_S: Final = 0.1

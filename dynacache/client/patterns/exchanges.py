@@ -8,12 +8,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dynacache.client.calls import Call
+from dynacache.client.patterns.policy import TIMEOUT_S
+from dynacache.client.patterns.steps import Runtime, Sleep, Steps
 from dynacache.client.requests import Requests
 from dynacache.errors import UnavailableError, UncertainError
-from dynacache.patterns.policy import TIMEOUT_S
-from dynacache.patterns.steps import Runtime, Sleep, Steps
-
-__all__ = ["exchange"]
 
 _PING_PAUSE_S: Final = 0.2
 _TURN_LIMIT_S: Final = 600.0

@@ -17,11 +17,9 @@ from typing import Any, Final
 
 import attrs
 
+from dynacache.client.patterns.annotations import cells_of
+from dynacache.client.patterns.descriptions import PLAIN, describe, name_of
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.annotations import cells_of
-from dynacache.patterns.descriptions import PLAIN, describe, name_of
-
-__all__ = ["ClassNames", "claim_name"]
 
 _DEPTH_LIMIT: Final = 6
 _Trait = tuple[str, Any, Any]

@@ -12,11 +12,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from dynacache.client.extensions import EXTENDED_TYPES
+from dynacache.client.patterns.descriptions import PLAIN, attributes_of, zone_of
+from dynacache.client.patterns.exact import encode_exact
 from dynacache.client.values import decode_value
-from dynacache.patterns.descriptions import PLAIN, attributes_of, zone_of
-from dynacache.patterns.exact import encode_exact
-
-__all__ = ["Adapter"]
 
 _SCALARS: Final = PLAIN | set(EXTENDED_TYPES)
 

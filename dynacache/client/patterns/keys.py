@@ -7,16 +7,14 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from dynacache.client.patterns.annotations import evaluated, signature_of
+from dynacache.client.patterns.descriptions import ADVICE, PLAIN, describe, describe_argument, name_of, refused_class
+from dynacache.client.patterns.namesakes import ClassNames
+from dynacache.client.patterns.templates import Template
 from dynacache.client.tags import shortened, tags_field
 from dynacache.client.values import Key, listed
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.annotations import evaluated, signature_of
-from dynacache.patterns.descriptions import ADVICE, PLAIN, describe, describe_argument, name_of, refused_class
-from dynacache.patterns.namesakes import ClassNames
-from dynacache.patterns.templates import Template
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
-
-__all__ = ["KeyMaker", "KeySpec", "TagsSpec"]
 
 KeySpec = str | Callable[..., Key] | None
 """A template such as ``"user:{user_id}"``, or a function of the same arguments that returns the key."""

@@ -6,9 +6,6 @@ import sys
 from types import SimpleNamespace
 from typing import Any, Final, get_type_hints
 
-__all__ = ["cells_of", "evaluated", "field_annotation", "signature_of"]
-
-
 _LENIENT: Final[Any] = 3
 """``annotationlib.Format.FORWARDREF``. From Python 3.14, a name that is not defined yet would otherwise raise."""
 _IS_LAZY: Final = sys.version_info >= (3, 14)

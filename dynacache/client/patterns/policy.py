@@ -13,8 +13,6 @@ from dynacache.errors import InvalidRequest, LevelNotAvailable
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE_LIMIT_MS
 
-__all__ = ["TIMEOUT_S", "LoadOptions", "Policy", "checked_seconds"]
-
 TIMEOUT_S: Final = 1.5
 """How long a load waits for one answer from the cache, unless the client's timeout is shorter."""
 

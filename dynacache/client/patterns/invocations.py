@@ -9,10 +9,8 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.patterns.keys import KeyMaker
 from dynacache.client.values import Key
-from dynacache.patterns.keys import KeyMaker
-
-__all__ = ["Invocation", "detached", "fits_its_key"]
 
 
 @attrs.define(eq=False)

@@ -22,19 +22,17 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.many import raise_failed
 from dynacache.client.options import Duration
+from dynacache.client.patterns.exact import set_exactly
+from dynacache.client.patterns.loading import MISSING, PENDING, Load, peek
+from dynacache.client.patterns.policy import TIMEOUT_S, Policy, checked_seconds
+from dynacache.client.patterns.steps import Invoke, Runtime, Steps
+from dynacache.client.patterns.stores import Change
+from dynacache.client.patterns.write_behind import PENDING_TTL_S, Queue, WriteBehind
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
-from dynacache.patterns.exact import set_exactly
-from dynacache.patterns.loading import MISSING, PENDING, Load, peek
-from dynacache.patterns.policy import TIMEOUT_S, Policy, checked_seconds
-from dynacache.patterns.steps import Invoke, Runtime, Steps
-from dynacache.patterns.stores import Change
-from dynacache.patterns.write_behind import PENDING_TTL_S, Queue, WriteBehind
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
-
-__all__ = ["Backing"]
 
 _FLAGS_AT, _CONDITION_AT = 5, 6
 _LOOKS: Final = 4

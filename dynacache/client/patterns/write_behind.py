@@ -16,12 +16,10 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client.options import Duration, seconds_of
+from dynacache.client.patterns.policy import checked_seconds
+from dynacache.client.patterns.steps import Invoke, Runtime, Sleep, Steps
+from dynacache.client.patterns.stores import Change, RowRefused
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
-from dynacache.patterns.policy import checked_seconds
-from dynacache.patterns.steps import Invoke, Runtime, Sleep, Steps
-from dynacache.patterns.stores import Change, RowRefused
-
-__all__ = ["PENDING_TTL_S", "Queue", "WriteBehind"]
 
 PENDING_TTL_S: Final = 60.0
 """How long the cache can show a value that was lost with its queue. A living queue renews its entries."""

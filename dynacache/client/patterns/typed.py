@@ -15,17 +15,15 @@ import attrs
 import msgpack
 
 from dynacache.client.extensions import TYPED
+from dynacache.client.patterns.annotations import evaluated, signature_of
+from dynacache.client.patterns.exact import encode_exact
+from dynacache.client.patterns.invocations import Invocation
+from dynacache.client.patterns.shapes import Shape, shape_of
 from dynacache.client.requests import Requests
 from dynacache.client.serializers import Codec
 from dynacache.client.values import decode_value, is_too_large, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
-from dynacache.patterns.annotations import evaluated, signature_of
-from dynacache.patterns.exact import encode_exact
-from dynacache.patterns.invocations import Invocation
-from dynacache.patterns.shapes import Shape, shape_of
 from dynacache.wire.messages import PAYLOAD_MSGPACK
-
-__all__ = ["decode_result", "typed_requests"]
 
 _shapes: Final["weakref.WeakKeyDictionary[Any, tuple[bytes, Shape]]"] = weakref.WeakKeyDictionary()
 """By function. An annotation is read at its first use, when the classes that it names have been defined."""

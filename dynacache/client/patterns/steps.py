@@ -14,8 +14,6 @@ import attrs
 
 from dynacache.client.calls import Call
 
-__all__ = ["Event", "Invoke", "Runtime", "Sleep", "Step", "Steps", "perform"]
-
 T = TypeVar("T")
 
 

@@ -5,7 +5,7 @@ handed from one caller to another, so a caller that arrives after an invalidatio
 
 While another caller holds the lease, one caller per process and key polls the cluster and the rest wait for that one.
 If the holder's loader fails, all of them load at once. A load never fails because the cache is unavailable: see
-`dynacache.patterns.exchanges`.
+`dynacache.client.patterns.exchanges`.
 """
 
 import functools
@@ -16,6 +16,13 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.near import NearView
+from dynacache.client.patterns.exact import set_exactly
+from dynacache.client.patterns.exchanges import exchange
+from dynacache.client.patterns.invocations import detached, fits_its_key
+from dynacache.client.patterns.leases import Lease, keep_renewed
+from dynacache.client.patterns.policy import TIMEOUT_S, Policy
+from dynacache.client.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
+from dynacache.client.patterns.typed import decode_result, typed_requests
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
 from dynacache.client.tags import tags_field
@@ -28,17 +35,8 @@ from dynacache.errors import (
     RequestError,
     WrongType,
 )
-from dynacache.patterns.exact import set_exactly
-from dynacache.patterns.exchanges import exchange
-from dynacache.patterns.invocations import detached, fits_its_key
-from dynacache.patterns.leases import Lease, keep_renewed
-from dynacache.patterns.policy import TIMEOUT_S, Policy
-from dynacache.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
-from dynacache.patterns.typed import decode_result, typed_requests
 from dynacache.types import Level
 from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, MISS, VALUE
-
-__all__ = ["MISSING", "PENDING", "REFRESHES_LIMIT", "Load", "checked_load", "peek"]
 
 MISSING: Final[Any] = object()
 PENDING: Final = b"write-behind:"

@@ -15,13 +15,11 @@ from typing import Annotated, Any, Final, Literal, NewType, TypeVar, Union, get_
 import attrs
 
 from dynacache.client.extensions import EXTENDED_TYPES
+from dynacache.client.patterns import models
+from dynacache.client.patterns.annotations import evaluated, field_annotation
+from dynacache.client.patterns.descriptions import PLAIN, attributes_of, is_model, is_opaque
+from dynacache.client.patterns.exact import encode_exact
 from dynacache.errors import InvalidRequest
-from dynacache.patterns import models
-from dynacache.patterns.annotations import evaluated, field_annotation
-from dynacache.patterns.descriptions import PLAIN, attributes_of, is_model, is_opaque
-from dynacache.patterns.exact import encode_exact
-
-__all__ = ["Shape", "shape_of"]
 
 _SCALARS: Final = PLAIN | set(EXTENDED_TYPES)
 _COLLECTIONS: Final = (list, tuple, set, frozenset)

@@ -9,17 +9,15 @@ from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.patterns.invocations import Invocation
+from dynacache.client.patterns.keys import KeyMaker, KeySpec, TagsSpec
+from dynacache.client.patterns.loading import MISSING, peek
+from dynacache.client.patterns.methods import as_method
+from dynacache.client.patterns.namesakes import claim_name
+from dynacache.client.patterns.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest
-from dynacache.patterns.invocations import Invocation
-from dynacache.patterns.keys import KeyMaker, KeySpec, TagsSpec
-from dynacache.patterns.loading import MISSING, peek
-from dynacache.patterns.methods import as_method
-from dynacache.patterns.namesakes import claim_name
-from dynacache.patterns.policy import LoadOptions, Policy
-
-__all__ = ["CachedDecorator", "CachedFunction", "Driver", "decorated"]
 
 P = ParamSpec("P")
 Q = ParamSpec("Q")
