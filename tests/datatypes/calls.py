@@ -1,7 +1,7 @@
-"""Strategies of calls for every collection type, and how to read the whole value of each.
+"""Hypothesis strategies for the calls of every collection type.
 
-Names and numbers come from few, so that calls meet on the same members. Scores and increments are multiples of a half:
-their sums are exact, so models may add them in any order. `follow` holds a trace of calls against a plain model.
+Names and numbers come from small sets, so that calls collide. Scores and increments are multiples of a half, so their
+sums are exact in any order.
 """
 
 from collections.abc import Callable
@@ -139,15 +139,15 @@ _WHOLE: dict[str, tuple[str, Callable[[list[Any]], Any]]] = {
 
 
 def whole(kind: str, replica: Replica) -> Any:
-    """Return the whole value of a collection, in a form that may be compared."""
+    """Return a collection's whole value in a comparable form."""
     name, comparable = _WHOLE[kind]
     return comparable(replica.call(name))
 
 
 def follow(kind: str, model: Any, calls: list[CallOf]) -> Replica:
-    """Carry out calls on one replica and on a model that has a method for each operation.
+    """Run calls on one replica and on a model with a method for each operation.
 
-    The method returns or raises what is expected; it may also return a function that judges the result.
+    The method returns or raises the expected result, or returns a function that checks it.
     """
     replica = Replica(1)
     for name, arguments in calls:
@@ -175,7 +175,7 @@ _NETWORK = st.tuples(st.sampled_from(["deliver", "deliver", "synchronise"]), st.
 
 
 def after(steps: list[tuple[int, Any]]) -> Trio:
-    """Three replicas after calls, some of whose deltas were delivered, some twice, some late, and some never."""
+    """Three replicas after calls whose deltas were repeated, delayed or lost."""
     trio = Trio()
     for replica, (what, argument) in steps:
         if what == "deliver":

@@ -1,4 +1,4 @@
-"""A large collection as a node holds it, and how many of its pages an operation takes apart."""
+"""A large collection in a record, and a counter of the pages that an operation decodes."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -18,8 +18,7 @@ from tests.datatypes.replicas import BY_NAME, START_MS
 
 @attrs.define
 class Large:
-    """One copy of a collection in a record. ``parts`` is how many turns the last call took, ``waited`` how many it
-    waited for a view."""
+    """One replica. The last call took ``parts`` turns, and waited ``waited`` turns for a view."""
 
     record: bytes | None = None
     time: int = START_MS << 16
@@ -30,7 +29,7 @@ class Large:
     deltas: list[bytes] = attrs.Factory(list)
 
     def call(self, name: str, *arguments: Any) -> Any:
-        """Carry out an operation, all parts of it."""
+        """Run an operation to completion."""
         self.waited = 0
         while True:
             try:
@@ -54,7 +53,7 @@ class Large:
         return result
 
     def part(self, type_code: int, operate: Operate, arguments: Sequence[Any]) -> tuple[Any, Operate | None]:
-        """Carry out one turn's share; return its result and what is left to do."""
+        """Run one turn of an operation, and return its result and continuation."""
         self.time += 1
         self.parts += 1
         performed = perform(
@@ -78,7 +77,7 @@ class Large:
 
 @contextmanager
 def pages_taken_apart(patch: pytest.MonkeyPatch) -> Iterator[list[int]]:
-    """Give a list that grows by one element for each page that is unpacked meanwhile."""
+    """Yield a list that gains an element for each page decoded."""
     unpack, taken = pages._unpack, list[int]()
 
     def counting(*arguments: Any, **options: Any) -> Any:

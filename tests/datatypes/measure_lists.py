@@ -1,8 +1,8 @@
-"""Measure what a call on one element of a list costs, by where it stands: run by hand, prints a table.
+"""Measures a call on one list element, by its position.
 
     python -m tests.datatypes.measure_lists [elements ...]
 
-Microseconds of processor time, the median of several calls, each by a node that was asked nothing of the list before.
+Prints the median CPU time in microseconds, on a node that has not read the list before.
 """
 
 import statistics
@@ -31,12 +31,12 @@ CALLS: dict[str, Callable[[int], tuple[str, tuple[Any, ...]]]] = {
 
 
 def value(index: int) -> bytes:
-    """Return the value that stands at an index."""
+    """Return the value at an index."""
     return b"%016d" % index
 
 
 def measured_us(node: Large, name: str, index: int) -> float:
-    """Return what a call takes at an index, and leave the list as it was."""
+    """Time a call at an index, and leave the list unchanged."""
     taken_s = []
     operation, arguments = CALLS[name](index)
     for _ in range(_CALLS_EACH):
@@ -49,7 +49,7 @@ def measured_us(node: Large, name: str, index: int) -> float:
 
 
 def main(counts: list[int]) -> None:
-    """Print a row for each call and place."""
+    """Print a row for each call and position."""
     nodes = {}
     for count in counts:
         nodes[count] = node = Large()

@@ -1,9 +1,9 @@
-"""Measure how long calls on large collections keep a node: run by hand, prints one line a call.
+"""Measures how long calls on large collections block a node.
 
     python -m tests.datatypes.measure_turns [members [part of a call's name ...]]
 
-Three nodes hold a collection; one of them is asked. Printed are, in milliseconds of processor time, the longest turns
-of the node that was asked and of the two others, and how long the former was busy until it answered.
+Prints, in milliseconds of CPU time, the longest turn of the coordinator and of the two other replicas, and the
+coordinator's total.
 """
 
 import sys
@@ -31,7 +31,7 @@ PART = 8_192
 
 @attrs.define(eq=False)
 class TimedCluster(FakeCluster):
-    """Three nodes that notice how long their turns take."""
+    """Three nodes that time their turns."""
 
     turns_ms: dict[str, list[float]] = attrs.field(factory=lambda: defaultdict(list))
 
@@ -43,14 +43,14 @@ class TimedCluster(FakeCluster):
         self.perform(name, effects)
 
     def call(self, operation: str, *arguments: Any) -> Any:
-        """Carry out an operation at the first node and return its result."""
+        """Run an operation at the first node and return its result."""
         self.turns_ms.clear()
         rid = self.next_rid
         self.ask("n1", [CALL, KEY, BY_NAME[operation].number, list(arguments), 0, 9_000], 0.0)
         while rid not in self.replies:
             self.run(0.001)
         asked = list(self.turns_ms["n1"])
-        self.run(0.05)  # the last of its copies may still have to follow
+        self.run(0.05)  # the last replica may still be catching up
         self.turns_ms["n1"] = asked
         return self.replies[rid][0][2]
 

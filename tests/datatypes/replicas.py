@@ -1,10 +1,7 @@
-"""Collections without a store: what ``Members`` promises, in the plainest form, on replicas that merge.
+"""A simple reference implementation of ``Members``, on replicas that merge.
 
-A `Replica` holds the members of one collection, every dot that it knows of, and the order indexes. `call` carries out
-an operation by name as a node does: it checks, operates, mints dots, and returns the result; the delta, with which
-other replicas catch up, is `last_delta`. `merge` takes a delta or the whole `state` of another replica: a cell that one
-side lacks although it knows its dot was replaced or removed there. `Trio` is three of them with a network that loses,
-repeats and reorders, and a ledger of all updates.
+`Replica.call` runs an operation by name and leaves its delta in `last_delta`. `merge` takes a delta or another
+replica's whole `state`. `Trio` is three replicas on a network that loses, repeats and reorders updates.
 """
 
 import random
@@ -29,19 +26,19 @@ Cells = dict[bytes, dict[Dot, MemberCell]]
 
 @attrs.frozen
 class Delta:
-    """Cells, and all dots that whoever made this knew: of a whole replica, or of one change."""
+    """The cells and known dots of a whole replica or of one delta."""
 
     cells: Cells
     dots: frozenset[Dot]
 
     def replaced(self) -> frozenset[Dot]:
-        """The dots of cells that it ends."""
+        """The dots of the cells that it removes."""
         return self.dots - {dot for cells in self.cells.values() for dot in cells}
 
 
 @attrs.define(eq=False)
 class Replica:
-    """One node's copy of one collection; it is its own ``Members``."""
+    """One replica of a collection. Implements ``Members``."""
 
     incarnation: int
     start_ms: int = START_MS
@@ -61,7 +58,7 @@ class Replica:
     # What a node does.
 
     def call(self, name: str, *arguments: Any) -> Any:
-        """Carry out an operation and return its result."""
+        """Run an operation and return its result."""
         operation = BY_NAME[name]
         self.time += 1
         actor: Actor = (self.incarnation, 1)
@@ -99,7 +96,7 @@ class Replica:
         self.merge(self.last_delta)
 
     def merge(self, delta: Delta) -> None:
-        """Take in what another replica sends."""
+        """Merge another replica's delta or state."""
         touched = [self._member_of[dot] for dot in delta.dots if dot in self._member_of]
         for member in dict.fromkeys([*touched, *delta.cells]):
             ours, theirs = self.held.get(member, {}), delta.cells.get(member, {})
@@ -134,38 +131,31 @@ class Replica:
                 places.add(place)
                 by_member[member] = place
 
-    # What ``Members`` promises.
+    # The ``Members`` interface.
 
     def __len__(self) -> int:
         return len(self.held)
 
     def cells(self, member: bytes) -> Sequence[MemberCell]:
-        """Newest first."""
         return sorted(self.held.get(member, {}).values(), reverse=True)
 
     def present(self, members: Iterable[bytes]) -> list[bytes]:
-        """Those that are there."""
         return [member for member in members if member in self.held]
 
     def items(self) -> Iterable[tuple[bytes, Sequence[MemberCell]]]:
-        """Every member with its cells."""
         return [(member, self.cells(member)) for member in self.held]
 
     def names(self) -> list[bytes]:
-        """Every member."""
         return list(self.held)
 
     def sample(self, generator: random.Random) -> bytes:
-        """One member at random."""
         return generator.choice(list(self.held))
 
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, bytes | list[bytes]], Any]:
-        """Some members, by their names."""
         names = sorted(name for name in self.held if start is None or name >= start)
         return self._packed(names[:enough]), names[enough] if enough < len(names) else None
 
     def kept(self, index: Index[Any]) -> Any:
-        """What an index makes of all members, each time anew."""
         return index.made(self._packed(self.held))
 
     def _packed(self, names: Iterable[bytes]) -> dict[bytes, bytes | list[bytes]]:
@@ -176,7 +166,6 @@ class Replica:
         return {name: packed[0] if len(packed) == 1 else packed for name, packed in cells.items()}
 
     def ordered(self, order: Order) -> Any:
-        """The index of an order, made by the first who asks."""
         if order not in self._indexes:
             by_member = {member: order.key(member, cells) for member, cells in self.items()}
             by_member = {member: place for member, place in by_member.items() if place is not None}
@@ -184,7 +173,6 @@ class Replica:
         return self._indexes[order][0]
 
     def elements(self) -> Elements:
-        """The elements of a list."""
         return Elements(pages_of({IN_ORDER + name: cells for name, cells in self._packed(self.held).items()}))
 
 
@@ -208,7 +196,7 @@ class Trio:
     ledger: list[Update] = attrs.Factory(list)
 
     def call(self, replica: int, name: str, *arguments: Any) -> Any:
-        """Call one replica and note what it changed; nobody is told yet."""
+        """Call one replica and record its delta, without delivering it."""
         at = self.replicas[replica]
         result = at.call(name, *arguments)
         if at.last_delta.dots:
@@ -216,7 +204,7 @@ class Trio:
         return result
 
     def deliver(self, replica: int, which: int) -> None:
-        """Deliver one of all updates so far, be it for the first time or not."""
+        """Deliver one of the updates so far, possibly again."""
         if self.ledger:
             self.replicas[replica].merge(self.ledger[which % len(self.ledger)].delta)
 
@@ -227,14 +215,14 @@ class Trio:
         self.replicas[second].merge(states[0])
 
     def settle(self) -> Replica:
-        """Synchronise all; return one of them, which then stands for the others."""
+        """Synchronise all replicas and return one."""
         for first, second in ((0, 1), (1, 2), (0, 1)):
             self.synchronise(first, second)
         assert all(replica.held == self.replicas[0].held for replica in self.replicas)
         return self.replicas[0]
 
     def surviving(self) -> list[Update]:
-        """The updates of which something stands that no other update had seen and replaced."""
+        """The updates with a cell that no other update replaced."""
         replaced = frozenset[Dot]().union(*(update.delta.replaced() for update in self.ledger))
         return [
             update

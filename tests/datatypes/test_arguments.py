@@ -1,4 +1,4 @@
-"""Arguments: each check accepts what it should, says what came and what was expected, and leaves what it accepted."""
+"""Argument checks and their error messages."""
 
 import math
 from typing import Any
@@ -35,7 +35,7 @@ PARAMETERS = (
 )
 
 
-def test_arguments_that_are_left_out_have_their_defaults() -> None:
+def test_omitted_arguments_get_their_defaults() -> None:
     assert checked("set.x", PARAMETERS, [b"a"]) == [b"a", 1, None]
     assert checked("set.x", PARAMETERS, (b"a", 2, b"")) == [b"a", 2, b""]
 
@@ -51,7 +51,7 @@ def test_arguments_that_are_left_out_have_their_defaults() -> None:
         ([b"a", 1, 5], "last is 5, expected bytes"),
     ],
 )
-def test_a_wrong_call_is_told_what_is_wrong(arguments: list[Any], text: str) -> None:
+def test_a_wrong_call_gets_a_specific_error(arguments: list[Any], text: str) -> None:
     with pytest.raises(InvalidRequest, match=text):
         checked("set.x", PARAMETERS, arguments)
 
@@ -79,7 +79,7 @@ def test_a_wrong_call_is_told_what_is_wrong(arguments: list[Any], text: str) -> 
         (score, -(2**63) - 1, "expected a float or a 64-bit integer"),
     ],
 )
-def test_what_does_not_fit_is_refused(check: Check, value: Any, text: str) -> None:
+def test_invalid_values_are_refused(check: Check, value: Any, text: str) -> None:
     with pytest.raises(InvalidRequest, match=text):
         check("it", value)
 
@@ -97,7 +97,7 @@ def test_what_does_not_fit_is_refused(check: Check, value: Any, text: str) -> No
         (flags(5), 5, 5),
     ],
 )
-def test_what_fits_is_returned_as_it_is_worked_with(check: Check, value: Any, result: Any) -> None:
+def test_valid_values_are_normalized(check: Check, value: Any, result: Any) -> None:
     accepted = check("it", value)
     assert accepted == result
     assert type(accepted) is type(result)
@@ -105,7 +105,7 @@ def test_what_fits_is_returned_as_it_is_worked_with(check: Check, value: Any, re
 
 
 @given(st.text() | st.binary())
-def test_an_error_shows_little_of_a_long_value(value: str | bytes) -> None:
+def test_an_error_truncates_a_long_value(value: str | bytes) -> None:
     text = str(refusal("it", value, "less"))
     assert text.isascii()
     assert len(text) < 100

@@ -1,4 +1,4 @@
-"""Chunks of a bitmap: one payload for equal bits, never more than 512 bytes; combinations as Python sets make them."""
+"""Bitmap chunks have a canonical, small encoding, and combine like Python sets."""
 
 from typing import Any
 
@@ -29,7 +29,7 @@ offsets = st.sets(st.integers(0, 3 * CHUNK_BITS) | st.integers(0, 2**63 - 1), ma
 
 
 @given(bits)
-def test_what_is_packed_comes_back_and_is_small(held: set[int]) -> None:
+def test_chunks_round_trip_and_are_small(held: set[int]) -> None:
     payload = pack_bits(BitMap(sorted(held)))
     assert set(unpack_bits(payload)) == held
     assert set(inverted(unpack_bits(payload))) == set(range(CHUNK_BITS)) - held
@@ -40,7 +40,7 @@ def test_what_is_packed_comes_back_and_is_small(held: set[int]) -> None:
 
 
 @given(bits, bits, st.sampled_from(["__or__", "__and__", "__xor__", "__sub__"]))
-def test_equal_bits_have_equal_payloads_whatever_made_them(left: set[int], right: set[int], how: str) -> None:
+def test_equal_bits_have_equal_payloads(left: set[int], right: set[int], how: str) -> None:
     made = getattr(unpack_bits(pack_bits(BitMap(sorted(left)))), how)(unpack_bits(pack_bits(BitMap(sorted(right)))))
     assert pack_bits(made) == pack_bits(BitMap(sorted(getattr(left, how)(right))))
 
@@ -57,7 +57,7 @@ def test_the_forms_of_a_payload() -> None:
     [b"", "text", b"\1\0\0\0", b"\0\x10", b"\1\0\1\0", b"\1", b"\0\0\0\0\0", b"\1" + bytes(511), b"\0" + b"\xff" * 512],
     ids=repr,
 )
-def test_a_payload_in_another_form_is_refused(payload: Any) -> None:
+def test_a_non_canonical_payload_is_refused(payload: Any) -> None:
     with pytest.raises(InvalidRequest, match="chunks is not a valid bitmap chunk"):
         check_chunk("chunks", payload)
 
@@ -89,7 +89,7 @@ def test_bitmaps_combine_as_sets_do(sets: list[set[int]]) -> None:
         assert count(chunks) == len(result)
 
 
-def test_what_cannot_be_is_refused() -> None:
+def test_invalid_offsets_and_operations_are_refused() -> None:
     with pytest.raises(InvalidRequest, match="'nand', expected one of and, or, xor, difference"):
         combined("nand", [[]])
     with pytest.raises(InvalidRequest, match="offset is -1"):

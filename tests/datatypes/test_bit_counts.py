@@ -1,4 +1,4 @@
-"""Counts of bits by chunk equal a plain dictionary, and whole stretches are not looked at."""
+"""The index of bit counts by chunk."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,7 +13,7 @@ stretches = st.tuples(st.integers(0, 3 * BLOCK_CHUNKS), st.integers(0, 3 * BLOCK
 
 
 @given(st.lists(stretches, max_size=3), st.lists(st.tuples(numbers, counts), max_size=30), numbers, numbers)
-def test_they_are_what_a_dictionary_says(
+def test_counts_match_a_dictionary(
     begun: list[tuple[int, int, int]], changes: list[tuple[int, int]], first: int, end: int
 ) -> None:
     model = {number: count for start, stop, count in begun for number in range(start, stop) if count}

@@ -1,4 +1,4 @@
-"""The bitmap: as a Python set of offsets for one writer; bits that are set survive concurrent writers."""
+"""The bitmap acts like a set of offsets for one writer, and set bits survive concurrent writes."""
 
 from typing import Any
 
@@ -90,7 +90,7 @@ def test_known_limit_a_clear_is_undone_by_a_concurrent_write_to_the_same_chunk()
     assert trio.settle().call("bitmap.positions") == [1, 2]
 
 
-def test_what_changes_nothing_writes_nothing_and_an_empty_chunk_is_gone() -> None:
+def test_a_no_op_writes_nothing_and_an_empty_chunk_is_removed() -> None:
     replica = Replica(1)
     replica.call("bitmap.set", 5)
     for name, arguments in (("set", (5, 1)), ("set", (6, 0)), ("merge_in", (chunks_of([5]),))):

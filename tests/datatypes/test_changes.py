@@ -1,4 +1,4 @@
-"""Changes: they name every cell that was seen, and nothing that is not there."""
+"""A change lists exactly the cells that it saw."""
 
 from dynacache.datatypes.changes import extended, removed, replaced
 from dynacache.datatypes.members import Change
@@ -19,5 +19,5 @@ def test_a_new_member_replaces_nothing() -> None:
     assert replaced(Trio().replicas[0], b"a", b"x") == Change(b"a", b"x", ())
 
 
-def test_who_adds_to_what_is_there_says_so() -> None:
+def test_extended_marks_the_change_as_taking_over() -> None:
     assert extended(Trio().replicas[0], b"a", b"x") == Change(b"a", b"x", (), takes_over=True)

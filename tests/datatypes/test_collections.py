@@ -1,4 +1,4 @@
-"""Operations on records give what they give on the plainest members there are."""
+"""Operations on records agree with the reference implementation in `replicas`."""
 
 from random import Random
 from typing import Any
@@ -56,10 +56,10 @@ class Node:
 
 
 DRAWN = {"set.random", "set.pop"}
-"""What they return depends on the order of members."""
+"""Operations whose result depends on the order of members."""
 
 UNORDERED = {"set.members": 1, "hash.fields": 1, "hash.values": 2, "hash.get_all": 3}
-"""Which return groups of so many entries in any order."""
+"""Operations that return unordered groups, and the group size."""
 
 
 def outcome(call: Any, name: str, arguments: tuple[Any, ...]) -> Any:
@@ -87,7 +87,7 @@ def test_records_and_plain_members_agree(type_name: str) -> None:
     check_against_plain_members(type_name)
 
 
-def test_a_list_of_many_pages_is_as_one_of_a_single_page(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_list_of_many_pages_behaves_like_one_of_a_single_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pages, "PAGE_MEMBERS", 2)
     check_against_plain_members("list")
 
@@ -137,7 +137,7 @@ def test_a_list_beside_another_type_is_in_order() -> None:
     assert first.call("list.length") == 199
 
 
-def test_a_life_is_kept_unless_a_request_names_another_and_tags_add_up() -> None:
+def test_the_ttl_is_kept_unless_a_request_sets_one_and_tags_accumulate() -> None:
     node = Node()
     node.call("set.add", [b"a"], terms=Terms(None, START_MS + 10, 10, (b"t",)))
     node.call("set.add", [b"b"])
@@ -152,7 +152,7 @@ def test_a_life_is_kept_unless_a_request_names_another_and_tags_add_up() -> None
 
 
 @pytest.mark.parametrize("own", [[], [b"a"]])
-def test_draws_end_where_a_record_counts_members_of_another_type(own: list[bytes]) -> None:
+def test_random_draws_terminate_among_members_of_another_type(own: list[bytes]) -> None:
     node = Node()
     node.call("set.add", [b"a", *(b"%d" % number for number in range(9))])
     held = opened(node.record or b"")

@@ -1,4 +1,4 @@
-"""The counter: no increment is lost, bounds and types are refused before anything changes, expiry is the latest."""
+"""The counter loses no increment, checks bounds and types first, and has one expiry."""
 
 import msgpack
 import pytest
@@ -63,7 +63,7 @@ def test_increments_at_several_replicas_add_up_in_any_order() -> None:
     assert number(first) == 1110
 
 
-def test_an_evicted_replica_adds_under_a_new_base_and_nothing_is_counted_twice() -> None:
+def test_an_evicted_replica_uses_a_new_actor_and_counts_nothing_twice() -> None:
     by = ActorIssuer(1)
     before = wire(add(add(None, by, 5), by, 5))
     after = add(None, by, 1)
@@ -113,7 +113,7 @@ def test_a_set_replaces_the_increments_it_saw_and_keeps_those_it_did_not() -> No
     assert number(packed.merge(reset, unseen)) == 107
 
 
-def test_a_text_set_beside_increments_the_newest_decides_and_the_other_is_a_sibling() -> None:
+def test_of_a_concurrent_text_and_increments_the_newest_wins() -> None:
     text, cell = wire(put(None, ActorIssuer(1), "text", time=5)), wire(add(None, ActorIssuer(2), 3, time=4))
     seen = view(packed.merge(text, cell))
     assert msgpack.unpackb(seen.payload) == "text"
@@ -136,7 +136,7 @@ def test_a_delete_removes_the_cells_it_saw_and_a_concurrent_increment_survives()
     assert number(packed.merge(deleted, concurrent)) == 2
 
 
-def test_an_increment_after_a_delete_starts_from_nothing() -> None:
+def test_an_increment_after_a_delete_starts_from_zero() -> None:
     by = ActorIssuer(1)
     record = packed.delete(add(None, by, 5), by, 2, NOW)[0]
     again = add(record, by, 3, time=3)
@@ -165,7 +165,7 @@ def test_an_own_cell_that_a_blind_delete_hid_does_not_come_back_with_the_next_in
 
 
 @pytest.mark.parametrize("delta", [float("nan"), float("inf"), 2**63, -(2**63) - 1, True])
-def test_a_delta_that_is_no_bounded_number_is_refused(delta: int | float) -> None:
+def test_an_invalid_delta_is_refused(delta: int | float) -> None:
     with pytest.raises(InvalidRequest, match="increment by"):
         add(None, ActorIssuer(1), delta)
 
@@ -217,7 +217,7 @@ def test_the_cells_of_a_counter_expire_together_at_the_latest() -> None:
     assert packed.clean(merged, NOW + 90) is None
 
 
-def test_a_cell_that_never_expires_keeps_all() -> None:
+def test_a_cell_without_a_ttl_keeps_all_cells() -> None:
     merged = packed.merge(
         add(None, ActorIssuer(1), 1, expire_ms=NOW + 50), wire(add(None, ActorIssuer(2), 2, expire_ms=0))
     )
@@ -225,7 +225,7 @@ def test_a_cell_that_never_expires_keeps_all() -> None:
     assert number(merged, NOW + 10**9) == 3
 
 
-def test_an_increment_after_the_expiry_starts_from_nothing() -> None:
+def test_an_increment_after_the_expiry_starts_from_zero() -> None:
     by = ActorIssuer(1)
     record = add(None, by, 5, expire_ms=NOW + 50)
     again = add(record, by, 2, expire_ms=NOW + 900, now_ms=NOW + 60)
@@ -235,7 +235,7 @@ def test_an_increment_after_the_expiry_starts_from_nothing() -> None:
     assert number(over, NOW + 60) == 2
 
 
-def test_a_counter_that_older_versions_may_outlive_says_so() -> None:
+def test_a_counter_that_older_versions_may_outlive_is_flagged() -> None:
     by = ActorIssuer(1)
     doubtful = increment(None, by, 1, 1, NOW + 50, NOW, history_unknown=True)[0]
     assert packed.clean(doubtful, NOW + 50) is not None
@@ -243,7 +243,7 @@ def test_a_counter_that_older_versions_may_outlive_says_so() -> None:
     assert [v.flags & MAY_BE_OUTLIVED for v in decode(shorter).dots.values()] == [MAY_BE_OUTLIVED] * 2
 
 
-def test_a_touch_lengthens_the_life_of_a_counter_over_a_value() -> None:
+def test_a_touch_extends_a_counter_over_a_value() -> None:
     by = ActorIssuer(1)
     record = packed.touch(add(put(None, by, 10, expire_ms=NOW + 50), by, 1), NOW + 500)
     assert number(record, NOW + 499) == 11

@@ -1,4 +1,4 @@
-"""Elements are a sorted list of names, read from the pages that the answer stands in."""
+"""List elements by name and by index."""
 
 import pytest
 from hypothesis import given
@@ -22,7 +22,7 @@ def elements_of(held: dict[bytes, bytes]) -> Elements:
 
 
 @given(st.dictionaries(names, values, max_size=300), ends, ends, names, values, st.booleans())
-def test_they_are_a_sorted_list(
+def test_elements_match_a_sorted_list(
     held: dict[bytes, bytes], start: int | None, stop: int | None, name: bytes, value: bytes, reverse: bool
 ) -> None:
     elements, model = elements_of(held), sorted(held)
@@ -34,14 +34,14 @@ def test_they_are_a_sorted_list(
     assert list(elements.with_value(value, reverse)) == (found[::-1] if reverse else found)
 
 
-def test_of_concurrent_values_the_newest_is_the_value() -> None:
+def test_the_newest_concurrent_value_wins() -> None:
     cells: list[bytes] = [make_cell(((1, 1), n), time, b"at %d" % time) for n, time in ((1, 5), (2, 9), (3, 7))]
     elements = Elements(NO_PAGES.updated({IN_ORDER + b"a": cells}))
     assert elements.values(slice(None)) == [b"at 9"]
     assert not list(elements.with_value(b"at 7"))
 
 
-def test_they_are_read_from_the_pages_that_the_answer_stands_in(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_needed_pages_are_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
     elements = elements_of({b"%06d" % number: b"%d" % number for number in range(20_000)})
     with pages_taken_apart(monkeypatch) as taken:
         assert elements[10_000:10_010] == [b"%06d" % number for number in range(10_000, 10_010)]

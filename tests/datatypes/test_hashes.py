@@ -1,4 +1,4 @@
-"""The hash: as a Python dict for one writer; increments that add up, and a set that ends what it saw, for several."""
+"""The hash acts like a dict for one writer. Concurrent increments add up, and a set replaces only what it saw."""
 
 from collections.abc import Callable
 from typing import Any
@@ -26,7 +26,7 @@ def number(replica: Replica, field: bytes = b"n") -> Any:
 
 
 class Model:
-    """What a Redis hash does, on a Python dict, with a number that was incremented packed anew."""
+    """A Redis hash on a Python dict. An incremented number is packed again."""
 
     def __init__(self) -> None:
         self.held: dict[bytes, tuple[int, bytes]] = {}
@@ -97,7 +97,7 @@ def test_increments_add_up_whatever_the_network_does(steps: list[tuple[int, byte
     assert {field: number(settled, field) for field in settled.call("hash.fields")} == sums
 
 
-def test_an_increment_returns_what_a_reader_then_sees_also_beside_others() -> None:
+def test_an_increment_returns_what_a_reader_then_sees() -> None:
     trio = Trio()
     trio.call(0, "hash.set", [b"n", 0, pack(10)])
     trio.settle()
@@ -106,7 +106,7 @@ def test_an_increment_returns_what_a_reader_then_sees_also_beside_others() -> No
     assert settled.call("hash.increment", b"n", 0.1) == number(settled) == 10.4
 
 
-def test_a_copy_that_missed_a_change_between_two_increments_counts_their_actor_once() -> None:
+def test_a_replica_that_missed_a_delta_counts_each_actor_once() -> None:
     writer, reader = Replica(1), Replica(2)
     for by, arrives in ((5, True), (1, False), (1, True)):
         assert writer.call("hash.increment", b"n", by)
@@ -126,7 +126,7 @@ def test_a_set_replaces_the_increments_it_saw_and_no_others() -> None:
     assert number(trio.settle()) == 101
 
 
-def test_known_limit_an_increment_beside_a_set_brings_back_what_its_actor_had_added() -> None:
+def test_known_limit_an_increment_concurrent_with_a_set_restores_its_actors_subtotal() -> None:
     trio = Trio()
     trio.call(0, "hash.increment", b"n", 5)
     trio.settle()
@@ -176,13 +176,13 @@ def test_a_number_beyond_the_bounds_is_refused_and_after_a_merge_clamped() -> No
         trio.call(2, "hash.increment", b"n")
 
 
-def test_a_value_is_stored_in_one_byte_more_and_returned_as_it_came() -> None:
+def test_a_value_has_one_byte_of_overhead_and_round_trips() -> None:
     replica = Replica(1)
     replica.call("hash.set", [b"a", 129, b"compressed", b"b", 0, pack(2**64 - 1)])
     assert [len(replica.cells(field)[0].payload) for field in (b"a", b"b")] == [11, 10]
     assert replica.call("hash.get", [b"b", b"none", b"a"]) == [0, pack(2**64 - 1), None, None, 129, b"compressed"]
 
 
-def test_a_flag_that_no_payload_has_is_refused() -> None:
+def test_an_unknown_payload_flag_is_refused() -> None:
     with pytest.raises(InvalidRequest, match=r"entries is 2, expected"):
         Replica(1).call("hash.set", [b"a", 2, b""])

@@ -1,4 +1,4 @@
-"""The list: as a Python list for one writer; for several, no push is lost, and no two elements change places."""
+"""The list acts like a Python list for one writer. Concurrent writers lose no push and reorder no elements."""
 
 from itertools import combinations
 from typing import Any
@@ -117,25 +117,25 @@ def test_no_element_is_lost_and_no_two_change_places(trace: list[tuple[int, str,
     assert not any((second, first) in pairs for first, second in pairs)
 
 
-def test_concurrent_batches_are_not_interleaved_and_stand_by_time() -> None:
+def test_concurrent_batches_are_ordered_by_time_and_not_interleaved() -> None:
     trio = Trio()
     for replica, letter in ((0, b"a"), (1, b"b"), (2, b"c")):
         trio.call(replica, "list.push_right", [letter + b"1", letter + b"2"])
         trio.call(replica, "list.push_left", [letter + b"3", letter + b"4"])
-    # The clock of the second is half a second ahead; the others' are equal, so their numbers decide.
+    # The second clock is half a second ahead. The others are equal, so their incarnations decide.
     left, right = [b"b4", b"b3", b"a4", b"a3", b"c4", b"c3"], [b"a1", b"a2", b"c1", b"c2", b"b1", b"b2"]
     assert trio.settle().call("list.range") == left + right
 
 
-def test_a_push_to_an_empty_copy_lands_behind_what_the_others_hold() -> None:
+def test_a_push_to_an_empty_replica_lands_after_the_existing_elements() -> None:
     trio = Trio()
     trio.call(0, "list.push_right", [b"a", b"b"])
-    trio.replicas[2].time = trio.replicas[0].time  # It heard from the other, if not of this list.
+    trio.replicas[2].time = trio.replicas[0].time  # It has seen the other's clock, but not this list.
     trio.call(2, "list.push_right", [b"c"])
     assert trio.settle().call("list.range") == [b"a", b"b", b"c"]
 
 
-def test_what_others_push_meanwhile_survives_a_trim() -> None:
+def test_a_concurrent_push_survives_a_trim() -> None:
     trio = Trio()
     trio.call(0, "list.push_right", [b"a", b"b", b"c"])
     trio.settle()
@@ -144,7 +144,7 @@ def test_what_others_push_meanwhile_survives_a_trim() -> None:
     assert trio.settle().call("list.range") == [b"a", b"d"]
 
 
-def test_known_limit_two_may_pop_the_same_element() -> None:
+def test_known_limit_two_replicas_may_pop_the_same_element() -> None:
     trio = Trio()
     trio.call(0, "list.push_right", [b"a", b"b"])
     trio.settle()
@@ -152,7 +152,7 @@ def test_known_limit_two_may_pop_the_same_element() -> None:
     assert trio.settle().call("list.range") == [b"b"]
 
 
-def test_known_limit_an_element_that_is_set_beside_its_pop_stays() -> None:
+def test_known_limit_a_set_concurrent_with_a_pop_keeps_the_element() -> None:
     trio = Trio()
     trio.call(0, "list.push_right", [b"a"])
     trio.settle()
@@ -162,7 +162,7 @@ def test_known_limit_an_element_that_is_set_beside_its_pop_stays() -> None:
 
 
 @pytest.mark.parametrize("before", [False, True])
-def test_a_chain_of_inserts_beside_the_last_one_has_no_end(before: bool) -> None:
+def test_a_chain_of_inserts_never_reaches_the_depth_limit(before: bool) -> None:
     replica = Replica(1)
     replica.call("list.push_right", [b"first", b"last"])
     chain = [b"last" if before else b"first"]
@@ -174,7 +174,7 @@ def test_a_chain_of_inserts_beside_the_last_one_has_no_end(before: bool) -> None
     assert max(depth(name) for name in replica.names()) == DEEP
 
 
-def test_a_gap_between_two_deep_neighbours_has_no_room_and_says_so() -> None:
+def test_an_insert_between_two_deep_neighbours_is_refused() -> None:
     replica = Replica(1)
     replica.call("list.push_right", [b"first", b"last"])
 
@@ -190,7 +190,7 @@ def test_a_gap_between_two_deep_neighbours_has_no_room_and_says_so() -> None:
     assert replica.call("list.length") == 30
 
 
-def test_an_index_beyond_the_list_is_refused_where_it_would_be_written() -> None:
+def test_setting_an_index_out_of_range_is_refused() -> None:
     replica = Replica(1)
     replica.call("list.push_right", [b"a"])
     with pytest.raises(InvalidRequest, match=r"index 1 is out of range for a list of length 1"):
@@ -208,7 +208,7 @@ DEEP_CALLS: list[tuple[str, tuple[Any, ...], int]] = [
     ("pop_right", (10,), 4),
     ("trim", (1_000, None), 3 * (1_000 // PAGE_MEMBERS + 1)),
 ]
-"""Calls on a list of 20,000, and how many of its 320 pages each may look into. One that it changes counts thrice."""
+"""Calls on a list of 20,000, and how many of its 320 pages each may decode. A changed page counts three times."""
 
 
 def long_list(count: int) -> Large:
@@ -219,7 +219,7 @@ def long_list(count: int) -> Large:
 
 
 @pytest.mark.parametrize(("name", "arguments", "limit"), DEEP_CALLS, ids=[name for name, _, _ in DEEP_CALLS])
-def test_a_call_deep_inside_looks_into_few_pages(
+def test_a_call_in_the_middle_decodes_few_pages(
     monkeypatch: pytest.MonkeyPatch, name: str, arguments: tuple[Any, ...], limit: int
 ) -> None:
     large = long_list(20_000)
@@ -229,7 +229,7 @@ def test_a_call_deep_inside_looks_into_few_pages(
 
 
 @pytest.mark.parametrize(("start", "stop"), [(0, 0), (4_000, None), (0, 10), (2_000, 2_500), (100, -100), (5, 3)])
-def test_a_trim_removes_in_turns_what_it_saw(monkeypatch: pytest.MonkeyPatch, start: int, stop: int | None) -> None:
+def test_a_large_trim_takes_several_turns(monkeypatch: pytest.MonkeyPatch, start: int, stop: int | None) -> None:
     large, values = long_list(5_000), [b"%05d" % number for number in range(5_000)]
     kept = values[start:stop]
     with pages_taken_apart(monkeypatch) as taken:
@@ -240,7 +240,7 @@ def test_a_trim_removes_in_turns_what_it_saw(monkeypatch: pytest.MonkeyPatch, st
     assert len(taken) <= 3 * (5_000 / PAGE_MEMBERS + 2 * large.parts)
 
 
-def test_what_comes_between_the_turns_of_a_removal_stays() -> None:
+def test_elements_added_between_the_turns_of_a_removal_stay() -> None:
     for name, arguments in (("list.trim", [0, 0]), ("list.remove", [b"a", 0])):
         large, operation = Large(), BY_NAME[name]
         large.call("list.push_right", [b"a"] * 5_000)

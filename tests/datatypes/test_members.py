@@ -1,8 +1,4 @@
-"""One law test for all collection types: in whatever order and however often replicas merge, they end up equal.
-
-The replicas are those of `replicas.py`; what is tested is that what the types read of their members depends on the
-cells alone, and that nothing that a type writes stands in the way of merging.
-"""
+"""The merge laws of all collection types, on the reference replicas of `replicas`."""
 
 from itertools import permutations
 from typing import Any
@@ -18,7 +14,7 @@ KINDS = list(UPDATES)
 
 
 def merged(replicas: list[Replica]) -> Replica:
-    """A new replica that takes in the states of others, one after the other."""
+    """Return a new replica that has merged the states of others, in order."""
     result = Replica(9)
     for replica in replicas:
         result.merge(replica.state())
@@ -27,7 +23,7 @@ def merged(replicas: list[Replica]) -> Replica:
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(data=st.data())
-def test_laws(kind: str, data: st.DataObject) -> None:
+def test_merge_laws(kind: str, data: st.DataObject) -> None:
     trio = after(data.draw(steps_of(kind)))
     results = [merged(list(order)) for order in permutations(trio.replicas)]
     assert all(result.held == results[0].held for result in results), "merging is commutative and associative"
@@ -45,7 +41,7 @@ def test_laws(kind: str, data: st.DataObject) -> None:
 
 @pytest.mark.parametrize("kind", KINDS)
 @given(data=st.data())
-def test_deltas_alone_bring_everything(kind: str, data: st.DataObject) -> None:
+def test_deltas_alone_converge(kind: str, data: st.DataObject) -> None:
     trio = after(data.draw(steps_of(kind)))
     deltas = data.draw(st.permutations([update.delta for update in trio.ledger]))
     late = Replica(9)

@@ -1,4 +1,4 @@
-"""The table: numbers that never change, names that say the type, and no call of any kind that fails but by an error."""
+"""The operation table has stable numbers, and any call returns a result or a request error."""
 
 import inspect
 import re
@@ -33,7 +33,7 @@ NUMBERS = """
 84 bitmap.positions(start, count) 85 bitmap.chunks() 86 bitmap.merge_in(chunks)
 96 hyperloglog.add(items) 97 hyperloglog.count() 98 hyperloglog.blocks() 99 hyperloglog.merge_in(blocks)
 """
-"""What travels. Lines are added here, and arguments at the end of theirs; nothing is ever taken away or moved."""
+"""The wire numbers and arguments. Only append: never remove or move anything."""
 
 ALL = list(OPERATIONS.values())
 
@@ -49,7 +49,7 @@ def test_numbers_and_arguments_are_append_only() -> None:
 
 
 @pytest.mark.parametrize("operation", ALL, ids=lambda operation: operation.name)
-def test_an_operation_is_of_its_type_and_says_what_it_does(operation: Operation) -> None:
+def test_an_operation_has_its_types_number_and_documents_its_result(operation: Operation) -> None:
     assert operation.number // 16 == operation.type_code
     assert operation.name.startswith(f"{TYPE_NAMES[operation.type_code]}.")
     text = inspect.getdoc(operation.operate)
@@ -68,7 +68,7 @@ anything = st.recursive(
 
 @pytest.mark.parametrize("kind", list(UPDATES))
 @given(data=st.data())
-def test_whatever_is_asked_is_answered_or_refused(kind: str, data: st.DataObject) -> None:
+def test_any_call_is_answered_or_refused(kind: str, data: st.DataObject) -> None:
     replica = Replica(1)
     for name, arguments in data.draw(st.lists(UPDATES[kind], max_size=5)):
         _answer(replica, name, arguments)
@@ -90,7 +90,7 @@ def _answer(replica: Replica, name: str, arguments: Any) -> bool:
 
 
 def _is_plain(result: Any) -> bool:
-    """Whether a result is made of what may travel."""
+    """Return whether a result consists of wire types."""
     if type(result) is list:
         return all(map(_is_plain, result))
     if type(result) is int:

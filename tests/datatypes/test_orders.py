@@ -44,7 +44,7 @@ def test_a_view_follows_the_pages(monkeypatch: pytest.MonkeyPatch, pages_at_once
         pages = pages.updated(dict.fromkeys(gone))
         model = {member: payload for member, payload in {**model, **changes}.items() if member not in gone}
         if random.random() < 0.5:
-            continue  # nobody asks in between
+            continue  # no call in between
         expected = sorted((payload, member[1:]) for member, payload in model.items())
         assert list(of(orders, b"key", BY_PAYLOAD, pages)) == expected
         counts = of(orders, b"key", BY_NUMBER, pages)
@@ -54,7 +54,7 @@ def test_a_view_follows_the_pages(monkeypatch: pytest.MonkeyPatch, pages_at_once
         assert not of(orders, b"other", BY_PAYLOAD, pages, b"\x02")
 
 
-def test_a_turn_takes_few_pages_apart_whatever_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_turn_decodes_few_pages_whatever_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
     orders, turns = Orders(), 0
     pages = pages_of({b"\x01%d" % number: cell(number + 1, b"x") for number in range(20_000)})
     changed = pages.updated({b"\x01%d" % number: cell(number + 1, b"y") for number in range(0, 20_000, 9)})
@@ -69,7 +69,7 @@ def test_a_turn_takes_few_pages_apart_whatever_has_changed(monkeypatch: pytest.M
     assert turns > 10
 
 
-def test_pages_that_are_made_for_each_call_are_known_again() -> None:
+def test_pages_rebuilt_on_each_call_are_recognised() -> None:
     orders = Orders()
     members: dict[bytes, Cells] = {b"\x01%d" % number: cell(number + 1, b"x") for number in range(9_000)}
     for _ in range(9_000 // 64):
@@ -81,7 +81,7 @@ def test_pages_that_are_made_for_each_call_are_known_again() -> None:
 
 
 @pytest.mark.parametrize("count", [2, 60])
-def test_all_that_are_asked_for_in_turns_are_finished(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
+def test_views_requested_alternately_all_finish(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
     orders, left, turns = Orders(limit_count=1_000), [b"%d" % number for number in range(count)], 0
     pages = pages_of({b"\x01%d" % number: cell(number + 1, b"x") for number in range(9_000)})
     while left:
@@ -96,7 +96,7 @@ def test_all_that_are_asked_for_in_turns_are_finished(monkeypatch: pytest.Monkey
     assert turns <= count * (len(pages.pages) // PAGES_AT_ONCE + 1)
 
 
-def test_views_that_nobody_asks_for_any_more_do_not_keep_others_from_being_made() -> None:
+def test_abandoned_views_do_not_block_others() -> None:
     orders = Orders()
     pages = pages_of({b"\x01%d" % number: cell(number + 1, b"x") for number in range(9_000)})
     for number in range(100):
@@ -106,7 +106,7 @@ def test_views_that_nobody_asks_for_any_more_do_not_keep_others_from_being_made(
     assert len(of(orders, b"last", BY_PAYLOAD, pages)) == 9_000
 
 
-def test_the_views_asked_for_last_are_kept() -> None:
+def test_the_most_recently_used_views_are_kept() -> None:
     pages = NO_PAGES.updated({b"\x01%d" % number: cell(number + 1, b"x") for number in range(100)})
     orders = Orders(limit_count=250)
     for key in (b"a", b"b", b"a", b"c"):

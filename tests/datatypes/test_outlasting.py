@@ -1,4 +1,4 @@
-"""Pages that are remembered to have outlasted invalidations: what is held says the same as with no memory."""
+"""The cache of pages without invalidated members."""
 
 from random import Random
 from typing import Any
@@ -16,7 +16,7 @@ _SET = BY_NAME["hash.set"]
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_memory_changes_no_answer(seed: int) -> None:
+def test_the_cache_changes_no_result(seed: int) -> None:
     random, issuer, remembering = Random(seed), ActorIssuer(7), Epochs()
     raised: list[tuple[int, bytes, int]] = []
     record: bytes | None = None
@@ -24,7 +24,7 @@ def test_memory_changes_no_answer(seed: int) -> None:
     for _ in range(120):
         time += random.choice([1, 1 << 16])
         if random.random() < 0.7:
-            most = random.choice([0, 1, 1, 2, 70])  # beyond 64 the page has the mark of any tag
+            most = random.choice([0, 1, 1, 2, 70])  # beyond 64 tags, the page has ANY_TAG
             tags = tuple(sorted({b"t%d" % random.randrange(tag_count) for _ in range(most)}))[:64]
             given = _SET.check([[b"f%d" % random.randrange(80), 0, b"\1"]])
             terms: dict[str, Any] = {

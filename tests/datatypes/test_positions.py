@@ -1,4 +1,4 @@
-"""Positions: bytes that sort as the list does, whichever pushes and inserts made them."""
+"""List positions sort in list order after any pushes and inserts."""
 
 import pytest
 from hypothesis import given
@@ -39,7 +39,7 @@ def test_an_insert_lands_directly_beside_its_pivot(steps: list[tuple[bool, int, 
 
 @given(st.lists(st.tuples(st.booleans(), st.integers(0, 2**64), st.integers(1, 3), st.booleans()), max_size=25))
 def test_concurrent_inserts_sort_between_the_same_neighbours(steps: list[tuple[bool, int, int, bool]]) -> None:
-    """Whoever inserts beside an element need not know what others insert there at the same time."""
+    """An insert needs no knowledge of concurrent inserts at the same pivot."""
     first, pivot, last = pushed(5, 1, 3, False)
     names = [pivot]
     for time, (before, chosen, incarnation, deeper) in enumerate(steps, 6):

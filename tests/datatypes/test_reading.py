@@ -1,4 +1,4 @@
-"""Reading: the winner and its times, the siblings, and what stands behind nothing found."""
+"""Reading a record: the winner, its siblings, and the kinds of miss."""
 
 import msgpack
 from hypothesis import given
@@ -24,7 +24,7 @@ def test_a_single_value() -> None:
     assert (view.time, view.expire_ms, view.created_ms, view.sibling_count) == (7, NOW + 5, NOW, 0)
 
 
-def test_an_expired_value_is_not_found_and_says_why() -> None:
+def test_an_expired_value_is_a_miss_flagged_as_expired() -> None:
     record = put(1, b"payload", 7, NOW + 5)
     assert read(record, NOW + 4).found
     view = read(record, NOW + 5)
@@ -78,7 +78,7 @@ def test_a_payload_is_read_whole_beside_a_long_clock() -> None:
 
 
 @given(worlds())
-def test_what_is_found_is_one_of_the_live_versions_or_a_sum(world: World) -> None:
+def test_a_hit_is_a_live_version_or_a_sum(world: World) -> None:
     for record in world.records:
         if record is None:
             continue

@@ -1,4 +1,4 @@
-"""The register: the winner's payload untouched, and a strict idea of what a number is."""
+"""Plain values, and which of them count as numbers."""
 
 import msgpack
 import pytest
@@ -22,7 +22,7 @@ def test_a_packed_number_is_a_number(number: int | float) -> None:
 
 
 @pytest.mark.parametrize("value", [True, False, None, "5x", b"5x", [5], {}, float("inf"), float("nan")])
-def test_nothing_else_is(value: object) -> None:
+def test_other_values_are_not_numbers(value: object) -> None:
     assert number_of(0, msgpack.packb(value)) is None
 
 
@@ -37,9 +37,9 @@ def test_arbitrary_bytes_never_raise(payload: bytes) -> None:
 
 
 @pytest.mark.parametrize("key", [b"\x90", b"\x80"])
-def test_a_map_with_a_list_or_a_map_for_a_key_is_none(key: bytes) -> None:
+def test_a_map_with_unhashable_keys_is_not_a_number(key: bytes) -> None:
     assert number_of(0, b"\x81" + key + b"\x01") is None
 
 
-def test_a_number_with_bytes_after_it_is_none() -> None:
+def test_a_number_with_trailing_bytes_is_not_a_number() -> None:
     assert number_of(0, msgpack.packb(5) + b"\xc0") is None

@@ -1,4 +1,4 @@
-"""Registers: one payload for equal registers, unions that forget nothing, and an estimate within its standard error."""
+"""HyperLogLog registers: canonical encoding, union, and the error of the estimate."""
 
 import math
 import random
@@ -32,7 +32,7 @@ blocks = st.one_of(
 
 
 @given(blocks)
-def test_what_is_packed_comes_back_and_is_small(registers: bytes) -> None:
+def test_blocks_round_trip_and_are_small(registers: bytes) -> None:
     payload = pack_registers(registers)
     assert unpack_registers(payload) == registers
     assert len(payload) == min(192, 2 * (256 - registers.count(0)))
@@ -51,7 +51,7 @@ def test_a_union_has_the_highest_of_each_register(several: list[bytes]) -> None:
     [b"", 5, b"\0", b"\0\0", b"\0\x34", b"\1\0\1\1", b"\1\1\1\1", bytes(192), b"\xff" * 192, bytes(194)],
     ids=repr,
 )
-def test_a_payload_in_another_form_is_refused(payload: Any) -> None:
+def test_a_non_canonical_payload_is_refused(payload: Any) -> None:
     with pytest.raises(InvalidRequest, match="blocks is not a valid HyperLogLog block"):
         check_block("blocks", payload)
 
@@ -65,12 +65,12 @@ def test_any_bytes_are_a_block_or_are_refused(payload: bytes) -> None:
     assert pack_registers(unpack_registers(payload)) == payload
 
 
-def test_items_keep_their_registers_for_ever() -> None:
-    """Nodes of all releases count alike; were these to change, merged counts would be too high."""
+def test_item_hashes_are_stable_across_releases() -> None:
+    """If these changed, counts merged across releases would be too high."""
     assert [register_of(item) for item in (b"", b"a", b"item 7")] == [(28, 181, 2), (15, 112, 2), (63, 191, 4)]
 
 
-def test_registers_and_ranks_are_drawn_as_they_should() -> None:
+def test_registers_and_ranks_have_the_expected_distribution() -> None:
     drawn = [register_of(number.to_bytes(4, "big")) for number in range(64_000)]
     assert {number for number, _, _ in drawn} == set(range(REGISTERS // BLOCK_REGISTERS))
     assert {place for _, place, _ in drawn} == set(range(BLOCK_REGISTERS))
@@ -90,17 +90,17 @@ def drawn_payloads(size: float, draw: random.Random) -> list[bytes]:
 @pytest.mark.parametrize(
     "size", [100, 1_000, 10_000, 20_000, 40_000, 60_000, 100_000, 300_000, 10**6, 10**8, 10**10, 10**12]
 )
-def test_the_error_is_that_of_the_theory_at_every_size(size: int) -> None:
+def test_the_error_matches_the_theory_at_every_size(size: int) -> None:
     draw = random.Random(size)
     runs = 25
     errors = [estimate(drawn_payloads(size, draw)) / size - 1 for _ in range(runs)]
-    # Drawn sizes scatter themselves: a Poisson number of items.
+    # The simulated size varies too: it is a Poisson number of items.
     expected = math.hypot(1.04 / math.sqrt(REGISTERS), 1 / math.sqrt(size))
     assert math.sqrt(sum(error**2 for error in errors) / runs) < 1.4 * expected
     assert abs(sum(errors) / runs) < 3 * expected / math.sqrt(runs)
 
 
-def test_the_ends_of_the_scale() -> None:
+def test_empty_and_saturated_registers() -> None:
     assert estimate([]) == 0
     assert estimate([pack_registers(bytes([1, *bytes(255)]))]) == 1
     assert estimate([pack_registers(bytes([51] * 256))] * 64) == ESTIMATE_LIMIT

@@ -1,4 +1,4 @@
-"""Removals of a range: the same as member by member, and little work in each turn."""
+"""A range removal equals removing each member, and does little work per turn."""
 
 from random import Random
 from typing import Any
@@ -33,7 +33,7 @@ def board(count: int = COUNT) -> Large:
         ("remove_by_score", (9_000, 9_999), range(0)),
     ],
 )
-def test_what_lies_in_the_range_goes_and_nothing_else(name: str, arguments: tuple[Any, ...], gone: range) -> None:
+def test_exactly_the_range_is_removed(name: str, arguments: tuple[Any, ...], gone: range) -> None:
     large = board()
     other = packed.held(packed.wire(large.record or b""))
     large.deltas.clear()
@@ -48,17 +48,17 @@ def test_what_lies_in_the_range_goes_and_nothing_else(name: str, arguments: tupl
     assert packed.same(other, large.record)
 
 
-def test_a_turn_looks_at_some_pages_however_many_members_go(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_turn_decodes_a_bounded_number_of_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     large = board()
     large.call("sorted_set.rank", b"000000")
     with pages_taken_apart(monkeypatch) as taken:
         assert large.call("sorted_set.remove_range", 0, 5_000) == 5_000
-    # Each page is looked at to find members, to remove them, and twice to bring the order up to date.
+    # Each page is decoded to find members, to remove them, and twice to update the order.
     assert len(taken) <= 4 * 2 * COUNT / PAGE_MEMBERS + large.parts
     assert large.parts <= COUNT / LOOKED_AT + 1
 
 
-def test_a_few_of_many_are_removed_where_they_stand(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_small_range_is_removed_without_a_scan(monkeypatch: pytest.MonkeyPatch) -> None:
     large = board()
     large.call("sorted_set.rank", b"000000")
     with pages_taken_apart(monkeypatch) as taken:
@@ -67,7 +67,7 @@ def test_a_few_of_many_are_removed_where_they_stand(monkeypatch: pytest.MonkeyPa
     assert large.parts == 1
 
 
-def test_members_that_come_meanwhile_stay_unless_they_lie_in_the_range() -> None:
+def test_members_added_meanwhile_stay_unless_they_are_in_the_range() -> None:
     large, removal, new = board(), BY_NAME["sorted_set.remove_by_score"], 0
     large.call("sorted_set.rank", b"000000")
     removed, rest = large.part(removal.type_code, removal.operate, removal.check((0, 1_999)))

@@ -1,4 +1,4 @@
-"""The set: as a Python set for one writer, and adds that survive concurrent removes for several."""
+"""The set acts like a Python set for one writer, and adds survive concurrent removes."""
 
 from collections.abc import Callable
 from typing import Any
@@ -56,7 +56,7 @@ def test_one_writer_sees_a_plain_set(calls: list[CallOf]) -> None:
 
 
 @given(steps_of("set"))
-def test_a_member_is_there_while_an_add_of_it_was_not_seen_and_replaced(steps: list[Any]) -> None:
+def test_a_member_exists_while_one_of_its_adds_was_not_replaced(steps: list[Any]) -> None:
     trio = after(steps)
     settled = trio.settle()
     replaced = {dot for update in trio.ledger for dot in update.delta.replaced()}
@@ -69,7 +69,7 @@ def test_a_member_is_there_while_an_add_of_it_was_not_seen_and_replaced(steps: l
     assert set(settled.call("set.members")) == standing
 
 
-def test_an_add_of_what_is_there_wins_over_a_concurrent_remove() -> None:
+def test_adding_an_existing_member_wins_over_a_concurrent_remove() -> None:
     trio = Trio()
     trio.call(0, "set.add", [b"a", b"b"])
     trio.settle()
@@ -78,7 +78,7 @@ def test_an_add_of_what_is_there_wins_over_a_concurrent_remove() -> None:
     assert trio.settle().call("set.members") == [b"a"]
 
 
-def test_two_may_pop_the_same_member_and_then_it_is_gone() -> None:
+def test_two_replicas_may_pop_the_same_member() -> None:
     trio = Trio()
     trio.call(0, "set.add", [b"a"])
     trio.settle()
@@ -102,7 +102,7 @@ def test_a_draw_has_distinct_members(size: int, count: int) -> None:
     assert len(set(replica.call("set.random", count))) == min(size, count)
 
 
-def test_too_much_for_one_call_is_refused() -> None:
+def test_an_oversized_call_is_refused() -> None:
     replica = Replica(1)
     with pytest.raises(InvalidRequest, match="members has 8193 entries, the limit is 8192 per call"):
         replica.call("set.add", [b""] * (ITEMS_LIMIT + 1))

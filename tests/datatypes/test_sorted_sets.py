@@ -1,4 +1,4 @@
-"""The sorted set: as a dict sorted by (score, member) for one writer; increments that add up for several."""
+"""The sorted set acts like a sorted dict for one writer, and concurrent increments add up."""
 
 import math
 from typing import Any
@@ -24,7 +24,7 @@ INFINITY = math.inf
 
 
 class Model:
-    """What a Redis sorted set does, on a Python dict that is sorted for every question."""
+    """A Redis sorted set on a Python dict, which is sorted for every query."""
 
     def __init__(self) -> None:
         self.held: dict[bytes, float] = {}
@@ -163,7 +163,7 @@ def test_increments_add_up_whatever_the_network_does(steps: list[tuple[int, byte
     assert list(zip(flat[1::2], flat[::2], strict=True)) == sorted((score, member) for member, score in sums.items())
 
 
-def test_a_copy_that_missed_a_change_between_two_increments_counts_their_actor_once() -> None:
+def test_a_replica_that_missed_a_delta_counts_each_actor_once() -> None:
     writer, reader = Replica(1), Replica(2)
     for by, arrives in ((5, True), (1, False), (1, True)):
         assert writer.call("sorted_set.increment", b"a", by)
@@ -175,7 +175,7 @@ def test_a_copy_that_missed_a_change_between_two_increments_counts_their_actor_o
     assert reader.call("sorted_set.range", 0, 9) == [b"a", 17]
 
 
-def test_a_score_that_is_set_beside_an_increment_counts_with_it() -> None:
+def test_an_increment_adds_to_a_concurrently_set_score() -> None:
     trio = Trio()
     trio.call(0, "sorted_set.add", [10, b"a"])
     trio.settle()
@@ -201,7 +201,7 @@ def test_an_add_whose_condition_is_not_met_writes_nothing() -> None:
         assert not replica.last_delta.dots
 
 
-def test_nan_is_refused_and_so_is_what_would_become_it() -> None:
+def test_nan_scores_and_results_are_refused() -> None:
     replica = Replica(1)
     with pytest.raises(InvalidRequest, match=r"entries is nan, expected a number other than NaN"):
         replica.call("sorted_set.add", [math.nan, b"a"])
@@ -225,7 +225,7 @@ def test_opposite_infinities_that_meet_by_merging_leave_the_newest() -> None:
     assert settled.call("sorted_set.scores", [b"a"]) == [3]
 
 
-def test_a_sum_beyond_the_largest_float_stays_there() -> None:
+def test_a_sum_beyond_the_largest_float_is_clamped() -> None:
     replica = Replica(1)
     replica.call("sorted_set.add", [1.7e308, b"a"])
     assert replica.call("sorted_set.increment", b"a", 1.7e308) == pytest.approx(1.797e308, rel=0.001)
@@ -238,14 +238,14 @@ def test_conditions_that_exclude_each_other_are_refused(flags: int) -> None:
 
 
 @pytest.mark.parametrize(("score", "size"), [(0, 1), (-0.0, 1), (1000, 3), (2**32 - 1, 5), (1.5, 9), (1e300, 9)])
-def test_scores_are_stored_short(score: float, size: int) -> None:
+def test_scores_are_stored_compactly(score: float, size: int) -> None:
     replica = Replica(1)
     replica.call("sorted_set.add", [score, b"a"])
     assert len(replica.cells(b"a")[0].payload) == size
     assert replica.call("sorted_set.scores", [b"a"]) == [score]
 
 
-def test_a_rank_and_a_range_look_at_little_of_a_large_set() -> None:
+def test_a_rank_and_a_range_decode_little_of_a_large_set() -> None:
     class Counting(Replica):
         looked_at = 0
 

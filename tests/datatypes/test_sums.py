@@ -1,4 +1,4 @@
-"""Sums: no dependence on order, clamped for readers, refused beyond the bounds for writers."""
+"""Sums do not depend on order. An overflow is clamped for readers and refused for writers."""
 
 import random
 
@@ -47,12 +47,12 @@ def test_a_reader_gets_the_nearest_bound_and_a_writer_an_error() -> None:
 
 
 @pytest.mark.parametrize("number", [float("nan"), float("inf"), 2**63, True, "1"])
-def test_what_cannot_be_added_is_refused(number: int | float) -> None:
+def test_invalid_increments_are_refused(number: int | float) -> None:
     with pytest.raises(InvalidRequest, match="increment by"):
         check_increment(number)
 
 
-def test_own_increments_are_those_of_one_actor_and_no_values() -> None:
+def test_own_increments_excludes_values_and_other_actors() -> None:
     own, other = (1, 0), (2, 0)
     cells = [
         MemberCell(time, (actor, time), payload)

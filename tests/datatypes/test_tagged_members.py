@@ -1,8 +1,8 @@
-"""Members and their tags: copies that write, merge and learn of invalidations in any order hold what a model says.
+"""Tagged members match a model, in any order of writes, merges and invalidations.
 
-The model knows of each write its tags, since when it or what it took over has each, and what it replaced. A copy shows
-a write that it has heard of, unless it has heard of one that replaced it, of an invalidation of one of its tags that is
-not older, or from another copy that it has ended there. A copy that holds nothing at all has forgotten everything.
+The model records each write's tags, when each tag was first added, and what the write replaced. A replica shows a write
+it has received, unless it knows of a replacement, of a later invalidation of one of its tags, or of its removal on
+another replica. An empty replica has forgotten everything.
 """
 
 from random import Random
@@ -31,18 +31,18 @@ from tests.datatypes.replicas import BY_NAME, START_MS
 
 @attrs.frozen
 class Write:
-    """What the model knows of one write."""
+    """One write in the model."""
 
     tags: frozenset[bytes]
     replaced: frozenset[Dot]
     oldest: int
     since: dict[bytes, int]
-    """Of each tag, when it was first given to anything that is in the write."""
+    """When each tag was first added to any of the write's content."""
 
 
 @attrs.define(eq=False)
 class World:
-    """What all copies together have written."""
+    """The writes of all replicas."""
 
     time: int = START_MS << 16
     writes: dict[Dot, Write] = attrs.Factory(dict)
@@ -50,7 +50,7 @@ class World:
 
 @attrs.define(eq=False)
 class Copy:
-    """One node's copy of a collection, and what it has heard of by the model."""
+    """One replica of a collection, and what it has received according to the model."""
 
     world: World
     issuer: ActorIssuer
@@ -59,10 +59,10 @@ class Copy:
     heard: set[Dot] = attrs.Factory(set)
     over: set[Dot] = attrs.Factory(set)
     change: tuple[bytes, set[Dot], set[Dot]] | None = None
-    """The last write here, as it travels, with what it tells."""
+    """The last write here, in wire form, with its knowledge in the model."""
 
     def call(self, name: str, arguments: list[Any], tags: tuple[bytes, ...] = ()) -> None:
-        """Carry out an operation that writes one member, and note what it wrote."""
+        """Run and record an operation that writes one member."""
         self.world.time += 1 << 16
         time, before = self.world.time, self.cells()
         change = self.carry_out(name, arguments, tags, time)
@@ -81,7 +81,7 @@ class Copy:
         self.judge()
 
     def carry_out(self, name: str, arguments: list[Any], tags: tuple[bytes, ...], time: int) -> bytes:
-        """Change the record; return what the others are sent."""
+        """Change the record, and return what is replicated."""
         operation = BY_NAME[name]
         done = perform(
             self.record, b"k", operation.type_code, operation.operate, operation.check(arguments),
@@ -93,11 +93,11 @@ class Copy:
         return done.replica
 
     def since(self, tag: bytes, taken_over: list[Write]) -> int:
-        """Return since when what is written now has a tag."""
+        """Return the time from which the new content has a tag."""
         return min([self.world.time, *[each.since[tag] for each in taken_over if tag in each.tags]])
 
     def take(self, record: bytes | None, heard: set[Dot], over: set[Dot]) -> None:
-        """Merge what another copy sends; a change alone means something only beside the rest."""
+        """Merge another replica's record. A delta needs a collection to apply to."""
         if record is None or (self.record is None and packed.is_partial(record)):
             return
         sent = packed.wire(record)
@@ -107,21 +107,21 @@ class Copy:
         self.judge()
 
     def take_all(self, other: "Copy") -> None:
-        """Merge all that another copy holds."""
+        """Merge another replica's whole record."""
         self.take(other.record, *other.told())
 
     def told(self) -> tuple[set[Dot], set[Dot]]:
-        """Return what the whole record tells: of what is there, and of what has gone."""
+        """Return the live and removed writes that the whole record conveys."""
         return {*self.cells()}, (self.heard | self.over) - self.cells().keys()
 
     def learn(self, epochs: dict[bytes, int]) -> None:
-        """Hear of invalidations."""
+        """Receive invalidations."""
         for tag, epoch in epochs.items():
             self.epochs[tag] = max(epoch, self.epochs.get(tag, 0))
         self.judge()
 
     def judge(self) -> None:
-        """Hold the record against the invalidations, as a store does."""
+        """Apply the invalidations to the record, as a store does."""
         if self.record is not None:
             self.record = invalidate(self.record, self.fate)
         if self.record is None:
@@ -130,17 +130,17 @@ class Copy:
             assert invalidate(self.record, self.fate) is self.record, "once is enough"
 
     def fate(self, version: Version) -> int:
-        """Say what the invalidations that are known here make of a version."""
+        """Return a version's fate under the invalidations known here."""
         tags = tags_of(version.flags, version.payload)
         return DEAD if any(version.time <= self.epochs.get(tag, 0) for tag in tags) else ALIVE
 
     def cells(self) -> dict[Dot, tuple[int, bytes]]:
-        """Return what the record has: by their dots, the oldest in them and their tags."""
+        """Return the oldest time and the tags of the record's contents, by dot."""
         pages = opened(self.record).pages.items() if self.record is not None else ()
         return {cell_dot(cell): cell_origin(cell) for _, cells in pages for cell in listed(cells)}
 
     def expected(self) -> set[Dot]:
-        """Return what it has by the model."""
+        """Return the contents according to the model."""
         writes = {dot: self.world.writes[dot] for dot in self.heard}
         gone = self.over.union(*[write.replaced for write in writes.values()])
         ended = {
@@ -150,7 +150,7 @@ class Copy:
 
 
 class Number(Copy):
-    """A copy of a number that is set, and counted on by all."""
+    """A replica of a number that is set and incremented everywhere."""
 
     def since(self, tag: bytes, taken_over: list[Write]) -> int:
         """A counter's cell has one time for all its tags."""
@@ -166,12 +166,12 @@ class Number(Copy):
         return change
 
     def cells(self) -> dict[Dot, tuple[int, bytes]]:
-        """Return what is alive, hidden or not."""
+        """Return the live versions, hidden or not."""
         versions = decode(self.record).dots.items() if self.record is not None else ()
         return {dot: (oldest_of(v), packed_tags(v.flags, v.payload)) for dot, v in versions if v.kind != TOMBSTONE}
 
     def told(self) -> tuple[set[Dot], set[Dot]]:
-        """What has ended here is not told to be over: who has not heard of the invalidation keeps it."""
+        """An invalidation here is not conveyed: a replica that has not received it keeps the value."""
         alive, over = super().told()
         return alive, over - decode(self.record).dots.keys() if self.record is not None else over
 
@@ -188,7 +188,7 @@ counting: Calls = st.tuples(st.just(("set", [])), named) | st.just((("increment"
 
 
 def steps(calls: Calls) -> st.SearchStrategy[Any]:
-    """Return traces of three copies that make such calls."""
+    """Return traces of such calls on three replicas."""
     return st.lists(
         st.tuples(st.just("call"), places, calls)
         | st.tuples(st.sampled_from(["all", "change", "learn"]), places, places)
@@ -198,17 +198,17 @@ def steps(calls: Calls) -> st.SearchStrategy[Any]:
 
 
 @given(steps(st.tuples(writing, named)))
-def test_copies_hold_what_the_model_says(trace: list[tuple[Any, ...]]) -> None:
+def test_collection_replicas_match_the_model(trace: list[tuple[Any, ...]]) -> None:
     follow(Copy, trace)
 
 
 @given(steps(counting))
-def test_so_do_copies_of_a_number(trace: list[tuple[Any, ...]]) -> None:
+def test_counter_replicas_match_the_model(trace: list[tuple[Any, ...]]) -> None:
     follow(Number, trace)
 
 
 def follow(kind: type[Copy], trace: list[tuple[Any, ...]]) -> None:
-    """Hold three copies against the model after each step, and against each other when all have met."""
+    """Compare three replicas with the model after each step, and with each other after a full sync."""
     world = World()
     copies = [kind(world, ActorIssuer(number)) for number in (1, 2, 3)]
     for step, place, *given_ in trace:
@@ -234,7 +234,7 @@ def follow(kind: type[Copy], trace: list[tuple[Any, ...]]) -> None:
     assert copies[0].cells() == copies[1].cells() == copies[2].cells()
 
 
-def test_who_names_no_tags_has_those_that_the_collection_was_begun_with() -> None:
+def test_an_untagged_write_gets_the_tags_that_the_collection_was_created_with() -> None:
     copies = [Copy(World(), ActorIssuer(number)) for number in (1, 2)]
     for copy, tag in zip(copies, (b"x", b"y"), strict=True):
         copy.call("hash.set", [[b"f", 0, b"\1"]], (tag,))
@@ -251,7 +251,7 @@ def test_who_names_no_tags_has_those_that_the_collection_was_begun_with() -> Non
     assert read(first.record, START_MS).tags == (b"own", b"x", b"y")
 
 
-def test_a_sum_of_more_tags_than_a_value_can_have_ends_with_any() -> None:
+def test_a_sum_with_too_many_tags_is_invalidated_by_any_tag() -> None:
     copy = Copy(World(), ActorIssuer(1))
     for number in range(65):
         copy.call("hash.increment", [b"n", 1], (b"t%d" % number,))
@@ -263,8 +263,8 @@ def test_a_sum_of_more_tags_than_a_value_can_have_ends_with_any() -> None:
 
 
 @pytest.mark.parametrize("first_tags", [(), (b"y",)])
-def test_a_tag_that_was_invalidated_before_a_member_got_it_does_not_end_it(first_tags: tuple[bytes, ...]) -> None:
-    """The write was acknowledged and lost, and with it all that it had added to."""
+def test_an_invalidation_from_before_a_member_got_the_tag_does_not_remove_it(first_tags: tuple[bytes, ...]) -> None:
+    """Otherwise the acknowledged write would be lost, with all that it built on."""
     copy = Copy(World(), ActorIssuer(1))
     copy.call("hash.increment", [b"n", 5], first_tags)
     copy.learn({b"x": copy.world.time + 1})

@@ -1,4 +1,4 @@
-"""Texts and bytes joined, measured and cut as Python does it."""
+"""Append, length and range behave as in Python."""
 
 import msgpack
 import pytest
@@ -28,7 +28,7 @@ def test_bytes_count_bytes(one: bytes, other: bytes, start: int | None, stop: in
     assert cut(RAW, one, start, stop) == one[start:stop]
 
 
-def test_the_first_piece_is_the_value() -> None:
+def test_the_first_append_creates_the_value() -> None:
     assert joined(0, b"", RAW, b"ab", is_first=True) == (2, b"ab")
     with pytest.raises(WrongType):
         joined(0, b"", 0, msgpack.packb(7), is_first=True)

@@ -1,4 +1,4 @@
-"""Records made by hand, for the tests of this package."""
+"""Record builders for the versioning tests."""
 
 from collections.abc import Sequence
 
@@ -70,7 +70,7 @@ def with_clock(actors: int, own: bool, time: int = 1) -> bytes:
 
 
 A_SET = Shape(0, 0, 0, b"\x01")
-"""A collection of type 1 that lives for ever."""
+"""A collection of type 1 without a TTL."""
 
 
 def collect(
@@ -82,7 +82,7 @@ def collect(
     history_unknown: bool = False,
     unasked: bool = False,
 ) -> tuple[bytes, bytes]:
-    """Write members as a coordinator does: (record to keep, record to send)."""
+    """Write members as a coordinator does, and return (record to store, record to send)."""
     before = Collection(EMPTY) if old is None else resumed(expire(opened(old), NOW), old[0])
     is_own = old is not None and old[0] & OWN_BASE != 0
     return write(before, is_own, by, time << 16, NOW, shape, edits, history_unknown, unasked)

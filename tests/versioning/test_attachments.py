@@ -1,4 +1,4 @@
-"""Attachments: what is packed is found again, and nothing else is accepted."""
+"""Encoding of tags and sliding TTLs."""
 
 import pytest
 from hypothesis import given
@@ -32,7 +32,7 @@ def attached(flags: int, tags: list[bytes], ttl_ms: int = 5_000) -> bytes:
 
 
 @given(FLAGS, TAGS, st.binary(), st.binary(max_size=40))
-def test_value_tags_and_life_are_found_again(flags: int, tags: list[bytes], value: bytes, before: bytes) -> None:
+def test_value_tags_and_ttl_round_trip(flags: int, tags: list[bytes], value: bytes, before: bytes) -> None:
     payload = attached(flags, tags) + value
     assert payload[value_start(flags, payload, 0) :] == value
     data = before + payload
@@ -65,7 +65,7 @@ def test_malformed_tags_are_refused(payload: bytes) -> None:
     assert not is_well_formed_attachment(TAGGED, payload)
 
 
-def test_a_sliding_life_of_nothing_is_refused() -> None:
+def test_a_sliding_ttl_of_zero_is_refused() -> None:
     assert not is_well_formed_attachment(SLIDING, bytes(SLIDING_BYTES))
     assert not is_well_formed_attachment(SLIDING, b"\x01")
 
@@ -83,7 +83,7 @@ def test_has_all_tags_is_the_subset_relation(first: list[bytes], second: list[by
     assert has_all_tags(0, b"", TAGGED, pack_tags(second))
 
 
-def test_what_was_deleted_or_outlived_may_lack_any_tag() -> None:
+def test_a_deleted_or_outlived_version_may_lack_any_tag() -> None:
     tags = pack_tags([b"a"])
     same = Version(REGISTER, TAGGED, 1, 0, 1, tags)
     assert not may_lack_a_tag(TAGGED, tags, [same])

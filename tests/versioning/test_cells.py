@@ -1,4 +1,4 @@
-"""Cells: what was packed is found again, and nothing else is taken for one."""
+"""Encoding of member cells."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -27,7 +27,7 @@ blocks = st.lists(st.binary(min_size=1, max_size=5), max_size=4).map(lambda tags
 
 
 @given(times, st.none() | times, blocks, st.binary(max_size=9))
-def test_what_was_packed_is_found_again(time: int, oldest: int | None, tags: bytes, payload: bytes) -> None:
+def test_cells_round_trip(time: int, oldest: int | None, tags: bytes, payload: bytes) -> None:
     cell = make_cell(DOT, time, payload, tags, oldest)
     assert (cell_dot(cell), cell_time(cell), cell_head(cell)) == (DOT, time, (time, DOT))
     assert cell_payload(cell) == newest_payload(cell) == payload
@@ -40,14 +40,14 @@ def test_most_cells_have_no_origin() -> None:
 
 
 @given(st.binary(min_size=CELL_BYTES - 1, max_size=CELL_BYTES + 20))
-def test_what_is_taken_for_a_cell_can_be_read_and_packed_again(data: bytes) -> None:
+def test_an_accepted_cell_can_be_decoded_and_encoded_again(data: bytes) -> None:
     if is_cell(data):
         oldest, tags = cell_origin(data)
         since = [time for time, _ in cell_dated_tags(data)[1:]]
         assert make_cell(cell_dot(data), cell_time(data), cell_payload(data), tags, oldest, since) == data
 
 
-def test_what_is_no_cell() -> None:
+def test_malformed_cells_are_refused() -> None:
     for marks, rest in (
         (0x20, b""),
         (0x60, bytes(8)),
@@ -63,14 +63,14 @@ def test_what_is_no_cell() -> None:
     assert not is_cell(b"")
 
 
-def test_the_newest_of_several_counts() -> None:
+def test_the_newest_cell_wins() -> None:
     cells = [make_cell(((1, 1), n), time, b"at %d" % time, b"\0\2\1x") for n, time in ((1, 5), (2, 9), (3, 7))]
     assert newest_payload(cells) == b"at 9"
     assert (listed(cells), listed(cells[0]), listed(None)) == (cells, cells[:1], [])
 
 
 @given(st.lists(st.sets(st.sampled_from([b"x", b"y", b"z"])), min_size=1), st.binary(max_size=9))
-def test_each_tag_is_as_old_as_the_first_write_that_gave_it(writes: list[set[bytes]], payload: bytes) -> None:
+def test_each_tag_dates_from_the_first_write_that_added_it(writes: list[set[bytes]], payload: bytes) -> None:
     held: list[bytes] = []
     first: dict[bytes, int] = {}
     for time, tags in enumerate(writes, 1):
@@ -84,6 +84,6 @@ def test_each_tag_is_as_old_as_the_first_write_that_gave_it(writes: list[set[byt
         assert not is_cell(cell[: -len(payload) - 1])
 
 
-def test_no_tag_is_older_or_younger_than_its_cell() -> None:
+def test_tag_times_lie_within_the_time_span_of_the_cell() -> None:
     for since in ([4, 7], [5, 10]):
         assert not is_cell(make_cell(DOT, 9, b"", join_tags([b"x", b"y"]), 5, since))

@@ -1,4 +1,4 @@
-"""Records with members: one state, whatever form it is held in."""
+"""Collection records in their stored and wire forms."""
 
 import pytest
 
@@ -12,12 +12,12 @@ NOW_MS = 1_000_000
 
 
 def collection(count: int) -> bytes:
-    """Return the record that a coordinator keeps of so many members."""
+    """Return a coordinator's record with this many members."""
     return collect(None, ActorIssuer(1), 1, [Edit(b"%d" % n, b"", ()) for n in range(count)])[0]
 
 
 @pytest.mark.parametrize("count", [1, 5, 64, 65, 3_000])
-def test_a_record_survives_the_wire(count: int) -> None:
+def test_a_record_round_trips_through_the_wire_form(count: int) -> None:
     record = collection(count)
     sent = packed.wire(record)
     assert type(sent) is bytes
@@ -29,7 +29,7 @@ def test_a_record_survives_the_wire(count: int) -> None:
     assert packed_head(sent) == packed_head(record) == packed_head(back)
 
 
-def test_a_large_one_is_held_with_its_pages_beside_it_and_its_length_counts_them() -> None:
+def test_a_large_record_keeps_its_pages_apart_and_counts_them_in_its_length() -> None:
     record = collection(3_000)
     assert isinstance(record, Collected)
     assert len(flat(record)) < len(record) < 1.2 * len(flat(record))
@@ -37,7 +37,7 @@ def test_a_large_one_is_held_with_its_pages_beside_it_and_its_length_counts_them
     assert packed.strip_local(record)[0] == 0
 
 
-def test_a_small_one_is_one_string() -> None:
+def test_a_small_record_is_one_byte_string() -> None:
     assert type(collection(20)) is bytes
 
 

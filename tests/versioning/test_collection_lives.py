@@ -1,4 +1,4 @@
-"""Copies of collections that begin, end, live on elsewhere and begin again agree, and no dot is minted twice."""
+"""Replicas converge, and reuse no dot, while collections expire, are extended elsewhere and are recreated."""
 
 from random import Random
 
@@ -16,7 +16,7 @@ MEMBERS = (b"a", b"b", b"c")
 
 
 class Copy:
-    """One copy, and the process that coordinates on it."""
+    """A replica and its coordinator."""
 
     def __init__(self, incarnation: int) -> None:
         self.issuer = ActorIssuer(incarnation)
@@ -35,7 +35,7 @@ class Copy:
             self.record = packed.held(packed.strip_local(left))
 
     def edit(self, random: Random, now_ms: int, minted: set[Dot]) -> bytes:
-        """Write a member, or take it out; ``minted`` has the dots of all members that were ever written."""
+        """Write or remove a member. ``minted`` collects the dots of all members ever written."""
         old, member = self.record, random.choice(MEMBERS)
         before = Collection(EMPTY) if old is None else resumed(opened(old), old[0])
         replaced = tuple(map(cell_dot, listed(dict(before.pages.items()).get(member))))
@@ -52,7 +52,7 @@ class Copy:
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_copies_agree_whatever_has_ended_or_lives_on(seed: int) -> None:
+def test_replicas_converge_across_expiries(seed: int) -> None:
     random, now_ms = Random(seed), 1_000_000
     copies, flying, minted = [Copy(number) for number in (1, 2, 3)], list[bytes](), set[Dot]()
     for _ in range(random.choice((8, 15, 30))):

@@ -1,4 +1,4 @@
-"""Bytes from a peer that only look like a collection are refused, and never raise."""
+"""Malformed collection records are refused without an exception."""
 
 import struct
 from random import Random
@@ -26,7 +26,7 @@ def records() -> list[bytes]:
 
 
 @pytest.mark.parametrize("record", records(), ids=["whole", "delta"])
-def test_what_is_garbled_is_refused_or_harmless(record: bytes) -> None:
+def test_a_corrupted_record_is_refused_or_harmless(record: bytes) -> None:
     random = Random(1)
     assert packed.is_well_formed(record)
     refused = 0
@@ -43,7 +43,7 @@ def test_what_is_garbled_is_refused_or_harmless(record: bytes) -> None:
     assert refused > 500
 
 
-def test_flags_that_no_release_writes_are_refused() -> None:
+def test_unknown_flags_are_refused() -> None:
     record = bytearray(records()[0])
     record[2] |= 4
     assert not is_collection(bytes(record))
@@ -78,14 +78,14 @@ def test_a_collection_has_its_tags_and_its_type(flags: int, payload: bytes, expe
 
 
 @pytest.mark.parametrize(("n", "expected"), [(0, False), (1, True)])
-def test_a_delta_that_has_seen_a_dot_without_a_number_is_refused(n: int, expected: bool) -> None:
+def test_a_delta_with_a_zero_counter_is_refused(n: int, expected: bool) -> None:
     version, dot = Version(COLLECTION, 0, 5, 0, 0, b"\x01"), ((1, 2), 3)
     state = State({}, frozenset({dot, ((1, 1), n)}), {dot: version})
     assert packed.is_well_formed(flat(sealed(Collection(state, is_partial=True), 0))) == expected
 
 
 @pytest.mark.parametrize("page", [[], 7, "text", [b"member"], {b"member": 7}])
-def test_a_page_that_is_no_map_of_cells_is_refused(page: Any) -> None:
+def test_a_page_that_is_not_a_map_of_cells_is_refused(page: Any) -> None:
     versions = msgpack.packb([[], []])
     record = (
         HEADER.pack(0, MANY, 3, 1, 0, 0, 0, NEVER_OLD)

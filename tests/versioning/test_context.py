@@ -1,4 +1,4 @@
-"""Contexts: bound to their key, canonical, and never anything but a Context or a clear error."""
+"""Causal context tokens: encoding, validation and comparison."""
 
 import pytest
 from hypothesis import given
@@ -53,7 +53,7 @@ def test_round_trip(records: list[bytes]) -> None:
 
 
 @given(record_lists(2))
-def test_comparisons_say_what_the_states_say(records: list[bytes]) -> None:
+def test_comparisons_agree_with_the_decoded_states(records: list[bytes]) -> None:
     context, record = context_of(records[0]), records[1]
     state = decode(record)
     assert covers(context, record) == all(context.clock.get(actor, 0) >= n for actor, n in state.dots)
@@ -84,25 +84,25 @@ def test_any_bytes_give_a_canonical_context_or_a_clear_error(token: bytes) -> No
         (make_context(None, KEY) + b"\x02" * 16 + b"\x01" * 16, "canonical order"),
     ],
 )
-def test_what_is_wrong_with_a_token_is_named(token: bytes, message: str) -> None:
+def test_errors_name_what_is_wrong_with_a_token(token: bytes, message: str) -> None:
     with pytest.raises(InvalidContext, match=message):
         parse_context(token, KEY)
 
 
-def test_what_is_not_bytes_is_refused() -> None:
+def test_a_token_must_be_bytes() -> None:
     not_bytes: list[object] = ["text", 5, None]
     for token in not_bytes:
         with pytest.raises(InvalidContext, match="bytes"):
             parse_context(token, KEY)  # type: ignore[arg-type]
 
 
-def test_a_version_is_current_only_while_nothing_newer_is_there() -> None:
+def test_a_version_is_current_until_a_newer_one_exists() -> None:
     first = write(None, ActorIssuer(1), 1)
     seen = context_of(first)
     second = write(first, ActorIssuer(2), 2)
     assert current(seen, first)
     assert not current(seen, second)
-    # A replica that has not yet seen what was read cannot say that it is still current.
+    # A replica that has not seen the version cannot confirm it.
     assert not current(context_of(second), first)
     assert current(context_of(second), second)
 
@@ -126,7 +126,7 @@ def test_a_token_says_whether_there_was_a_value() -> None:
     assert seen.clock == missed.clock
 
 
-def test_a_delete_with_a_version_may_end_what_that_covers_or_what_is_not_known_here() -> None:
+def test_a_versioned_delete_may_remove_covered_or_unknown_versions() -> None:
     first, second = (packed.write(None, ActorIssuer(number), number, 0, 0, b"\xc0", 1)[1] for number in (1, 2))
     both = packed.merge(first, second)
     seen = context_of(first)

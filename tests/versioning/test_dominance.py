@@ -1,4 +1,4 @@
-"""Dominance on bytes: never anything but what the kernel says, and no detour where the answer is plain."""
+"""The dominance fast path agrees with the kernel, and handles the common cases."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Fates: what the end of a version leaves, by its kind. `test_invalidating` holds packed records against this."""
+"""What an invalidated version leaves, by kind. `test_invalidating` covers packed records."""
 
 import pytest
 
@@ -32,12 +32,12 @@ def state_of(version: Version) -> State:
         (COLLECTION, YIELDING, DEAD, EXPIRED),
     ],
 )
-def test_a_collection_that_a_tag_ends_hides_nothing_by_time(kind: int, flags: int, met: int, left: int) -> None:
+def test_a_collection_invalidated_by_tag_hides_nothing_by_timestamp(kind: int, flags: int, met: int, left: int) -> None:
     ended = invalidate(state_of(Version(kind, flags, 9 << 16, 0, 1, b"\1")), lambda _: met)
     assert (ended.dots[DOT].kind, ended.dots[DOT].flags) == (TOMBSTONE, left)
 
 
-def test_a_counters_cell_is_as_old_as_the_first_increment_in_it() -> None:
+def test_a_counter_cell_dates_from_its_first_increment() -> None:
     latest = (9 << 16) + 5
     for began_ms, oldest in ((4, 4 << 16), (9, latest), (10, latest)):
         cell = Version(COUNTER, 0, latest, 0, began_ms, b"\1")

@@ -1,4 +1,4 @@
-"""Fill tokens: bound to their key, given back as made, and nothing else is one."""
+"""Encoding and validation of fill tokens."""
 
 import pytest
 from hypothesis import given
@@ -13,7 +13,7 @@ prints = st.integers(0, 2**64 - 1)
 
 
 @given(record_lists(1), prints, prints)
-def test_a_token_gives_back_time_and_context(records: list[bytes], fingerprint: int, time: int) -> None:
+def test_time_and_context_round_trip(records: list[bytes], fingerprint: int, time: int) -> None:
     for record in (records[0], None):
         token = make_fill_token(record, fingerprint, time)
         assert len(token) <= FILL_TOKEN_LIMIT_BYTES
@@ -29,6 +29,6 @@ def test_a_token_gives_back_time_and_context(records: list[bytes], fingerprint: 
 @pytest.mark.parametrize(
     "token", [None, "text", b"", b"\x81", make_context(None, 5) + bytes(8), b"\x81" + bytes(9_000)]
 )
-def test_anything_else_is_refused(token: object) -> None:
+def test_malformed_tokens_are_refused(token: object) -> None:
     with pytest.raises(InvalidContext):
         parse_fill_token(token, 5)

@@ -1,4 +1,4 @@
-"""The hybrid clock: strictly increasing, causal, and deaf to clocks that run too far ahead."""
+"""The hybrid clock is strictly increasing and causal, and ignores clocks that are too far ahead."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -57,7 +57,7 @@ def test_a_timestamp_too_far_ahead_changes_nothing() -> None:
     assert milliseconds(clock.tick(1000)) == 1501
 
 
-def test_machines_whose_clocks_were_set_back_together_understand_each_other() -> None:
+def test_machines_set_back_together_accept_each_others_timestamps() -> None:
     first, second = HybridClock(), HybridClock()
     first.tick(1_000_000)
     second.tick(1_000_300)
@@ -66,7 +66,7 @@ def test_machines_whose_clocks_were_set_back_together_understand_each_other() ->
     assert milliseconds(first.tick(20_000)) == 1_000_300, "it counts on until the wall clock has caught up"
 
 
-def test_a_clock_that_was_never_there_follows_nobody_there() -> None:
+def test_the_skew_bound_depends_only_on_the_local_wall_clock() -> None:
     clock = HybridClock()
     clock.tick(1_000_000)
     clock.tick(10_000)

@@ -1,4 +1,4 @@
-"""What an invalidation leaves: the kernel's answer, in any order, and nothing that an older version slips past."""
+"""Invalidation of packed records agrees with the kernel in any order, and lets no older version return."""
 
 from collections.abc import Callable
 
@@ -43,7 +43,7 @@ def written(old: bytes | None, time: int, tags: list[bytes], by: int = 7, unknow
 
 
 @given(record_lists(1), timestamps, st.sampled_from([0, 1 << 16, 2**63]))
-def test_the_packed_answer_is_the_kernels(records: list[bytes], epoch: int, margin: int) -> None:
+def test_the_packed_result_equals_the_kernels(records: list[bytes], epoch: int, margin: int) -> None:
     record = records[0]
     times = sorted(v.time for v in decode(record).dots.values())
     for at in (epoch, *times):
@@ -61,8 +61,8 @@ def test_the_packed_answer_is_the_kernels(records: list[bytes], epoch: int, marg
 
 
 @given(record_lists(2), timestamps)
-def test_merging_before_or_after_gives_the_same(records: list[bytes], epoch: int) -> None:
-    """With every version that is ended leaving its tombstone, an invalidation is a homomorphism of merge."""
+def test_invalidation_commutes_with_merge(records: list[bytes], epoch: int) -> None:
+    """This holds if every invalidated version leaves a tombstone."""
     first, second = (decode(record) for record in records)
     for at in (epoch, *(v.time for v in first.dots.values())):
         fate = fate_at(at, 2**64)
@@ -71,7 +71,7 @@ def test_merging_before_or_after_gives_the_same(records: list[bytes], epoch: int
         assert fates.invalidate(apart, fate) == together
 
 
-def test_a_plain_value_leaves_nothing_and_one_that_may_be_outlived_its_tombstone() -> None:
+def test_only_a_value_that_may_be_outlived_leaves_a_tombstone() -> None:
     record = written(None, 5, [b"a"])
     assert remains(record) is None
     assert invalidate(record, fate_at(5, 100)) is None
@@ -114,7 +114,7 @@ def test_deletes_stay_unless_everything_older_is_wiped() -> None:
     assert invalidate(deleted, fate_at(6, 0)) is None
 
 
-def test_a_fill_yields_to_whatever_it_had_not_seen() -> None:
+def test_a_fill_loses_to_any_concurrent_write() -> None:
     fill = Version(REGISTER, FILL, 9, 0, 0, b"\xc0")
     value = Version(REGISTER, 0, 5, 0, 0, b"\xc0")
     for other in (

@@ -1,4 +1,4 @@
-"""The kernel: merge laws on any states, what a write supersedes, what a reader sees, what an expiry leaves."""
+"""The kernel's merge laws, writes, reads and expiry."""
 
 from collections.abc import Mapping
 
@@ -82,13 +82,13 @@ def test_a_delta_that_continues_the_vector_is_absorbed_and_one_that_does_not_wai
     assert (merged.context, merged.cloud) == ({A: 3}, frozenset())
 
 
-def test_one_dot_keeps_its_longest_life() -> None:
+def test_one_dot_keeps_its_longest_ttl() -> None:
     short, long, never = (State({A: 1}, frozenset(), {(A, 1): register(1, expire_ms=e)}) for e in (5, 9, 0))
     assert kernel.merge(short, long) == long
     assert kernel.merge(never, long) == never
 
 
-def test_a_life_raised_elsewhere_outlasts_the_tombstone_of_the_shorter_one() -> None:
+def test_a_ttl_extended_elsewhere_beats_the_tombstone_of_the_shorter_one() -> None:
     expired = kernel.expire(state({(A, 1): register(1, expire_ms=5)}), 5)
     assert expired.dots[A, 1].kind == TOMBSTONE
     touched = state({(A, 1): register(1, expire_ms=9)})
@@ -163,9 +163,11 @@ def test_cells_expire_together_at_the_latest_expiry_and_never_if_one_never_does(
     assert {v.kind for v in kernel.expire(held, 90).dots.values()} == {TOMBSTONE}
 
 
-def test_what_is_hidden_does_not_lengthen_the_life_of_what_is_seen() -> None:
-    """A set without an end had been given one while a node was away. There it stood
-    beside what its expiry had left elsewhere, and the next set under the key would have lived for ever."""
+def test_a_hidden_version_does_not_extend_the_visible_ones() -> None:
+    """A persistent set got a TTL while a node was down.
+
+    That node's old version must not make the next set persistent.
+    """
     ended = tombstone(5, EXPIRED | BLIND | MAY_BE_OUTLIVED)
     for kind, hides in ((COLLECTION, ended), (COLLECTION, tombstone(5, BLIND)), (COUNTER, tombstone(5, BLIND))):
         old, new = Version(kind, 0, 4, 0, 0, b"\x01"), Version(kind, 0, 6, 100, 0, b"\x01")
@@ -217,7 +219,7 @@ def test_only_expiries_that_nothing_outlives_may_be_forgotten() -> None:
         (cell(1, 60), 50, True),
     ],
 )
-def test_what_can_outlive_a_write(held: Version, expire_ms: int, outlived: bool) -> None:
+def test_which_versions_can_outlive_a_write(held: Version, expire_ms: int, outlived: bool) -> None:
     assert kernel.outlives({(A, 1): held}, expire_ms) is outlived
 
 
@@ -232,7 +234,7 @@ def test_a_touch_only_lengthens_and_never_changes_the_winner(held: State, expire
     assert kernel.merge(held, touched) == touched
 
 
-def test_a_touch_that_names_a_dot_that_nobody_sees_does_nothing() -> None:
+def test_a_touch_of_an_invisible_dot_does_nothing() -> None:
     held = state({(A, 1): register(1, 50), (B, 1): register(2, 50)})
     assert kernel.apply_touch(held, 90, (A, 1)) is held
     assert kernel.apply_touch(held, 90, (B, 1)).dots[B, 1].expire_ms == 90

@@ -1,4 +1,4 @@
-"""The layout: exactly the bytes that other parts read by hand, and one encoding for each state."""
+"""The record format: the exact bytes that other packages read, and one encoding per state."""
 
 from hypothesis import given
 
@@ -30,7 +30,7 @@ def test_states_survive_packing_and_equal_states_have_equal_bytes(first: State, 
 
 
 @given(states())
-def test_insertion_order_does_not_reach_the_bytes(state: State) -> None:
+def test_insertion_order_does_not_affect_the_bytes(state: State) -> None:
     shuffled = State(dict(reversed(list(state.context.items()))), state.cloud, dict(reversed(list(state.dots.items()))))
     assert encode(shuffled, 0) == encode(state, 0)
 
@@ -66,7 +66,7 @@ def test_only_a_single_version_at_the_head_of_its_actor_is_not_many() -> None:
     assert kind_of({}, {actor: 2}) == MANY
 
 
-def test_the_header_of_many_tells_the_newest_time_and_the_next_change() -> None:
+def test_the_header_of_many_has_the_newest_time_and_the_next_expiry() -> None:
     dots = {((1, 1), n): Version(REGISTER, 0, 10 - n, 100 * n, 0, b"x") for n in (1, 2)}
     header = HEADER.unpack_from(encode(State({(1, 1): 2}, frozenset(), dots), 0))
     assert header == (0, MANY, 0, 1, 0, 9, 100, 0)

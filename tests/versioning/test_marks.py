@@ -1,4 +1,4 @@
-"""Marks of sessions: 16 bytes, and nothing else."""
+"""Encoding and validation of session marks."""
 
 import pytest
 from hypothesis import given
@@ -11,13 +11,13 @@ NUMBERS = st.integers(0, 2**64 - 1)
 
 
 @given(NUMBERS, NUMBERS)
-def test_a_mark_says_what_it_was_made_of(time: int, digest: int) -> None:
+def test_a_mark_round_trips(time: int, digest: int) -> None:
     mark = make_mark(time, digest)
     assert len(mark) == MARK_BYTES
     assert parse_mark(mark) == (time, digest)
 
 
 @pytest.mark.parametrize(("mark", "named"), [(b"", "0 bytes"), (b"x" * 17, "17 bytes"), ("x" * 16, "str"), (7, "int")])
-def test_anything_else_is_refused_by_what_it_is(mark: object, named: str) -> None:
+def test_a_malformed_mark_is_refused_with_its_type_or_length(mark: object, named: str) -> None:
     with pytest.raises(InvalidRequest, match=f"got {named}, expected 16 bytes"):
         parse_mark(mark)

@@ -1,4 +1,4 @@
-"""Last write wins: one value is left, the newest, the same everywhere; what it has beaten never comes back."""
+"""Last write wins: all replicas keep the newest value, and losers never return."""
 
 import pytest
 from hypothesis import given
@@ -32,7 +32,7 @@ def written(value: bytes, time: int, by: int, ttl_ms: int = 0, flags: int = pack
 
 
 def taken(held: bytes, incoming: bytes) -> bytes:
-    """What a store of mode last_write_wins holds after a merge."""
+    """Return what a last_write_wins store holds after a merge."""
     merged = packed.merge(held, incoming)
     return keep_newest(merged)[0] if merged[1] == MANY else merged
 
@@ -52,7 +52,7 @@ def test_replicas_converge_whatever_the_order(records: list[bytes], random: obje
 
 
 @given(record_lists(2))
-def test_a_reduced_record_is_well_formed_and_covers_what_it_left_out(records: list[bytes]) -> None:
+def test_a_reduced_record_is_well_formed_and_covers_the_losers(records: list[bytes]) -> None:
     merged = packed.merge(packed.strip_local(records[0]), packed.strip_local(records[1]))
     reduced, lost = keep_newest(merged) if merged[1] == MANY else (merged, 0)
     assert packed.is_well_formed(reduced)
@@ -61,7 +61,7 @@ def test_a_reduced_record_is_well_formed_and_covers_what_it_left_out(records: li
     assert set(after.dots) <= set(before.dots)
     values = [sum(v.kind == REGISTER for v in state.dots.values()) for state in (before, after)]
     assert lost == values[0] - values[1]
-    # Bringing back what was left out changes nothing.
+    # Merging the losers again changes nothing.
     assert keep_newest(packed.merge(reduced, merged))[0] == reduced if reduced[1] == MANY else True
     assert taken(reduced, merged) == reduced
 
@@ -86,7 +86,7 @@ def test_a_fill_loses_to_any_write() -> None:
     assert keep_newest(packed.merge(fill, value))[0].endswith(b"value")
 
 
-def test_a_winner_that_ends_first_leaves_a_tombstone() -> None:
+def test_a_winner_that_expires_first_leaves_a_tombstone() -> None:
     lasting, short = written(b"lasting", 5, by=9), written(b"short", 6, by=3, ttl_ms=10)
     reduced, _ = keep_newest(packed.merge(lasting, short))
     assert reduced[2] & MAY_BE_OUTLIVED
@@ -100,8 +100,8 @@ def test_a_winner_that_ends_first_leaves_a_tombstone() -> None:
 
 @pytest.mark.parametrize("kind", [COUNTER, COLLECTION])
 @pytest.mark.parametrize("older", [Version(TOMBSTONE, BLIND, 5, 0, 0, b""), Version(REGISTER, 0, 5, 0, 0, b"\x01")])
-def test_what_merges_does_not_begin_to_win_by_being_invalidated(kind: int, older: Version) -> None:
-    """A delete was dropped for what a tag had left of a set, which hides nothing."""
+def test_the_tombstone_of_an_invalidated_crdt_does_not_compete(kind: int, older: Version) -> None:
+    """The tombstone of a set invalidated by tag hides nothing, so it must not displace a delete."""
     first, second = ((1, 1), 1), ((2, 1), 1)
     both = State({first[0]: 1, second[0]: 1}, frozenset(), {first: older, second: Version(kind, 0, 6, 0, 0, b"")})
     reduced, lost = newest_of(invalidate(both, lambda version: DEAD if version.kind == kind else ALIVE))

@@ -1,5 +1,4 @@
-"""Merging and comparing records, one by one; `test_replicas` drives both over traces against the kernel and an
-oracle."""
+"""Merge and comparison of packed records. `test_replicas` covers whole traces."""
 
 from itertools import product
 from random import Random
@@ -17,7 +16,7 @@ from tests.versioning.records import (
 )
 
 
-def test_merge_returns_the_very_record_when_nothing_is_new() -> None:
+def test_merge_returns_the_same_object_when_nothing_is_new() -> None:
     by = issuer()
     first = put(None, by)
     second = put(first, by)
@@ -28,7 +27,7 @@ def test_merge_returns_the_very_record_when_nothing_is_new() -> None:
     assert packed.merge(many, packed.strip_local(put(None, issuer(2), time=2))) is many
 
 
-def test_merge_keeps_byte_0_of_what_is_held_and_takes_none_from_outside() -> None:
+def test_merge_keeps_byte_0_of_the_local_record() -> None:
     held = put(None, issuer(7))
     later = packed.strip_local(put(packed.strip_local(held), issuer(8)))
     assert packed.merge(held, later)[0] == OWN_BASE
@@ -37,7 +36,7 @@ def test_merge_keeps_byte_0_of_what_is_held_and_takes_none_from_outside() -> Non
     assert packed.merge(held, packed.strip_local(put(None, issuer(9))))[0] == OWN_BASE
 
 
-def test_merge_takes_the_longer_life_of_one_version() -> None:
+def test_merge_takes_the_longer_ttl_of_one_version() -> None:
     record = packed.strip_local(put(None, issuer(), expire_ms=2_000_000))
     touched = packed.touch(record, 3_000_000)
     assert packed.merge(record, touched) == touched
@@ -82,7 +81,7 @@ def test_since_keeps_what_is_not_older() -> None:
     assert packed.since(both, 21 << 16) is None
 
 
-def test_since_with_context_still_knows_what_had_been_superseded() -> None:
+def test_since_with_context_still_covers_superseded_versions() -> None:
     first = packed.write(None, ActorIssuer(1), 10 << 16, 0, packed.RAW, b"1", 10)[1]
     second = packed.write(first, ActorIssuer(2), 20 << 16, 0, packed.RAW, b"2", 20)[1]
     beside = packed.write(None, ActorIssuer(3), 15 << 16, 0, packed.RAW, b"3", 15)[1]
@@ -98,7 +97,7 @@ def test_since_with_context_still_knows_what_had_been_superseded() -> None:
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_what_since_leaves_out_is_removed_nowhere_and_the_rest_of_what_it_knew_is(seed: int) -> None:
+def test_since_removes_dropped_versions_nowhere_else_and_keeps_other_removals(seed: int) -> None:
     random = Random(seed)
     issuers = [ActorIssuer(number) for number in range(1, 5)]
     held: list[bytes | None] = [None] * 4
@@ -123,7 +122,7 @@ def test_what_since_leaves_out_is_removed_nowhere_and_the_rest_of_what_it_knew_i
         assert all(any(actor == each[0] and n >= each[1] for each in left_out) for actor, n in after - before)
 
 
-def test_what_since_leaves_is_no_unbroken_residence() -> None:
+def test_since_gives_up_the_local_actor() -> None:
     by = issuer()
     first = put(None, by, time=10 << 16)
     local, wire = packed.write(first, by, 15 << 16, 0, 0, b"\xc0", NOW)

@@ -1,4 +1,4 @@
-"""Operations on records that change how long versions live: touch and clean-up."""
+"""Touch and expiry of packed records."""
 
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer

@@ -1,4 +1,4 @@
-"""Members in pages: what they hold does not depend on how they are cut, and nothing is changed in place."""
+"""Pages are immutable, and their contents do not depend on how they are split."""
 
 from random import Random
 
@@ -47,7 +47,7 @@ def check(pages: Pages, model: dict[bytes, Cells]) -> None:
 
 
 @given(changes)
-def test_pages_are_what_a_dictionary_is(steps: list[dict[bytes, Cells | None]]) -> None:
+def test_pages_behave_like_a_dictionary(steps: list[dict[bytes, Cells | None]]) -> None:
     pages, model = NO_PAGES, dict[bytes, Cells]()
     for step in steps:
         before, held = pages, dict(model)
@@ -70,7 +70,7 @@ def test_large_cells_make_small_pages() -> None:
     assert len(pages.pages) > 4
 
 
-def test_elements_of_a_list_stand_in_order() -> None:
+def test_list_elements_are_stored_in_order() -> None:
     random, names = Random(1), [IN_ORDER + b"%06d" % number for number in range(5_000)]
     pages = NO_PAGES
     for start in random.sample(range(0, 5_000, 50), 100):
@@ -80,7 +80,7 @@ def test_elements_of_a_list_stand_in_order() -> None:
     assert pages.updated(dict.fromkeys(names[1_000:4_000])).count == 2_000
 
 
-def test_where_pages_are_cut_hardly_depends_on_how_they_grew() -> None:
+def test_split_points_hardly_depend_on_insertion_order() -> None:
     members: dict[bytes, Cells] = {b"%d" % number: make_cell(((1, 2), number + 1), 1, b"") for number in range(5_000)}
     for start in (b"", IN_ORDER):
         held = {start + name: cells for name, cells in members.items()}
@@ -90,7 +90,7 @@ def test_where_pages_are_cut_hardly_depends_on_how_they_grew() -> None:
         assert len(set(grown.starts) ^ set(pages_of(held).starts)) < len(grown.starts) / 5
 
 
-def test_more_members_than_a_byte_says_are_counted() -> None:
+def test_large_member_counts_are_read_from_the_page_header() -> None:
     for count in (0, 1, 15, 16, 300, 70_000):
         page = bytes(16) + msgpack.packb(dict.fromkeys(range(count)))
         assert assembled([(b"", page)], count, 0, 0).counts == (count,)

@@ -35,7 +35,7 @@ def call(record, issuer, time, name, *arguments, expire_ms=None):
 
 
 def write(kind, record, issuer, time):
-    """Return the records to keep and to send. After writes at the times 1 to n, `value_of` is n for every kind."""
+    """Return the records to store and to send. After writes at the times 1 to n, `value_of` is n for every kind."""
     if kind == "value":
         return packed.write(record, issuer, time, 0, 0, msgpack.packb(time), NOW)
     if kind == "counter":

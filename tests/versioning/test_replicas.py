@@ -1,7 +1,7 @@
-"""The laws of versions over traces of three replicas with loss, reordering, eviction and amnesia.
+"""Versioning laws over traces of three replicas with message loss, reordering, eviction and restarts.
 
-`tests.replicas.World` checks at every step: packed results equal the kernel's, no dot is minted twice, and what lives
-is what an oracle of causal pasts says lives. The tests here drive it, and see it fail on the bugs that it must find.
+At every step, `tests.replicas.World` checks that packed results equal the kernel's, that no dot is reused, and that the
+live versions match a causal-history oracle. Two planted bugs show that it can fail.
 """
 
 from functools import reduce
@@ -29,12 +29,12 @@ def test_long_random_traces_hold_too() -> None:
     assert run_until_breach(120, "", lambda seed: seeded_operations(seed, count=150)) == {}
 
 
-def test_resuming_an_own_base_after_a_merge_is_caught_by_the_ledger() -> None:
+def test_the_ledger_catches_an_actor_resumed_after_a_merge() -> None:
     breaches = run_until_breach(300, "resume", lambda seed: seeded_operations(seed, PLAIN))
     assert breaches.get("DotMintedTwice", 0) > 0
 
 
-def test_reusing_actors_after_a_loss_of_memory_is_caught_by_the_ledger() -> None:
+def test_the_ledger_catches_an_actor_reused_after_data_loss() -> None:
     breaches = run_until_breach(300, "restart", lambda seed: seeded_operations(seed, PLAIN))
     assert breaches.get("DotMintedTwice", 0) > 0
 
@@ -76,7 +76,7 @@ def test_increments_sum_exactly(trace: list[Operation]) -> None:
 
 
 @given(operations())
-def test_replicas_read_the_same_once_they_hold_the_same(trace: list[Operation]) -> None:
+def test_equal_replicas_read_the_same(trace: list[Operation]) -> None:
     world = World().run(trace)
     held = [packed.strip_local(record) for record in world.records if record is not None]
     if held:
@@ -86,7 +86,7 @@ def test_replicas_read_the_same_once_they_hold_the_same(trace: list[Operation]) 
 
 
 @given(operations())
-def test_cleaning_does_not_change_what_is_read(trace: list[Operation]) -> None:
+def test_cleaning_does_not_change_a_read(trace: list[Operation]) -> None:
     world = World().run(trace)
     for record in world.records:
         if record is not None:
@@ -107,7 +107,7 @@ def test_a_touch_commutes_with_any_concurrent_update(records: list[bytes]) -> No
     merged = packed.merge(first, second)
     again = packed.merge(merged, touched)
     assert again == packed.merge(touched, second)
-    # Nothing that the other side superseded comes back by it.
+    # Nothing that the other side superseded comes back.
     assert decode(again).dots.keys() == decode(merged).dots.keys()
 
 

@@ -1,4 +1,4 @@
-"""Copies that tell each other their differences end as if they had told each other everything."""
+"""Exchanging sketches gives the same result as exchanging whole records."""
 
 from random import Random
 
@@ -14,7 +14,7 @@ from tests.versioning.records import collect
 
 
 def grown(record: bytes, by: ActorIssuer, random: Random, time: int, count: int) -> bytes:
-    """Return the record after so many more writes: new members, changed ones, and ones that go."""
+    """Return the record after more writes that add, change and remove members."""
     for _ in range(count):
         member = b"%d" % random.randrange(4_000)
         dots = tuple(map(cell_dot, listed(opened(record).pages.find(member))))
@@ -24,7 +24,7 @@ def grown(record: bytes, by: ActorIssuer, random: Random, time: int, count: int)
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_what_is_rebuilt_and_gained_is_the_whole(seed: int) -> None:
+def test_rebuilt_and_gain_reproduce_the_full_record(seed: int) -> None:
     random = Random(seed)
     first, second = ActorIssuer(1), ActorIssuer(2)
     common, _ = collect(None, first, 1, [Edit(b"%d" % number, b"", ()) for number in range(3_000)])
@@ -41,11 +41,11 @@ def test_what_is_rebuilt_and_gained_is_the_whole(seed: int) -> None:
     news = gain(back, merged)
     assert packed.is_well_formed(news)
     assert packed.same(packed.merge(theirs, news), merged)
-    later = grown(theirs, second, random, 4, 3)  # written there meanwhile: nothing of it is lost
+    later = grown(theirs, second, random, 4, 3)  # a concurrent write, which must survive
     assert packed.same(packed.merge(later, news), packed.merge(later, packed.strip_local(merged)))
 
 
-def test_little_is_told_of_a_little_difference() -> None:
+def test_a_small_difference_costs_few_bytes() -> None:
     by = ActorIssuer(1)
     record, _ = collect(None, by, 1, [Edit(b"%d" % number, b"", ()) for number in range(20_000)])
     more, _ = collect(record, by, 2, [Edit(b"one more", b"", ())])
@@ -58,7 +58,7 @@ def test_little_is_told_of_a_little_difference() -> None:
     assert len(packed.wire(more)) > 500_000
 
 
-def test_a_sketch_that_is_none_is_refused() -> None:
+def test_a_malformed_sketch_is_refused() -> None:
     record, _ = collect(None, ActorIssuer(1), 1, [Edit(b"a", b"", ())])
     with pytest.raises(ValueError, match="expected a list of byte strings"):
         answer(record, b"S123")

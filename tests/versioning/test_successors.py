@@ -1,4 +1,4 @@
-"""Each short cut for counters and collections gives exactly what the general path gives."""
+"""The fast paths for counters and collections agree with the general path."""
 
 from collections import Counter
 from random import Random
@@ -97,7 +97,7 @@ def check_reading(record, now_ms):
 
 
 @pytest.mark.parametrize("write", [increment, change_members])
-def test_short_cuts_equal_the_general_path(write) -> None:
+def test_fast_paths_equal_the_general_path(write) -> None:
     direct = Counter[bool]()
     for seed in range(30):
         random, now_ms = Random(seed), 1_700_000_000_000

@@ -1,4 +1,4 @@
-"""Validation: any bytes are judged without an exception, and what is accepted is safe for every function."""
+"""Validation never raises, and accepted records are safe to process."""
 
 from typing import Any
 
@@ -58,7 +58,7 @@ def test_every_record_that_can_be_written_is_accepted(state: State, now_ms: int)
 
 
 def exercise(record: bytes, now_ms: int = 3) -> None:
-    """What is accepted must be safe for every function, and canonical."""
+    """An accepted record must be canonical and safe for every function."""
     if not is_well_formed(record):
         return
     assert encode(decode(record), 0) == record
@@ -106,11 +106,11 @@ REFUSED: dict[str, object] = {
 
 
 @pytest.mark.parametrize("data", REFUSED.values(), ids=REFUSED.keys())
-def test_what_is_not_canonical_is_refused(data: object) -> None:
+def test_non_canonical_records_are_refused(data: object) -> None:
     assert not is_well_formed(data)
 
 
-def test_the_refused_ones_fail_for_their_own_reason() -> None:
+def test_each_refused_record_fails_for_the_intended_reason() -> None:
     assert is_well_formed(HEADER.pack(0, VALUE, 0, 1, 0, 1, 0, 0) + ENTRY.pack(1, 1, 1))
     assert is_well_formed(HEADER.pack(0, TOMBSTONE, 0, 1, 0, 1, 0, 0) + ENTRY.pack(1, 1, 1))
     assert is_well_formed(many([[0, 4, REGISTER, 0, 0, 0, 0, b""]]))

@@ -1,5 +1,4 @@
-"""Writes and deletes on records, one by one; `test_replicas` drives them over traces against the kernel and an
-oracle."""
+"""Writes and deletes of packed records. `test_replicas` covers whole traces."""
 
 import pytest
 
@@ -32,7 +31,7 @@ OURS = issuer().writer
 # Dots and actors.
 
 
-def test_a_writer_goes_on_under_its_actor_while_it_holds_the_key() -> None:
+def test_a_writer_keeps_its_actor_while_it_holds_the_key() -> None:
     by = issuer()
     record = put(None, by)
     for n in range(2, 5):
@@ -48,7 +47,7 @@ def test_a_record_that_came_back_by_merge_gets_a_new_actor() -> None:
     assert decode(again).context == {(1, OURS): 2, (2, OURS): 1}
 
 
-def test_with_several_own_actors_it_goes_on_under_the_last() -> None:
+def test_a_writer_with_several_actors_continues_the_youngest() -> None:
     by, other = issuer(7), issuer(8)
     lost = packed.strip_local(put(None, by))
     held = put(None, by)
@@ -58,18 +57,18 @@ def test_with_several_own_actors_it_goes_on_under_the_last() -> None:
     assert packed.live_dot(put(over, by)) == ((2, OURS), 2)
 
 
-def test_a_new_incarnation_never_goes_on_under_the_actors_of_the_last() -> None:
+def test_a_new_incarnation_never_resumes_an_old_actor() -> None:
     record = put(None, issuer(7))
     assert packed.live_dot(put(record, issuer(8))) == ((1, issuer(8).writer), 1)
 
 
-def test_an_actor_whose_numbers_are_used_up_is_followed_by_another() -> None:
+def test_an_exhausted_actor_is_replaced() -> None:
     by = issuer()
     state = State({(1, OURS): N_LIMIT}, frozenset(), {((1, OURS), N_LIMIT): Version(REGISTER, 0, 1, 0, 0, b"")})
     assert packed.live_dot(put(encode(state, OWN_BASE), by)) == ((2, OURS), 1)
 
 
-def test_a_context_that_claims_actors_of_ours_that_we_do_not_know_cannot_hide_our_writes() -> None:
+def test_a_context_with_unknown_dots_of_our_actor_cannot_hide_our_writes() -> None:
     by = issuer()
     record = put(None, by)
     forged = Context({(1, OURS): 50, (2, OURS): 50}, b"forged")
@@ -84,7 +83,7 @@ def test_a_merged_clock_that_claims_our_next_actor_makes_us_skip_it() -> None:
     assert packed.live_dot(put(encode(state, 0), by)) == ((2, OURS), 1)
 
 
-# What a write supersedes and carries on.
+# What a write supersedes and inherits.
 
 
 def test_a_write_without_context_supersedes_all_siblings() -> None:
@@ -117,7 +116,7 @@ def test_the_sibling_cap_is_an_error_and_changes_nothing() -> None:
     assert put(record, issuer(1), context=context_of(record))[1] == VALUE
 
 
-def test_created_is_carried_from_a_live_value_and_from_nothing_else() -> None:
+def test_the_creation_time_is_inherited_only_from_a_live_value() -> None:
     by = issuer()
     record = put(None, by, now_ms=100, expire_ms=500)
     assert created_ms_of(put(record, by, now_ms=200)) == 100
@@ -149,7 +148,7 @@ def test_flags_and_payload_are_kept_as_given() -> None:
         (1_500_000, 2_000_000, True, True),
     ],
 )
-def test_a_write_that_an_older_version_may_outlive_says_so(
+def test_a_write_that_an_older_version_may_outlive_is_flagged(
     own: bool, held_expire_ms: int, expire_ms: int, unknown: bool, outlived: bool
 ) -> None:
     by = issuer()
@@ -158,7 +157,7 @@ def test_a_write_that_an_older_version_may_outlive_says_so(
     assert bool(flags_of(record) & MAY_BE_OUTLIVED) is outlived
 
 
-def test_the_doubt_about_older_versions_is_passed_on() -> None:
+def test_may_be_outlived_is_inherited() -> None:
     by = issuer()
     first = put(None, by, expire_ms=2_000_000, history_unknown=True)
     assert flags_of(put(first, by, expire_ms=3_000_000)) & MAY_BE_OUTLIVED
@@ -166,7 +165,7 @@ def test_the_doubt_about_older_versions_is_passed_on() -> None:
     assert not flags_of(put(first, by, expire_ms=0)) & MAY_BE_OUTLIVED
 
 
-def test_a_context_that_covers_what_is_not_held_leaves_doubt_too() -> None:
+def test_a_context_with_unknown_versions_sets_may_be_outlived() -> None:
     record = put(None, issuer(), expire_ms=2_000_000, context=Context({(3, 1): 1}, b"other"))
     assert flags_of(record) & MAY_BE_OUTLIVED
 
