@@ -57,6 +57,13 @@ def test_paths_and_links_exist(page: Path) -> None:
     assert [path for path in paths if not path.exists() and "_build" not in path.parts] == []
 
 
+@each_page
+def test_links_name_existing_headings(page: Path) -> None:
+    for link, anchor in re.findall(r"\]\(([\w./-]*)#([\w-]+)\)", read(page)):
+        headings = re.findall(r"^#{1,3} (.*)", read(page.parent / link if link else page), re.MULTILINE)
+        assert anchor in {re.sub(r"[^\w -]", "", heading).lower().replace(" ", "-") for heading in headings}, link
+
+
 def test_pages_named_in_the_source_exist() -> None:
     files = [*source_files(), *(ROOT / "sim").rglob("*.py")]
     named = {page for path in files for page in re.findall(r"\bdocs/[\w/-]+(?:\.md)?", read(path))}
@@ -130,7 +137,7 @@ def test_every_checker_has_an_invariant() -> None:
 
 def test_every_collection_method_is_listed() -> None:
     documented: dict[str, set[str]] = {}
-    for redis, ours in table("reference/redis.md", "Commands"):
+    for redis, ours in table("guides/redis.md", "Python equivalents"):
         if redis.startswith("**"):
             section = documented.setdefault(ours, set())
         else:
