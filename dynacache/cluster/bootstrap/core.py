@@ -1,26 +1,19 @@
-"""A cluster is born once: how a starting node finds the cluster, or founds it with others.
+"""Bootstrap: how a starting node finds its cluster, or founds it with others.
 
-What: a machine that the runtime drives before the node exists. ``tick`` says whom to ask; replies, requests of others
-and failures to reach them come back in. It ends in one outcome: ``Born`` (this process is a founder and starts with a
-complete, empty memory), ``Joined`` (the cluster exists; this process is warming, at its old place or, if it had none,
-OUTSIDE), or ``Failed`` with the error the process ends with. After a birth it goes on answering, and asks one member in
-turn every two seconds, because a founder that was killed and started without seeds knows nobody.
+The runtime drives this state machine before the node exists. ``tick`` returns the addresses to ask. The outcome is
+``Founded``, ``Joined`` or ``Failed``. Afterwards it keeps answering, and asks one member every two seconds, because a
+founder that restarted without seeds knows no other node.
 
-Invariant: a birth record that exists beats everything; no process signs a new one before each of its seeds and each
-candidate it knows of has answered it. A founder killed and started again with an empty memory never founds a second
-cluster (the agreement, its proof and its fault model: ``founding``). Where a seed has not answered yet a founder waits,
-it does not guess; ``waiting`` says for what.
+An existing bootstrap record always wins. No process signs a new one before all its seeds and all known candidates have
+answered, so a restarted founder does not found a second cluster (see ``founding``). With more candidates than founders,
+give each all addresses as seeds. Otherwise a founder that restarts without seeds could found a new cluster with a
+newcomer before a member reaches it.
 
-Members call their founders often while all of them are away, so that they do not create another cluster. A sole
-founder listens for that briefly. If the call comes later, one side gives its cluster up (``next_cluster``, ``rejoin``):
-a sole founder that is still alone, and otherwise the members (``split``).
+While all founders are down, members call them often, and a sole founder listens briefly for that call. If it comes too
+late, one side gives up its cluster: a sole founder that is still alone, and otherwise the members (``split``).
 
-A process whose name is registered at another address asks that address first, and fails if the name is in use there.
-
-Limit: with more candidates than founders, give each of them all addresses as seeds. A founder that comes back without
-seeds could otherwise meet a newcomer before a member of its cluster calls on it, and found another one with it.
-
-After its first start, a node with a data directory ends in the cluster that it remembers (``resume``).
+A process whose name is registered at another address asks that address first, and fails if the name is in use there. A
+node with a data directory returns to the cluster that it remembers (``resume``).
 """
 
 from collections import deque
@@ -58,27 +51,12 @@ from dynacache.errors import (
 from dynacache.parsing import format_address
 from dynacache.types import NodeId
 
-__all__ = [
-    "ANNOUNCE_INTERVAL_S",
-    "ASK_INTERVAL_S",
-    "ASK_TIMEOUT_S",
-    "NO_CLUSTER",
-    "REJOIN_WAIT_S",
-    "Address",
-    "AskState",
-    "Birth",
-    "BirthOutcome",
-    "Born",
-    "Failed",
-    "Joined",
-]
-
 ASK_INTERVAL_S = 0.2
-"""From an answer to the next question to the same address."""
+"""The pause between an answer and the next request to the same address."""
 ASK_TIMEOUT_S = 2.0
 """An address that neither answered nor failed is asked again after this."""
 ANNOUNCE_INTERVAL_S = 2.0
-"""After the birth, one member is asked in this interval, whatever the size of the cluster."""
+"""After bootstrap, one member is asked per interval, whatever the cluster size."""
 REJOIN_WAIT_S = 0.5
 """Time for the members of a restarted sole founder to call it twice, at ``ASK_INTERVAL_S``."""
 NO_CLUSTER = (
@@ -93,7 +71,7 @@ Address = tuple[str, int]
 
 @attrs.frozen
 class AskState:
-    """Send ``message`` to ``address``; hand back the reply, or that there was none."""
+    """Send ``message`` to ``address``, and report the reply or its absence."""
 
     address: Address
     message: dict[str, object]
@@ -103,9 +81,9 @@ class AskState:
 
 @attrs.define(kw_only=True)
 class Birth:
-    """One process's way into a cluster. ``founders`` None: it only joins; else it founds with that many.
+    """One process's way into a cluster. If ``founders`` is None, it only joins.
 
-    Raises ``WireValueError`` for a parameter out of range. The outcome may stand from the start.
+    Raises ``WireValueError`` for a parameter out of range. The outcome may be known from the start.
     """
 
     node_id: NodeId
@@ -118,7 +96,7 @@ class Birth:
     seeds: tuple[Address, ...] = ()
     partition_count: int = DEFAULT_PARTITION_COUNT
     replication_factor: int = 3
-    expected_cluster_id: bytes | None = None  # then nothing is founded, and no other cluster joined
+    expected_cluster_id: bytes | None = None  # if set, it founds nothing and joins only this cluster
     join_timeout_s: float = 10.0
     founding_refusal: DynacacheError | None = None  # the node may join a cluster, but fails with this before founding
     rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
@@ -127,7 +105,7 @@ class Birth:
     next_cluster: Known | None = attrs.field(default=None, init=False)
     """The cluster that this node must change to. The runtime discards its node and calls ``rejoin``."""
     wants_place: bool = attrs.field(default=False, init=False)
-    """It was in the ring of the cluster that it gave up, so it joins the ring of this one."""
+    """It was in the ring of the cluster that it gave up, so it joins the new ring."""
     split: Split = attrs.field(factory=Split, init=False)
     _listens_until_s: float | None = attrs.field(default=None, init=False)
     _unrelated: deque[bytes] = attrs.field(factory=lambda: deque(maxlen=_UNRELATED_LIMIT), init=False)
@@ -167,7 +145,7 @@ class Birth:
             else:
                 self._advance()
 
-    # What the runtime calls
+    # Called by the runtime
 
     @property
     def cluster_id(self) -> bytes:
@@ -183,11 +161,11 @@ class Birth:
 
     @property
     def is_checking_name(self) -> bool:
-        """Whether it only waits to hear if another address still uses its name."""
+        """Whether it is only waiting to learn if another address still uses its name."""
         return self._name_check is not None
 
     def tick(self, now_s: float) -> list[AskState]:
-        """Return whom to ask now. Call it at ``next_deadline``, after the birth too."""
+        """Return the requests to send. Call it at ``next_deadline``, also after bootstrap."""
         if self._deadline_s is None:
             self._deadline_s = now_s + self.join_timeout_s
         if self._listens_until_s is not None:
@@ -210,7 +188,7 @@ class Birth:
         return [AskState(address, message) for address in due]
 
     def next_deadline(self) -> float:
-        """Return when ``tick`` is due, in the seconds of ``now_s``; minus infinity before the first tick."""
+        """Return when ``tick`` is due; minus infinity before the first tick."""
         if self._deadline_s is None:
             return float("-inf")
         if isinstance(self.outcome, Failed):
@@ -223,7 +201,7 @@ class Birth:
         return min((join_deadline, *self._ask_at.values()))
 
     def handle_request(self, now_s: float, message: object) -> dict[str, object]:
-        """Take in another node's question and return the reply; any object at all gets one."""
+        """Return the reply to another node's request. Malformed requests get one too."""
         try:
             decoded = decode(message)
         except WireValueError as error:
@@ -234,7 +212,7 @@ class Birth:
         return self._state()
 
     def handle_reply(self, now_s: float, address: Address, message: object) -> None:
-        """Take in the reply of an address that ``tick`` named; a malformed one counts as none."""
+        """Handle the reply to a request from ``tick``. A malformed reply counts as none."""
         try:
             decoded = decode(message)
         except WireValueError as error:
@@ -250,23 +228,23 @@ class Birth:
         self._receive(now_s, address, decoded)
 
     def handle_unreachable(self, now_s: float, address: Address, reason: str) -> None:
-        """Note that an address that ``tick`` named did not answer, and why."""
+        """Record why a request from ``tick`` got no reply."""
         self._postpone(now_s, address)
         if self.outcome is None and (address in self.seeds or address in self._ask_at):
             self._reasons[address] = reason
         self._check_name(address, None)
 
     def set_table(self, table: MemberTable) -> None:
-        """Give the present member table, which answers carry from now on; only after the birth."""
+        """Update the member table that replies carry. Has no effect before bootstrap has finished."""
         if isinstance(self.outcome, Born | Joined):
             self.outcome = attrs.evolve(self.outcome, table=self.outcome.table.merge(table))
 
     def set_connected(self, node_ids: frozenset[NodeId]) -> None:
-        """Name the members with an open link; they know the cluster and are not asked in turn."""
+        """Set the members with an open link. They know the cluster and need not be asked."""
         self._connected = node_ids
 
     def waiting(self) -> str:
-        """Return in one sentence what the birth waits for; empty once there is an outcome."""
+        """Describe what bootstrap is waiting for; empty once there is an outcome."""
         if self.outcome is not None:
             return ""
         if self.is_listening:
@@ -280,7 +258,7 @@ class Birth:
     # A restart with a data directory
 
     def resume(self, known: Known) -> None:
-        """End in a remembered cluster. Call it before the first tick.
+        """Return to a remembered cluster. Call it before the first tick.
 
         At a new address the directory may be a copy, so the old address is asked first.
         """
@@ -311,7 +289,7 @@ class Birth:
         return is_alone and cluster_id not in (b"", self.cluster_id, *self._unrelated)
 
     def handle_foreign_request(self, cluster_id: bytes, message: object) -> None:
-        """Take a bootstrap message from an authenticated member of another cluster."""
+        """Handle a bootstrap message from an authenticated member of another cluster."""
         try:
             known = decode(message)
         except WireValueError:
@@ -330,7 +308,7 @@ class Birth:
             self.next_cluster = known
 
     def handle_foreign_table(self, cluster_id: bytes, table: object) -> None:
-        """Take the table that opens another cluster's link. Only owners are sent a bootstrap message to decide on."""
+        """Handle the table that opens another cluster's link. Only owners are sent a bootstrap message."""
         with suppress(WireValueError):
             if not self._is_owner_in(MemberTable.from_wire(table)):
                 self._unrelated.append(cluster_id)
@@ -359,7 +337,7 @@ class Birth:
         )
 
     def _meet(self, now_s: float, other: Known) -> None:
-        """Take the state of a node that may belong to another cluster."""
+        """Handle the state of a node that may belong to another cluster."""
         assert isinstance(self.outcome, Born | Joined)
         cluster_id = other.record.cluster_id
         if cluster_id == self.cluster_id:
@@ -375,7 +353,7 @@ class Birth:
         return entry is not None and entry.state not in PLACELESS and (entry.host, entry.port) == (self.host, self.port)
 
     def _call_founder(self, now_s: float) -> Iterator[AskState]:
-        """While all founders are away, call them often enough to reach one before they create another cluster."""
+        """While all founders are down, call them often enough to reach one before they create another cluster."""
         assert isinstance(self.outcome, Born | Joined)
         if now_s < self._call_founder_at:
             return
@@ -391,7 +369,7 @@ class Birth:
             # A sole founder that is listening takes only calls that name a cluster (``rejoin``).
             yield AskState((entry.host, entry.port), self._state(), is_anonymous=len(names) > 1)
 
-    # How a message is taken in
+    # Receiving
 
     def _receive(self, now_s: float, address: Address | None, message: BirthMessage) -> None:
         if self.outcome is not None:
@@ -403,7 +381,7 @@ class Birth:
             self._adopt(now_s, address, message)
         elif isinstance(message, Standing):
             if self._founding is None:
-                if address in self.seeds:  # a cluster is being born there: give it the time it takes
+                if address in self.seeds:  # a cluster is being founded there, so keep waiting
                     self._deadline_s = now_s + self.join_timeout_s
             elif message.numbers != self._founding.numbers:
                 self._differ(address, message, self._founding.numbers)
@@ -438,7 +416,7 @@ class Birth:
                 found = known.record.cluster_id.hex()
                 self._fail(ClusterMismatch(f"{_shown(address)} belongs to cluster {found}, expected {expected.hex()}"))
         elif address is not None or self.node_id in known.table.entries:
-            # A cluster that calls on us unasked is ours only if we have a place there.
+            # A cluster that calls first is ours only if its table lists us.
             self._claim_name(now_s, known)
 
     def _holder_in(self, known: Known) -> Address | None:
@@ -478,7 +456,7 @@ class Birth:
     def _fail(self, error: DynacacheError) -> None:
         self.outcome = Failed(error)
 
-    # What is sent to whom
+    # Sending
 
     def _state(self) -> dict[str, object]:
         if isinstance(self.outcome, Failed):
@@ -495,7 +473,7 @@ class Birth:
         return [address for address in addresses if address != (self.host, self.port)]
 
     def _announce(self, now_s: float, table: MemberTable) -> Iterator[AskState]:
-        """Call on the next member in turn, so that one that came back without seeds hears of its cluster."""
+        """Call the next member in turn, so that one that restarted without seeds finds its cluster."""
         if self._announce_at is None:
             self._announce_at = now_s + ANNOUNCE_INTERVAL_S
         if now_s < self._announce_at:
@@ -519,7 +497,7 @@ class Birth:
         if address in self._ask_at:
             self._ask_at[address] = now_s + ASK_INTERVAL_S
 
-    # What is said to people
+    # Status messages
 
     def _seed_reasons(self) -> str:
         return "; ".join(f"{_shown(seed)} {self._reasons.get(seed, 'has not answered')}" for seed in self.seeds)

@@ -1,23 +1,21 @@
-"""How N processes without memory of earlier lives agree on one birth record.
+"""Agreement on one bootstrap record among N processes that remember nothing across restarts.
 
-What: each candidate gathers the candidates that exist. The lowest N node ids, each with its latest incarnation, are its
-*round*: a pure function of what it knows, and since knowledge only grows, so do rounds. In each round::
+Each candidate collects the others. The lowest N node ids, each with its latest incarnation, form its *round*. Knowledge
+only grows, so rounds only advance. In each round::
 
-    promise   I take part in no earlier round; the latest lock that I know of is L      (all N must promise)
+promise   I take part in no earlier round; the latest lock that I know of is L      (all N must promise)
     lock      all N promised: the founders are those of the latest lock reported,
-              or, where there was none, the members of this round                       (all N must lock)
-    decided   all N locked one round: its founders are the cluster's, for good
+              or, if there was none, the members of this round                          (all N must lock)
+    decided   all N locked one round: its founders are final
 
-Invariant: two decisions never differ, while at every moment one process that holds the decision, or its lock, is
-alive. This is single-decree Paxos (Lamport, "Paxos Made Simple") with the incarnations as ballots and all N as the only
-quorum. A member that is killed comes back as another process: it raises the round, and everybody's promise in the new
-round reports the lock of the old one, so the new round settles on the founders of the old and the newcomer joins them
-as a restarted founder. Nobody promises before every candidate it knows of has answered it, so a lock held anywhere
-among them is reported.
+Two decisions never differ, provided that some process holding the decision or its lock is always alive. This is
+single-decree Paxos (Lamport, "Paxos Made Simple") with incarnations as ballots and all N as the only quorum. A
+restarted member raises the round. The new promises report the old lock, so the old founders are kept and the new
+process joins as a restarted founder. No process promises before all its known candidates have answered, so a lock held
+by any of them is reported.
 
-Why not one phase, complete when N signatures have come together: the first to see them may serve clients and admit
-nodes, then die before the others saw them too. They would meet its restart, sign anew and found a second cluster.
-(``tests/cluster/bootstrap/test_core.py`` plants exactly this and finds it.)
+One phase is not enough: the first to see N signatures could serve clients and crash before the others saw them, and
+they would found a second cluster with its next process. ``tests/cluster/bootstrap/test_core.py`` plants this bug.
 """
 
 from collections.abc import Iterable
@@ -29,11 +27,11 @@ from dynacache.cluster.placement.bootstrap_record import Candidate, Incarnations
 from dynacache.cluster.placement.checks import U64_MAX
 from dynacache.types import NodeId
 
-__all__ = ["MAX_RENUMBERINGS", "Founding", "is_later"]
-
 MAX_RENUMBERINGS = 3
-"""How often a process takes a higher incarnation because its name is known with one that is not lower than its own. A
-clock set back explains one; more mean that another process with this name is alive."""
+"""How often a process raises its incarnation because its name is known with an equal or higher one.
+
+A clock step explains one conflict. More mean that another process uses the name.
+"""
 
 
 def is_later(one: Incarnations, other: Incarnations) -> bool:
@@ -59,7 +57,7 @@ class Founding:
     numbers: Numbers
     decided: tuple[Candidate, ...] | None = None
     name_taken_by: Candidate | None = None
-    """A rival with this node id; the process must not go on."""
+    """Another process with this node id. This one must exit."""
     _known: dict[NodeId, Candidate] = attrs.field(factory=dict)
     _answered: dict[NodeId, int] = attrs.field(factory=dict)  # incarnation that answered and knows of us
     _promises: dict[NodeId, Promise] = attrs.field(factory=dict)
@@ -72,12 +70,12 @@ class Founding:
 
     @property
     def candidates(self) -> tuple[Candidate, ...]:
-        """All candidates known, this one among them, in order of node id."""
+        """All known candidates, including this one, sorted by node id."""
         return tuple(self._known[node_id] for node_id in sorted(self._known))
 
     @property
     def round(self) -> Incarnations | None:
-        """The present round, None while too few candidates are known."""
+        """The current round, or None while too few candidates are known."""
         if len(self._known) < self.numbers.founders:
             return None
         lowest = sorted(self._known)[: self.numbers.founders]
@@ -85,13 +83,13 @@ class Founding:
 
     @property
     def unheard(self) -> list[Candidate]:
-        """Candidates known by name only: they have not answered, or did not know of us when they did."""
+        """Candidates that have not answered, or did not know of this one when they did."""
         others = (candidate for candidate in self.candidates if candidate.node_id != self.me.node_id)
         return [other for other in others if self._answered.get(other.node_id) != other.incarnation]
 
     @property
     def unpromised(self) -> list[NodeId]:
-        """Members of the present round whose promise for it has not come."""
+        """Members of the current round whose promise is missing."""
         return [node_id for node_id, _ in self.round or () if not self._has_promised(node_id, self.round)]
 
     def standing(self) -> Standing:
@@ -100,7 +98,7 @@ class Founding:
         return Standing(own, self.numbers, self.candidates, self._promises.get(own), self._locks.get(own))
 
     def absorb(self, standing: Standing) -> None:
-        """Take in what another candidate (or a late copy of our own words) says; harmless in any order, any number."""
+        """Merge a candidate's state. Messages may be reordered or repeated, and may be our own."""
         for candidate in standing.candidates:
             self._learn(candidate)
         reported = standing.promise.reported if standing.promise else None
@@ -116,7 +114,7 @@ class Founding:
             self._locks[sender.node_id] = standing.lock
 
     def advance(self, may_promise: bool) -> None:
-        """Go as far as what is known allows: promise, lock, decide. ``may_promise``: all seeds have answered."""
+        """Promise, lock and decide as far as possible. ``may_promise`` means that all seeds have answered."""
         round_ = self.round
         me = (self.me.node_id, self.me.incarnation)
         if round_ is not None and me in round_ and self.decided is None:
@@ -158,7 +156,7 @@ class Founding:
             del self._known[max(node_id for node_id in self._known if node_id != self.me.node_id)]
 
     def _renumber(self, rival: Candidate) -> None:
-        """Take an incarnation above one that is known under our name, as a process started later would have."""
+        """Take an incarnation above the rival's, as a process started later would have."""
         if self._renumberings == MAX_RENUMBERINGS or rival.incarnation == U64_MAX:
             self.name_taken_by = rival
             return

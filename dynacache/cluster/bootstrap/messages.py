@@ -1,13 +1,7 @@
-"""The four messages of the birth exchange, each a plain map that msgpack can carry.
+"""The four bootstrap messages, encoded as msgpack maps.
 
-What: ``Standing`` (a candidate and all it knows), ``Asking`` (a later start that founds nothing), ``Born`` (the birth
-record and the present member table), ``Refused`` (a sentence why the request was not served).
-
-Invariant: ``decode`` returns one of them or raises ``WireValueError`` naming the value; nothing half-checked gets in.
-Keys it does not know are ignored, so that a later release can add some.
-
-Why one shape for request and reply: every message tells the sender's whole state, so any of them may be lost, repeated
-or late, and the exchange needs no request numbers.
+Requests and replies have one form and carry the sender's whole state, so they may be lost, repeated or late, and need
+no request ids. Unknown keys are ignored, so that later releases can add some.
 """
 
 from collections.abc import Callable, Mapping
@@ -26,28 +20,13 @@ from dynacache.cluster.placement.partitions import partition_shift
 from dynacache.cluster.placement.table import MAX_REPLICATION_FACTOR, NODE_ID_LIMIT_CHARACTERS, MemberTable
 from dynacache.types import NodeId
 
-__all__ = [
-    "MAX_CANDIDATES",
-    "REASON_LIMIT_CHARACTERS",
-    "Asking",
-    "BirthMessage",
-    "Known",
-    "Lock",
-    "Numbers",
-    "Promise",
-    "Refused",
-    "Standing",
-    "decode",
-    "encode",
-]
-
 MAX_CANDIDATES = 2 * MAX_FOUNDERS
 REASON_LIMIT_CHARACTERS = 500
 
 
 @attrs.frozen
 class Numbers:
-    """What all founders must have been started with alike."""
+    """The settings on which all founders must agree."""
 
     founders: int
     partition_count: int
@@ -64,7 +43,7 @@ class Lock:
 
 @attrs.frozen
 class Promise:
-    """One process's word to take part in no earlier round, with the latest lock that it knew of when giving it."""
+    """A promise to take part in no earlier round, with the latest lock known at that time."""
 
     round: Incarnations
     reported: Lock | None
@@ -72,7 +51,7 @@ class Promise:
 
 @attrs.frozen
 class Standing:
-    """A candidate's whole state. ``candidates`` holds the sender itself too."""
+    """A candidate's whole state. ``candidates`` includes the sender."""
 
     node_id: NodeId
     numbers: Numbers
@@ -83,7 +62,7 @@ class Standing:
 
 @attrs.frozen
 class Asking:
-    """A node that would join what exists and founds nothing."""
+    """A node that only wants to join an existing cluster."""
 
     node_id: NodeId
 
@@ -108,7 +87,7 @@ BirthMessage = Standing | Asking | Known | Refused
 
 
 def encode(message: BirthMessage) -> dict[str, object]:
-    """Return the map for a message."""
+    """Return a message's wire form."""
     if isinstance(message, Standing):
         return {
             "kind": "standing",
@@ -127,7 +106,7 @@ def encode(message: BirthMessage) -> dict[str, object]:
 
 
 def decode(wire: object) -> BirthMessage:
-    """Return the message for a map; raises ``WireValueError`` naming what is wrong."""
+    """Parse a message. Raises ``WireValueError``."""
     if not isinstance(wire, dict):
         raise WireValueError(f"bootstrap message: got {shown(wire)}, expected a map")
     kind = wire.get("kind")

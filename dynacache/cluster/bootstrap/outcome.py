@@ -1,14 +1,9 @@
-"""What a start ends in, and the place that a known cluster gives to a starting process.
+"""The outcomes of bootstrap, and the member entry that a starting process gets.
 
-What: ``Born`` (this process founded the cluster: its empty memory is complete), ``Joined`` (the cluster was there
-before: this process is warming at its old place, or OUTSIDE), ``Failed`` (the process must end).
-
-Invariant: only a process whose very incarnation stands in the birth record is ``Born``. A node that comes back keeps
-its state, zone and weight and raises the generation of its entry, to its incarnation at least. Who left
-or was removed, or is about to be, is OUTSIDE and takes a new place; all that it could know of the old one is lost.
-
-Why a place keeps zone and weight: they decide which data lies there, so a new value would move owners without the
-transition that keeps quorums intersecting. To change them, leave and join.
+Only a process whose incarnation is in the bootstrap record is ``Founded``. A restarted node raises its entry's
+generation to at least its incarnation. It keeps its state, zone and weight, because changing them would move data
+without the transition that keeps quorums overlapping. To change them, leave and join. A node that left, or was or is
+being removed, starts OUTSIDE with a new membership.
 """
 
 import attrs
@@ -18,20 +13,18 @@ from dynacache.cluster.placement.checks import U64_MAX, WireValueError, integer
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.errors import DynacacheError, StartupError
 
-__all__ = ["PLACELESS", "BirthOutcome", "Born", "Failed", "Joined", "outcome_of"]
-
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED, MemberState.REMOVING})
 PLACELESS = frozenset({MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED})
-"""States of members that no partition waits for."""
+"""States of members that own no partition."""
 
 
 @attrs.frozen
 class Born:
-    """This process is among the founders: its empty memory is complete."""
+    """This process is a founder, so its empty store is complete."""
 
     record: BirthRecord
     table: MemberTable
-    entry: MemberEntry  # this node's own, as it stands in ``table``
+    entry: MemberEntry  # this node's entry in ``table``
     complete: bool = attrs.field(default=True, init=False)
 
 
@@ -41,13 +34,13 @@ class Joined:
 
     record: BirthRecord
     table: MemberTable
-    entry: MemberEntry  # this node's own, newly written into ``table``; spread it
+    entry: MemberEntry  # this node's new entry in ``table``, yet to be announced
     complete: bool = attrs.field(default=False, init=False)
 
 
 @attrs.frozen
 class Failed:
-    """The process must end with this error."""
+    """The process must exit with this error."""
 
     error: DynacacheError
 
@@ -56,7 +49,7 @@ BirthOutcome = Born | Joined | Failed
 
 
 def outcome_of(record: BirthRecord, table: MemberTable, me: Candidate) -> BirthOutcome:
-    """Return what the existence of this cluster means for the process ``me``."""
+    """Return the outcome for process ``me``, given an existing cluster."""
     place = table.entries.get(me.node_id)
     if record.is_founded_by(me.node_id, me.incarnation) and place is not None and _is_own(place, me):
         return Born(record, table, place)
@@ -72,12 +65,12 @@ def _is_own(place: MemberEntry, me: Candidate) -> bool:
 
 
 def _returning_entry(me: Candidate, place: MemberEntry | None) -> MemberEntry:
-    """Return the entry of a process that was not there when the cluster, or its place, began."""
+    """Return the entry of a process that started after the cluster was founded."""
     if place is None:
         return me.entry(MemberState.OUTSIDE)
     generation = integer(max(me.incarnation, place.generation + 1), "generation", 0, U64_MAX)
     if place.state is MemberState.OUTSIDE:
-        version = integer(place.version + 1, "version", 0, U64_MAX)  # zone and weight may be others now
+        version = integer(place.version + 1, "version", 0, U64_MAX)  # zone and weight may have changed
         entry = attrs.evolve(me.entry(MemberState.OUTSIDE), version=version, place=place.place)
     elif place.state in _GONE:
         entry = attrs.evolve(me.entry(MemberState.OUTSIDE), place=integer(place.place + 1, "place", 0, U64_MAX))

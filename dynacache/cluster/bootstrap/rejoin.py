@@ -15,11 +15,9 @@ from dynacache.wire.codec import Message
 from dynacache.wire.handshake import Acceptor
 from dynacache.wire.messages import BIRTH, TABLE
 
-__all__ = ["NodeAcceptor"]
-
 
 class NodeAcceptor(Acceptor):
-    """A node's side of the handshake on an accepted connection. ``changed`` wakes whoever drives ``birth``."""
+    """A node's side of the handshake on an accepted connection. ``changed`` wakes the bootstrap driver."""
 
     def __init__(self, birth: Birth, secret: str | None, nonce: bytes, changed: Callable[[], None]) -> None:
         super().__init__(birth.cluster_id, birth.node_id, secret, nonce)
@@ -30,7 +28,6 @@ class NodeAcceptor(Acceptor):
         """The caller is authenticated, and its next frame may be larger than a handshake's."""
 
     def receive(self, message: Message) -> list[Message]:
-        """As `Acceptor.receive`."""
         if self.awaits_table:
             if message[0] == BIRTH and len(message) > 1:
                 self._birth.handle_foreign_request(self.peer_cluster_id, message[1])

@@ -1,9 +1,9 @@
-"""Notices that a cluster has split in two, and decides which side gives way.
+"""Detects that a cluster has split in two, and decides which side gives way.
 
 Founders that all restart without their data can create a new cluster while a later member still runs in the old one.
-The two states are never merged: each lacks the other's deletes and invalidations. Instead the old side is *replaced*.
+The two states are never merged, because each lacks the other's deletes and invalidations. The old side is *replaced*.
 
-Nodes learn of each other from the bootstrap questions that they send to members without a link. Both sides apply the
+Nodes learn of each other from the bootstrap requests that they send to members without a link. Both sides apply the
 same rule to the same two bootstrap records, and a cluster replaces only an older one, so at most one side gives way.
 """
 
@@ -14,10 +14,8 @@ from dynacache.cluster.bootstrap.outcome import PLACELESS
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.types import NodeId
 
-__all__ = ["FORGET_AFTER_S", "Split"]
-
 FORGET_AFTER_S = 60.0
-"""A node of the other side that has not been heard of for so long was stopped, unless it has replaced this side."""
+"""A node of the other side that is silent for this long counts as stopped, unless it has replaced this side."""
 
 
 @attrs.frozen
@@ -39,7 +37,7 @@ class Split:
         return next((each.cluster_id for each in self.others.values() if each.has_replaced), None)
 
     def meet(self, now_s: float, own: Known, other: Known) -> bool:
-        """Take the state of a node of another cluster, and return whether that cluster has replaced this node's."""
+        """Record a node of another cluster, and return whether that cluster has replaced this node's."""
         if not (_is_owner_in(own.table, other) or _is_owner_in(other.table, own)):
             return False
         has_replaced = _replaces(other, own)

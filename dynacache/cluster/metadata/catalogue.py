@@ -1,11 +1,11 @@
 """The catalogue: a small map that every node holds in full, with namespace settings and invalidation epochs.
 
-It maps a name to a hybrid timestamp and a value, and the larger pair wins, so merges may happen in any order. The first
-byte of a name gives its kind: ``N`` for settings, ``E`` for an epoch. Each change gets the next sequence number of this
-process, so a peer can pull only what it lacks. ``digest`` is an XOR over the entries and tells whether two maps differ.
+It maps a name to a hybrid timestamp and a value. The larger pair wins, so merges commute. The first byte of a name
+gives its kind: ``N`` for settings, ``E`` for an epoch. Each change gets the next sequence number of this process, so a
+peer can pull only what it lacks. ``digest`` is an XOR over the entries, for comparing two maps.
 
-These entries are not keys in the store because every node needs all of them, and they must never be evicted. A node
-adds at most ``ENTRIES_LIMIT`` names. It accepts twice as many from peers, so that the sides of a partition can merge.
+The entries are not keys in the store because every node needs all of them, and they must never be evicted. A node adds
+at most ``ENTRIES_LIMIT`` names. It accepts twice as many from peers, so that the sides of a partition can merge.
 """
 
 from bisect import bisect_right
@@ -16,8 +16,6 @@ from typing import Final
 import attrs
 
 from dynacache.errors import InvalidRequest, Overloaded
-
-__all__ = ["ENTRIES_LIMIT", "NAME_LIMIT_BYTES", "VALUE_LIMIT_BYTES", "Catalogue", "Entry", "check_entry"]
 
 ENTRIES_LIMIT: Final = 300_000
 """The most names that this node adds."""

@@ -19,8 +19,6 @@ import attrs
 
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, parse_epoch_name
 
-__all__ = ["EpochLog", "Progress", "Report", "parse_watermarks"]
-
 _NUMBER = struct.Struct(">QQ")
 """The author's incarnation and the epoch's number."""
 

@@ -8,8 +8,6 @@ from collections.abc import Callable, Mapping
 
 import attrs
 
-__all__ = ["DROPPED_COUNT", "IncludedEpochs"]
-
 DROPPED_COUNT = 400
 """Epochs dropped in one turn, in about two milliseconds."""
 
@@ -23,7 +21,6 @@ class IncludedEpochs:
     """By kind and namespace: the including epoch, and the tags or patterns."""
 
     def __bool__(self) -> bool:
-        """Whether anything waits."""
         return bool(self._waiting)
 
     def add(self, kind: int, namespace: bytes, epochs: Mapping[bytes, int], until: int) -> None:
@@ -35,7 +32,7 @@ class IncludedEpochs:
             self._waiting[place] = until, arguments
 
     def take(self) -> list[tuple[int, bytes, bytes]]:
-        """Return the next ones to drop, as (kind, namespace, argument); ``DROPPED_COUNT`` at most."""
+        """Return up to ``DROPPED_COUNT`` epochs to drop, as (kind, namespace, argument)."""
         taken: list[tuple[int, bytes, bytes]] = []
         room = DROPPED_COUNT
         while self._waiting and room:

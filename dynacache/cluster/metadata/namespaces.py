@@ -32,8 +32,6 @@ from dynacache.namespaces.settings import DEFAULTS, GROUPS_LIMIT, NamespaceSetti
 from dynacache.wire.epoch_names import parse_epoch_name
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
-__all__ = ["NAMESPACES_LIMIT", "PREFIXES_LIMIT", "SETTINGS_KIND", "Namespaces", "namespace_concerned"]
-
 NAMESPACES_LIMIT: Final = 1_000
 """The most namespaces that can have settings."""
 PREFIXES_LIMIT: Final = 4_096
@@ -52,7 +50,7 @@ def namespace_concerned(entry: bytes) -> str:
 
 @attrs.define(eq=False)
 class Namespaces:
-    """Settings by name. ``changed`` are called with the name of a namespace whose settings have changed."""
+    """Settings by namespace. Each of ``changed`` is called with the name of a namespace whose settings changed."""
 
     catalogue: Catalogue
     cluster_factor: int = 0
@@ -64,7 +62,7 @@ class Namespaces:
     dropped: set[bytes] = attrs.field(factory=set)
     """Names of the catalogue entries of dropped namespaces."""
     any_keeps_newest: bool = False
-    """Whether some namespace is of mode last_write_wins."""
+    """Whether some namespace is last-write-wins."""
     is_known: bool = True
     """False while a restarted node may lack settings that decide where keys live. It then serves no named namespace."""
     any_factor: bool = False
@@ -72,7 +70,6 @@ class Namespaces:
     _by_prefix: dict[bytes, NamespaceSettings] = attrs.field(factory=dict)
 
     def __attrs_post_init__(self) -> None:
-        """Follow the catalogue from now on."""
         self.catalogue.listeners.append(self._follow)
         self.catalogue.dropped.append(self._forget)
 
@@ -93,19 +90,19 @@ class Namespaces:
         return found
 
     def require_known(self) -> None:
-        """Raise ``NotReady`` while this node may not know where keys of namespaces are, see ``is_known``."""
+        """Raise ``NotReady`` unless ``is_known``."""
         if not self.is_known:
             raise NotReady("this node has just started and has not received the namespace settings yet")
 
     def _placed(self, start: bytes) -> NamespaceSettings:
-        """Return the settings for keys with a prefix, with the factor that they carry or are to carry."""
+        """Return the settings for a key prefix, with the replication factor that such keys carry."""
         name = bare(start[2:]).decode()
         settings = self.named(name)
         factor = factor_in(start) or self.factor(name)
         return settings if settings.replication_factor == factor else attrs.evolve(settings, replication_factor=factor)
 
     def factor(self, name: str) -> int:
-        """Return the replication factor that a namespace has of its own, 0 if that is the cluster's."""
+        """Return a namespace's own replication factor, or 0 for the cluster's."""
         factor = self.named(name).replication_factor
         return 0 if factor == self.cluster_factor else factor
 
@@ -121,11 +118,11 @@ class Namespaces:
         return factor_in(key) == self.factor(namespace_of(key))
 
     def named(self, name: str) -> NamespaceSettings:
-        """Return the settings of a namespace; the defaults where nobody has set any."""
+        """Return a namespace's settings, or the defaults."""
         return self.by_name.get(name, DEFAULTS)
 
     def version(self, name: str) -> int:
-        """Return the stamp of the settings in force, 0 where there are none."""
+        """Return the timestamp of a namespace's settings, or 0."""
         known = self.catalogue.get(SETTINGS_KIND + name.encode())
         return 0 if known is None else known[0]
 
@@ -138,11 +135,10 @@ class Namespaces:
         return self.named(namespace_of(key) if len(key) > 1 else DEFAULT).keeps_newest
 
     def change(self, name: str, options: Mapping[str, Any], seen: int | None, stamp: int) -> Entry:
-        """Return the catalogue's entry that changes some settings of a namespace.
+        """Return the catalogue entry that changes a namespace's settings.
 
-        ``seen`` is the version that the caller has looked at, None for whichever is in force; ``stamp`` the present on
-        the hybrid clock. Raises ``InvalidRequest`` for options that cannot be, and for another version than ``seen``;
-        ``Overloaded`` when that many namespaces have settings already.
+        ``seen`` is the expected version, or None for any. ``stamp`` is the current hybrid time. Raises
+        ``InvalidRequest`` for invalid options or another version, and ``Overloaded`` for too many namespaces.
         """
         check_name(name)
         held = self.named(name)

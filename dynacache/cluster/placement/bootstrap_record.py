@@ -1,12 +1,7 @@
-"""The birth record: the proof of which nodes founded a cluster, and the id that follows from them.
+"""The bootstrap record: which processes founded a cluster, and the cluster id derived from them.
 
-What: a candidate is one process (node id and incarnation) that stands for founding a cluster, with its place (address,
-zone, weight). A record names the founders by node id and incarnation and fixes partition count and replication factor.
-
-Invariant: a record is a pure function of the set of candidates and the two numbers, so whoever sees the same candidates
-writes the same record, and the cluster id is a keyed hash of it. A record whose id does not follow from its content is
-refused. A founder whose incarnation stands in the record started with the cluster and so misses nothing; every other
-start, also of the same node id, is warming.
+A record is a pure function of the founders, the partition count and the replication factor, and the cluster id is a
+keyed hash of it. A process whose incarnation is in the record has missed no write. Every other start is warming.
 """
 
 from collections.abc import Iterable
@@ -31,23 +26,15 @@ from dynacache.cluster.placement.table import (
 )
 from dynacache.types import NodeId
 
-__all__ = [
-    "MAX_FOUNDERS",
-    "BirthRecord",
-    "Candidate",
-    "Incarnations",
-    "incarnations_from_wire",
-]
-
 MAX_FOUNDERS = 1024
 _CLUSTER_ID_KEY = b"dynacache birth record 1"
 
 Incarnations = tuple[tuple[NodeId, int], ...]
-"""Node ids with one incarnation each, in order of node id."""
+"""Node ids with one incarnation each, sorted by node id."""
 
 
 def incarnations_from_wire(wire: object, name: str) -> Incarnations:
-    """Return the incarnations that a list of pairs stands for; raises ``WireValueError`` naming what is wrong."""
+    """Parse a list of (node id, incarnation) pairs. Raises ``WireValueError``."""
     found: list[tuple[NodeId, int]] = []
     for item in sequence(wire, name, 1, MAX_FOUNDERS):
         pair = sequence(item, name, 2, 2)
@@ -60,7 +47,7 @@ def incarnations_from_wire(wire: object, name: str) -> Incarnations:
 
 @attrs.frozen(order=True)
 class Candidate:
-    """One process that would found a cluster, and the place that it would take."""
+    """A process that wants to found a cluster."""
 
     node_id: NodeId
     incarnation: int  # u64, new at every start of a process
@@ -74,12 +61,11 @@ class Candidate:
         return MemberEntry(self.node_id, self.incarnation, 1, state, self.zone, self.weight, self.host, self.port)
 
     def to_wire(self) -> list[object]:
-        """Return the candidate as a list that msgpack can carry."""
         return [self.node_id, self.incarnation, self.host, self.port, self.zone, self.weight]
 
     @classmethod
     def from_wire(cls, wire: object) -> "Candidate":
-        """Return the candidate that a list stands for; raises ``WireValueError`` naming what is wrong."""
+        """Parse a candidate. Raises ``WireValueError``."""
         fields = sequence(wire, "candidate", 6, 6)
         node_id = text(fields[0], "node id", 1, NODE_ID_LIMIT_CHARACTERS)
         return cls(
@@ -94,7 +80,7 @@ class Candidate:
 
 @attrs.frozen
 class BirthRecord:
-    """What a cluster is born with and keeps for life."""
+    """What is fixed when a cluster is founded."""
 
     cluster_id: bytes
     partition_count: int
@@ -103,7 +89,7 @@ class BirthRecord:
 
     @classmethod
     def derive(cls, founders: Incarnations, partition_count: int, replication_factor: int) -> "BirthRecord":
-        """Return the record of these founders, which stand in order of node id."""
+        """Return the record of these founders, which must be sorted by node id."""
         packed = msgpack.packb([partition_count, replication_factor, founders])
         cluster_id = blake2b(packed, digest_size=CLUSTER_ID_BYTES, key=_CLUSTER_ID_KEY).digest()
         return cls(cluster_id, partition_count, replication_factor, founders)
@@ -112,30 +98,26 @@ class BirthRecord:
     def of_candidates(
         cls, candidates: Iterable[Candidate], partition_count: int, replication_factor: int
     ) -> "BirthRecord":
-        """Return the record of these candidates, in whatever order they come."""
+        """Return the record of these candidates, in any order."""
         founders = tuple(sorted((candidate.node_id, candidate.incarnation) for candidate in candidates))
         return cls.derive(founders, partition_count, replication_factor)
 
     def is_founded_by(self, node_id: NodeId, incarnation: int) -> bool:
-        """Return whether this very process is a founder; a later start of the same node is not."""
+        """Return whether this process is a founder. A later start of the same node is not."""
         return (node_id, incarnation) in self.founders
 
     def first_table(self, founders: Iterable[Candidate]) -> MemberTable:
-        """Return the member table of the new-born cluster: its founders, all NORMAL."""
+        """Return the new cluster's member table: its founders, all NORMAL."""
         entries = (founder.entry(MemberState.NORMAL) for founder in founders)
         return MemberTable.of(self.cluster_id, self.partition_count, self.replication_factor, entries)
 
     def to_wire(self) -> list[object]:
-        """Return the record as nested lists that msgpack can carry."""
         founders = [list(founder) for founder in self.founders]
         return [self.cluster_id, self.partition_count, self.replication_factor, founders]
 
     @classmethod
     def from_wire(cls, wire: object) -> "BirthRecord":
-        """Return the record that nested lists stand for.
-
-        Raises ``WireValueError`` naming what is wrong, also where the cluster id does not follow from the rest.
-        """
+        """Parse a record and verify its cluster id. Raises ``WireValueError``."""
         fields = sequence(wire, "birth record", 4, 4)
         cluster_id = octets(fields[0], "cluster id", CLUSTER_ID_BYTES)
         partition_shift(fields[1])

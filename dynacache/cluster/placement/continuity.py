@@ -1,24 +1,19 @@
-"""Which partitions a node gains by a new member table, so that its copy of them cannot count as complete.
+"""Finds the partitions that a node gains with a new member table, whose replicas therefore are not complete.
 
-What: ``gained(before, after, node_id)`` compares two placements that a node has known one after the other. It returns
-the partitions of which the node is an owner now (in any of the sets Old, Read and New), unless it was one all the way.
+An owned partition (in Old, Read or New) counts as gained if:
 
-Invariant: what is not returned was the node's without a break, and its copy was made for the place that it takes now.
-Three things break that:
+- The node did not own it before.
+- Tables were skipped. While a node is partitioned, others may join and be removed again, so that it missed writes in
+  between. Any member that may have been a full member meanwhile is assumed to be one, as are those that are leaving or
+  being removed. A node owns less among more holders, so what it owns even then, it owned throughout.
+- The node was only in New, received its data from the owner it was to displace, and now displaces another. Its replica
+  can replace only that first owner in quorums.
 
-* It was no owner before.
-* Tables were skipped. While a node is cut off, others may join and be removed again, so that it owned a partition
-  before and after, but not between, when writes passed it by. Whoever may have been a full member meanwhile (it is one
-  now, or its entry has moved by more than one step, or more than one member has moved) is imagined as one, beside those
-  who leave or are removed: with more holders a node owns less, so what it owns even then, it owned throughout.
-* It was only in New, filled from the node it was about to displace, and now takes another's place: its copy stands
-  for that one in quorums, and for no other.
+Partitions of a replication factor that is new in this table are treated as if the factor had existed before, since it
+may have for other nodes. They also count as gained if the node was only in New, or started empty after the factor was
+created and so may have lost acknowledged writes.
 
-Partitions of a replication factor that came with the new table are judged as if the factor had been there before: it
-was there for others, maybe. Beyond that, who was about to be an owner (only in New) has not been filled with them; and
-who has begun without memory since the factor was born may have forgotten what a process before it acknowledged.
-
-Each of these was found by the model (``sim.ring``): ignored, a quorum read missed an acknowledged write.
+In the model (``sim.ring``), omitting any of these rules makes a quorum read miss an acknowledged write.
 """
 
 import attrs
@@ -29,8 +24,6 @@ from dynacache.cluster.placement.rendezvous import assign
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import NodeId
 
-__all__ = ["gained"]
-
 _HOLDING = frozenset(
     {
         *(MemberState.JOINING, MemberState.SETTLING, MemberState.NORMAL),
@@ -39,14 +32,13 @@ _HOLDING = frozenset(
 )
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVING, MemberState.REMOVED})
 _NEVER_FULL = frozenset({MemberState.OUTSIDE, MemberState.JOINING, MemberState.SETTLING})
-"""States that come before NORMAL in every place."""
+"""States that precede NORMAL."""
 
 
 def gained(before: Placement, after: Placement, node_id: NodeId, memory_ms: int = 0) -> BitMap:
-    """Return the partitions that ``node_id`` owns under ``after`` and did not own without a break since ``before``.
+    """Return the partitions that ``node_id`` owns under ``after`` and has not owned continuously since ``before``.
 
-    ``memory_ms`` is the hybrid millisecond in which this process began with an empty memory, 0 for one that has missed
-    nothing.
+    ``memory_ms`` is the hybrid millisecond in which this process started empty, or 0 if it has missed nothing.
     """
     owned = after.owned_by(node_id)
     unmet: list[int] = []
@@ -70,7 +62,7 @@ def gained(before: Placement, after: Placement, node_id: NodeId, memory_ms: int 
 
 
 def _takes_another_place(before: Placement, after: Placement, partition: int, node_id: NodeId) -> bool:
-    """Tell whether a copy that was made for New has another place now."""
+    """Return whether a replica that was transferred for New now replaces a different owner."""
     old = before.old(partition)
     if node_id in old:
         return False
@@ -81,7 +73,7 @@ def _takes_another_place(before: Placement, after: Placement, partition: int, no
 
 
 def _owned_at_least(table: MemberTable, imagined: frozenset[NodeId], node_id: NodeId) -> BitMap:
-    """Return what a node owns in Old if these, and it itself, were full members beside those that are."""
+    """Return what a node would own in Old if it and ``imagined`` were full members too."""
     holders, count = holders_of(table, imagined | {node_id}), table.partition_count
     owned = BitMap()
     for number, factor in ((0, table.replication_factor), *((factor, factor) for factor, _ in table.factors)):
@@ -91,7 +83,7 @@ def _owned_at_least(table: MemberTable, imagined: frozenset[NodeId], node_id: No
 
 
 def _possibly_full(before: MemberTable, after: MemberTable) -> frozenset[NodeId]:
-    """Return whoever may have been a full member between two tables beyond what the two tell."""
+    """Return the nodes that may have been full members in tables between these two."""
     pairs = [(node_id, before.entries.get(node_id), entry) for node_id, entry in after.entries.items()]
     changed = sum(_ring_state(old) is not _ring_state(new) for _, old, new in pairs)
     return frozenset(node_id for node_id, old, new in pairs if _may_have_been_full(old, new, alone=changed == 1))
@@ -102,7 +94,7 @@ def _ring_state(entry: MemberEntry | None) -> MemberState | None:
 
 
 def _may_have_been_full(before: MemberEntry | None, after: MemberEntry, *, alone: bool) -> bool:
-    """``alone``: no other member's state differs, so the order of changes is known."""
+    """``alone`` means that no other member's state differs, so the order of changes is known."""
     if before is None:
         return after.state not in _NEVER_FULL
     if before == after:
@@ -114,9 +106,9 @@ def _may_have_been_full(before: MemberEntry | None, after: MemberEntry, *, alone
         return False
     same = before.state is after.state
     if after.removal >= 2 > before.removal:
-        # Removed while SETTLING, it may have become NORMAL without our hearing of it.
+        # Removed while SETTLING, it may have become NORMAL unnoticed.
         one_step = before.version == after.version and after.written is not MemberState.SETTLING
     else:
-        # Whoever became NORMAL did so before we heard of it, maybe before another change that we know of.
+        # It became NORMAL before we heard of it, possibly before another change that we know of.
         one_step = after.version - before.version <= 1 and before.state not in _NEVER_FULL
     return not (one_step and (alone or same))

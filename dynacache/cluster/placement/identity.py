@@ -11,8 +11,6 @@ from typing import Final
 from dynacache.cluster.placement.checks import WireValueError
 from dynacache.cluster.placement.table import NODE_ID_LIMIT_CHARACTERS, ZONE_LIMIT_CHARACTERS
 
-__all__ = ["has_machine", "location", "shortened", "split_location"]
-
 _MACHINE: Final = ";machine="
 _HASH_CHARACTERS: Final = 12
 

@@ -1,28 +1,20 @@
-"""From a key to its partition and its leaf.
+"""Maps a key to its partition and Merkle leaf.
 
-What: one 32-bit hash a key, its namespace included (``namespaces.names``). Its top bits are the partition, the
-bits below them the leaf of the partition's repair tree. The number of partitions is a power of two, chosen when the
-cluster is born.
+A qualified key (``namespaces.names``) has one 32-bit hash. Its top bits are the partition, and the next bits the leaf.
+The mapping is the same on every platform and in every release. The partition count Q is a power of two, fixed at
+bootstrap (Dynamo, section 6.2, strategy 3), so ownership, repair and transfer share one unit and trees keep their
+shape.
 
-Invariant: partition and leaf depend on (qualified key, partition count, leaf count) alone; they are the same in every
-process, on every platform and in every release. A key's hash is computed once a request and carried along.
+Keys of a namespace with its own replication factor f use the partitions from ``f * Q`` on. The factor is part of the
+key (a zero byte, a length, and that many bytes ending in the factor), so all nodes compute the same partition whatever
+they know of namespaces.
 
-Why fixed partitions (Dynamo, section 6.2, strategy 3): they are the virtual nodes of the ring, but equal in size and
-stable, so that ownership, repair, warming and transfer all count the same units and a tree never changes shape.
+A key that begins with a non-empty *hash tag* is partitioned by its namespace and tag alone. ``{user:7}:cart`` and
+``{user:7}:profile`` thus have the same owners and can share an atomic batch. The leaf still depends on the whole key,
+so a tag with many keys fills its tree evenly.
 
-Numbers of partitions go on beyond the partition count Q: those of keys whose namespace has a replication factor f of
-its own are ``f * Q`` more than the hash says, so that each factor has Q partitions of its own, which are owned, filled
-and repaired as any others are (``cluster.placement.placement``). Which factor that is stands in the key itself
-(``namespaces.names``: a zero byte, a length, and so many bytes the last of which is the factor), so that every node
-computes the same partition of a key whatever it has heard of namespaces.
-
-A key that begins with a *hash tag*, ``{tag}`` with something between the braces, lives in the partition of its tag: of
-its namespace and the tag alone. So ``{user:7}:cart`` and ``{user:7}:profile`` have the same owners, and what is done to
-both can be done as one (an atomic batch). Its leaf, and all else that goes by a key's hash, still goes by
-the whole key, so that a tag with many keys fills its tree evenly.
-
-Hot code writes ``mmh3_32_uintdigest(key, 0) >> shift`` in line for keys that do not begin with a zero byte; the
-functions here are its meaning. Keys with a tag always begin with one: clients escape them (``namespaces.names``).
+Hot paths inline ``mmh3_32_uintdigest(key, 0) >> shift`` for keys that do not begin with a zero byte. Tagged keys always
+begin with one, because clients escape them.
 """
 
 from collections.abc import Callable
@@ -31,29 +23,12 @@ from mmh3 import mmh3_32_uintdigest, mmh3_x64_128_utupledigest
 
 from dynacache.cluster.placement.checks import WireValueError, shown
 
-__all__ = [
-    "DEFAULT_PARTITION_COUNT",
-    "HASH_BITS",
-    "MAX_FACTOR",
-    "MAX_PARTITION_COUNT",
-    "MIN_PARTITION_COUNT",
-    "factor_in",
-    "fingerprint",
-    "key_hash",
-    "leaf_of",
-    "numbers_limit",
-    "partition_of",
-    "partition_of_key",
-    "partition_shift",
-    "tag_in",
-]
-
 HASH_BITS = 32
 DEFAULT_PARTITION_COUNT = 1024
 MIN_PARTITION_COUNT = 16
 MAX_PARTITION_COUNT = 65_536
 MAX_FACTOR = 9
-"""Copies of a key, at most. No name of a namespace has a byte as small as this, which is how a factor is told."""
+"""The largest replication factor. No namespace name has a byte this small, which is how a factor is recognized."""
 _OPENING = ord("{")
 
 
@@ -62,7 +37,7 @@ key_hash: Callable[[bytes], int] = mmh3_32_uintdigest
 
 
 def partition_shift(partition_count: int) -> int:
-    """Return by how many bits a hash is shifted right to give its partition.
+    """Return the right shift that turns a hash into its partition.
 
     Raises ``WireValueError`` unless the count is a power of two between 16 and 65,536.
     """
@@ -82,10 +57,7 @@ def partition_of(hashed: int, partition_count: int) -> int:
 
 
 def partition_of_key(key: bytes, shift: int) -> int:
-    """Return the number of the partition of a qualified key, for the shift of the partition count.
-
-    Raises ``IndexError`` for bytes that cannot be a qualified key.
-    """
+    """Return a qualified key's partition. Raises ``IndexError`` for a malformed key."""
     if key[0]:
         return mmh3_32_uintdigest(key, 0) >> shift
     start = 2 + key[1]
@@ -110,7 +82,7 @@ def factor_in(key: bytes) -> int:
 
 
 def numbers_limit(partition_count: int) -> int:
-    """Return a number above those of all partitions there can be, of whatever factor."""
+    """Return an upper bound on the partition numbers of all replication factors."""
     return (MAX_FACTOR + 1) * partition_count
 
 
@@ -123,5 +95,5 @@ def leaf_of(hashed: int, partition_count: int, leaf_count: int) -> int:
 
 
 def fingerprint(key: bytes) -> int:
-    """Return a 64-bit unsigned hash of ``key``, independent of ``key_hash``: what contexts are bound to."""
+    """Return the 64-bit hash that binds a context to its key. It is independent of ``key_hash``."""
     return mmh3_x64_128_utupledigest(key, 0)[0]

@@ -1,25 +1,18 @@
-"""Who owns which partition: a pure function of the member table.
+"""The owners of each partition: a pure function of the member table, computed once per table.
 
-What: for every partition the owners that reads ask, the sets of owners in each of which a write needs its quorum, and
-the fallbacks that stand in for owners that cannot be reached. Computed once for each table; the hot path only indexes
-``owners_by_partition``.
+There are three owner sets, each chosen by rendezvous hashing among the members in certain states::
 
-Invariant: equal tables give equal placements, in every process. Three sets of owners, each a rendezvous over the
-members in some states::
+Old   NORMAL           LEAVING RETIRING REMOVING   read by nodes that do not know of the change yet
+    Read  NORMAL  SETTLING LEAVING                     read now
+    New   NORMAL  JOINING SETTLING                     the owners after the change
 
-    Old   NORMAL           LEAVING RETIRING REMOVING   those who may still be read with the view before the change
-    Read  NORMAL  SETTLING LEAVING                     those who are asked
-    New   NORMAL  JOINING SETTLING                     those who will own it after the change
+They are equal unless the ring is changing. A write needs a quorum in each. In the model (``sim.ring``), omitting any of
+these rules makes a quorum read miss an acknowledged write.
 
-While nobody joins or leaves the three are one. A write counts when it has its quorum in each; equal sets count once.
-Model-checked (``sim.ring``): with any of these rules left out a quorum read missed an acknowledged quorum write.
+The cluster's replication factor uses partitions 0 to Q - 1. Each other factor f uses Q more from ``f * Q`` on, with the
+same order of holders and f owners each. The numbers of unused factors have no owners.
 
-Partitions are numbered from 0 below Q for the cluster's own replication factor. For each further factor f of the table
-there are Q more from ``f * Q`` on, with the same order of holders and f owners each. So a number says how many copies
-its partition has (``factor_of``), and whatever works on partitions by their numbers needs to know no more. Numbers
-between, of factors that nobody uses, have no owners.
-
-Why liveness plays no part: a dead member keeps its place (hints and fallbacks cover it), so that a crash moves no data.
+Liveness plays no part. Hints and fallback nodes cover for a dead member, so a crash moves no data.
 """
 
 from collections.abc import Iterable
@@ -32,8 +25,6 @@ from dynacache.cluster.placement.rendezvous import Assignment, Holder, assign
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.types import NodeId
 
-__all__ = ["BalanceFigures", "Owners", "Placement", "holders_of"]
-
 _OLD = frozenset({MemberState.NORMAL, MemberState.LEAVING, MemberState.RETIRING, MemberState.REMOVING})
 _READ = frozenset({MemberState.NORMAL, MemberState.SETTLING, MemberState.LEAVING})
 _NEW = frozenset({MemberState.NORMAL, MemberState.JOINING, MemberState.SETTLING})
@@ -45,46 +36,42 @@ Owners = tuple[NodeId, ...]
 
 @attrs.frozen
 class BalanceFigures:
-    """How evenly the copies of partitions lie; for people and alerts, not for decisions."""
+    """How evenly replicas are spread. Used only for reports and alerts."""
 
     copies_by_node: dict[NodeId, int]
     max_over_mean: float
-    """Of copies per weight; 1.0 is even, an alert is due above 1.3."""
+    """Of replicas per weight. 1.0 is even, and an alert fires above 1.3."""
     variation: float
-    """Standard deviation over mean of copies per weight."""
+    """The coefficient of variation of replicas per weight."""
 
 
 @attrs.frozen(eq=False)
 class Placement:
-    """The owners of all partitions under one member table. Immutable; a new table gives a new placement."""
+    """The owners of all partitions under one member table."""
 
     table: MemberTable
-    """The member table that this follows from."""
     digest: int
-    """The digest of the whole member table. Requests carry another (``ClusterView.digest``): of the part that
-    decides who owns what."""
+    """Of the whole table. Requests carry ``ClusterView.digest``, which covers only what decides ownership."""
     partition_count: int
-    """Of one replication factor; see ``partitions``."""
+    """Per replication factor."""
     replication_factor: int
     """The cluster's; see ``factor_of``."""
     shift: int
-    """A key's hash shifted right by this is its partition, for keys of namespaces without a factor of their own."""
+    """Turns a key's hash into its partition, for the cluster's replication factor."""
     partitions: tuple[range, ...]
-    """The numbers of all partitions: the cluster's own first, then those of each further factor."""
+    """All partition numbers: those of the cluster's factor, then those of each other factor."""
     owners_by_partition: tuple[Owners, ...]
-    """Those that reads ask and that coordinate, nearest first."""
+    """Read: the owners that serve reads and coordinate, nearest first."""
     write_owners_by_partition: tuple[Owners, ...]
-    """All that a write is sent to; the same object as ``owners_by_partition`` while no owners change."""
+    """All targets of a write. Like Old and New, the same object as ``owners_by_partition`` in a stable ring."""
     write_sets_by_partition: tuple[tuple[Owners, ...], ...]
-    """The different sets among Read, New and Old, in that order; a write needs its quorum in each."""
+    """The distinct sets among Read, New and Old, in that order. A write needs a quorum in each."""
     old_owners_by_partition: tuple[Owners, ...]
-    """Old; the same object as ``owners_by_partition`` while no owners change."""
     new_owners_by_partition: tuple[Owners, ...]
-    """New; the same object as ``owners_by_partition`` while no owners change."""
     in_transition: bool
     """Whether any partition has more than one write set."""
     zone_violations: int
-    """Partitions with more copies in one zone than zones and copies call for."""
+    """Partitions with more replicas in one zone than the cap."""
     _fallback_order: dict[int, Assignment]
     """By replication factor, 0 for the cluster's."""
     _owned: dict[NodeId, BitMap]
@@ -93,7 +80,7 @@ class Placement:
 
     @classmethod
     def from_table(cls, table: MemberTable) -> "Placement":
-        """Compute the placement that follows from ``table``: about 15 ms for 20 members and 1,024 partitions."""
+        """Compute the placement. This takes about 15 ms for 20 members and 1,024 partitions."""
         holders = [tuple(_holder(entry) for entry in table.entries.values() if entry.state in view) for view in _VIEWS]
         count = table.partition_count
         assigned = {0: [assign(each, count, table.replication_factor) for each in holders]}
@@ -126,11 +113,11 @@ class Placement:
 
     @property
     def numbers_end(self) -> int:
-        """The number after that of the last partition."""
+        """One more than the highest partition number."""
         return len(self.owners_by_partition)
 
     def has(self, partition: int) -> bool:
-        """Tell whether there is a partition of this number."""
+        """Return whether a partition exists."""
         return 0 <= partition < self.partition_count or any(partition in numbers for numbers in self.partitions)
 
     def factor_of(self, partition: int) -> int:
@@ -138,39 +125,40 @@ class Placement:
         return partition // self.partition_count or self.replication_factor
 
     def owners(self, partition: int) -> Owners:
-        """Return the owners that reads ask, nearest first."""
+        """Return the owners that serve reads, nearest first."""
         return self.owners_by_partition[partition]
 
     def old(self, partition: int) -> Owners:
-        """Return Old: the owners before the change, nearest first; the readers while no owners change."""
+        """Return Old: the owners before the ring change, nearest first."""
         return self.old_owners_by_partition[partition]
 
     def new(self, partition: int) -> Owners:
-        """Return New: the owners after the change, nearest first; the readers while no owners change."""
+        """Return New: the owners after the ring change, nearest first."""
         return self.new_owners_by_partition[partition]
 
     def displaced(self, partition: int, gainer: NodeId) -> NodeId | None:
-        """Return the owner whose place ``gainer`` takes: the one node in Old and not in New, where ``gainer`` is the
-        one node in New and not in Old; None where it is not so simple. Whoever holds all that this one holds may stand
-        in its place in any quorum."""
+        """Return the owner that ``gainer`` replaces, or None unless Old and New differ in exactly these two.
+
+        A node that has all of that owner's data can replace it in any quorum.
+        """
         old, new = self.old_owners_by_partition[partition], self.new_owners_by_partition[partition]
         lost = [node_id for node_id in old if node_id not in new]
         gained = [node_id for node_id in new if node_id not in old]
         return lost[0] if gained == [gainer] and len(lost) == 1 else None
 
     def write_sets(self, partition: int) -> tuple[Owners, ...]:
-        """Return the sets of owners in each of which a write needs its quorum; one set while no owners change."""
+        """Return the owner sets in each of which a write needs a quorum."""
         return self.write_sets_by_partition[partition]
 
     def write_owners(self, partition: int) -> Owners:
-        """Return all owners that a write is sent to: the union of the write sets, readers first."""
+        """Return the union of the write sets, Read first."""
         return self.write_owners_by_partition[partition]
 
     def preference(self, partition: int) -> Owners:
-        """Return all that may hold the partition: the owners a write is sent to, then the fallbacks in their order.
+        """Return the write owners, then the fallback nodes.
 
-        Fallbacks are the members that stay (NORMAL, JOINING, SETTLING), zones with the fewest copies first. Computed
-        on first use, since only a write with an owner away needs it.
+        Fallback nodes are the members in New's states, those in zones with the fewest replicas first. The list is
+        computed on first use, since it is needed only while an owner is down.
         """
         known = self._preferences.get(partition)
         if known is None:
@@ -180,17 +168,17 @@ class Placement:
         return known
 
     def owned_by(self, node_id: NodeId) -> BitMap:
-        """Return the partitions whose writes go to ``node_id``, as a copy that the caller may change."""
+        """Return a new bitmap of the partitions whose writes go to ``node_id``."""
         owned = self._owned.get(node_id)
         return BitMap() if owned is None else BitMap(owned)
 
     @property
     def zone_violation(self) -> bool:
-        """Whether some partition has more copies in one zone than zones and copies call for."""
+        """Whether some partition has more replicas in one zone than the cap."""
         return self.zone_violations > 0
 
     def balance(self) -> BalanceFigures:
-        """Return how evenly the copies lie on the members that can own them."""
+        """Return how evenly the replicas are spread."""
         copies = dict.fromkeys(self._weights, 0)
         for owners in self.owners_by_partition:
             for node_id in owners:
@@ -204,13 +192,13 @@ class Placement:
 
 
 def holders_of(table: MemberTable, imagined: frozenset[NodeId] = frozenset()) -> tuple[Holder, ...]:
-    """Return the holders of Old, and those of ``imagined`` as if they were among them, in order of node id."""
+    """Return the holders of Old and those in ``imagined``, sorted by node id."""
     entries = table.entries.values()
     return tuple(_holder(entry) for entry in entries if entry.state in _OLD or entry.node_id in imagined)
 
 
 def _numbered(assigned: dict[int, list[Assignment]], view: int) -> tuple[Owners, ...]:
-    """Return the owners by the number of the partition; none where a factor is not used."""
+    """Return the owners by partition number. Unused factors have none."""
     if len(assigned) == 1:
         return assigned[0][view].owners
     nothing: tuple[Owners, ...] = ((),) * len(assigned[0][view].owners)

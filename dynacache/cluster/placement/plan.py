@@ -1,14 +1,8 @@
-"""What a change of members would move, told before it is done.
+"""Predicts what a membership change would move.
 
-What: ``plan(table, changes)`` compares the placement of a member table with the one after some members joined, left or
-were removed: partitions gained and lost by each, the copies that move beside the least that could, balance and zones.
-
-Invariant: a pure function; nothing is written, and the same table and changes give the same plan in every process. All
-members in the table that are about to join or leave count as having done so, in the plan's "after" and "before" alike,
-so a plan asked for while another change is under way tells what this one adds.
-
-Why the least that could move: a joiner has to receive its share and nobody else anything; rendezvous hashing comes
-within a few percent of that, and a plan that does not (other zones, other weights) should be seen.
+Changes already in progress count as finished, both before and after, so a plan shows only what its own changes add. It
+also gives the minimum that could move. Rendezvous hashing normally comes within a few percent of that, and a change of
+zones or weights that does not should be visible.
 """
 
 import enum
@@ -21,8 +15,6 @@ from dynacache.cluster.placement.placement import BalanceFigures, Placement
 from dynacache.cluster.placement.table import MAX_WEIGHT, MemberEntry, MemberState, MemberTable
 from dynacache.errors import InvalidRequest
 from dynacache.types import NodeId
-
-__all__ = ["Change", "ChangeKind", "NodeShare", "Plan", "plan"]
 
 _COMING = frozenset({MemberState.JOINING, MemberState.SETTLING})
 _GOING = frozenset({MemberState.LEAVING, MemberState.RETIRING, MemberState.REMOVING})
@@ -38,7 +30,7 @@ class ChangeKind(enum.Enum):
 
 @attrs.frozen
 class Change:
-    """One member's change. Zone and weight matter for a node that joins and is not in the table yet."""
+    """One member's change. Zone and weight apply to a joining node that is not in the table yet."""
 
     kind: ChangeKind
     node_id: NodeId
@@ -56,7 +48,7 @@ class NodeShare:
     gained: int
     lost: int
     before_by_factor: Counter[int]
-    """By the replication factor that a namespace has of its own; 0 for the cluster's."""
+    """By replication factor, with 0 for the cluster's."""
     gained_by_factor: Counter[int]
 
 
@@ -65,34 +57,34 @@ class Plan:
     """What a change would do."""
 
     shares: tuple[NodeShare, ...]
-    """One for each member before or after, in order of node id."""
+    """One per member before or after, sorted by node id."""
     moved_copies: int
-    """Copies of partitions that come to a node that has none now."""
+    """Partition replicas that move to a new owner."""
     all_copies: int
-    """Copies of partitions after the change."""
+    """Partition replicas after the change."""
     ideal_moved_copies: float
-    """The least that can move where shares follow weights: what joiners must hold, and what goers held."""
+    """The minimum, if shares follow weights: what joining members must hold, or departing ones held."""
     most_owners_changed: int
-    """Owners that any one partition loses, at most; one member's change costs a partition at most one owner."""
+    """The most owners that one partition loses. One member's change replaces at most one."""
     balance_before: BalanceFigures
     balance_after: BalanceFigures
     zone_violations_before: int
-    """Partitions with more copies in one zone than zones and copies call for."""
+    """Partitions with more replicas in one zone than the cap."""
     zone_violations_after: int
 
     @property
     def moved_share(self) -> float:
-        """Copies that move, as a part of all."""
+        """The fraction of replicas that move."""
         return self.moved_copies / self.all_copies if self.all_copies else 0.0
 
     @property
     def moved_over_ideal(self) -> float:
-        """1.0 where no more moves than must; 0.0 where nothing must."""
+        """1.0 if only the minimum moves, and 0.0 if nothing has to."""
         return self.moved_copies / self.ideal_moved_copies if self.ideal_moved_copies else 0.0
 
 
 def plan(table: MemberTable, changes: Sequence[Change]) -> Plan:
-    """Return what these changes would move. Raises ``InvalidRequest`` for a change that cannot be, naming it."""
+    """Return what these changes would move. Raises ``InvalidRequest`` for an impossible change."""
     now = _at_rest(table)
     then = now
     for change in changes:
@@ -115,7 +107,7 @@ def plan(table: MemberTable, changes: Sequence[Change]) -> Plan:
 
 
 def _at_rest(table: MemberTable) -> MemberTable:
-    """Return the table as it will be once every change under way is over."""
+    """Return the table as it will be after all changes in progress."""
     entries = []
     for entry in table.entries.values():
         if entry.state in _GOING or entry.removal:
@@ -159,7 +151,7 @@ def _share(before: Placement, after: Placement, node_id: NodeId) -> NodeShare:
 
 
 def _ideal(before: Placement, after: Placement, now: MemberTable, then: MemberTable) -> float:
-    """Return the larger of what those who come must hold by weight and what must find another holder."""
+    """Return the larger of what joining members must hold by weight and what departing ones must hand over."""
     come, go = _members(then) - _members(now), _members(now) - _members(then)
     copies = sum(len(owners) for owners in after.owners_by_partition)
     weight = sum(then.entries[node_id].weight for node_id in _members(then))

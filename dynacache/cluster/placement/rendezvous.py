@@ -1,21 +1,16 @@
-"""Weighted rendezvous: an order of all holders for each partition, and owners picked from it under a cap per zone.
+"""Weighted rendezvous hashing with a cap per zone and per machine.
 
-What: every holder has a distance to every partition, a hash of (node id, partition); the nearest holders own it. A
-holder of weight w draws w hashes and keeps the smallest, so its chance to be nearest is proportional to w. Owners are
-taken greedily in that order, at most ceil(copies / zones) from one zone; only if that cannot fill the copies are the
-next in order taken whatever their zone, and the partition counts as a zone violation. Machines have a cap of the
-same form, which is given up only after that of the zones.
+A holder's distance to a partition is a hash of (node id, partition). With weight w it is the smallest of w hashes, so
+the chance of being nearest is proportional to w. Owners are taken greedily, nearest first, at most ceil(replicas /
+zones) per zone. If that gives too few, the cap is dropped and the partition counts as a zone violation. Machines have a
+similar cap, which is dropped last. The cap is a matroid, so adding or removing a holder changes at most one owner per
+partition while the set of zones stays the same.
 
-Invariant: the order is a pure function of the holders (ids, zones, weights) and the partition. As the cap is a matroid,
-one holder that comes or goes changes at most one owner of a partition while the set of zones stays the same.
+The usual ``-weight / ln(u)`` (Thaler and Ravishankar's highest random weight) is avoided because math libraries may
+differ in the last bit, and nodes would disagree on an owner. Weight 1 is not a special case, so the first holder with
+another weight moves only its own share.
 
-Why integers and no ``-weight / ln(u)`` (Thaler and Ravishankar's highest random weight in its usual weighted form): two
-mathematics libraries may differ in the last bit, and then two nodes differ in an owner. Weights are whole numbers, so w
-draws are exact, and weight 1 costs one hash. Weight 1 is the same function as the others: a first holder of another
-weight moves its own share and nothing else.
-
-Why no ring of tokens: worse balance at equal size, and every node's neighbours carry its load when it dies, while here
-everybody does. Load caps were measured and left out: they move up to twice as much.
+A token ring balances worse, and puts a dead node's load on its neighbours. Load caps move up to twice as much data.
 """
 
 from collections import Counter
@@ -28,19 +23,12 @@ from mmh3 import mmh3_x64_128_utupledigest
 from dynacache.cluster.placement.identity import split_location
 from dynacache.types import NodeId
 
-__all__ = [
-    "Assignment",
-    "Holder",
-    "assign",
-    "distance",
-]
-
 _CACHED_ASSIGNMENTS = 32
 
 
 @attrs.frozen
 class Holder:
-    """What decides where a member's data goes."""
+    """The fields of a member that decide placement."""
 
     node_id: NodeId
     zone: str
@@ -49,7 +37,7 @@ class Holder:
 
 
 def distance(node_id: NodeId, weight: int, partition: int) -> int:
-    """Return the 64-bit distance of a node to a partition; the smallest of all holders owns it."""
+    """Return a node's 64-bit distance to a partition."""
     material = b"%b\0%b" % (node_id.encode(), partition.to_bytes(4, "little"))
     if weight == 1:
         return mmh3_x64_128_utupledigest(material, 0)[0]
@@ -57,14 +45,14 @@ def distance(node_id: NodeId, weight: int, partition: int) -> int:
 
 
 def _order(holders: Sequence[Holder], partition: int) -> list[int]:
-    """Return the indices of ``holders`` from nearest to farthest; holders stand in order of id, which breaks ties."""
+    """Return the indices of ``holders``, nearest first. They are sorted by id, which breaks ties."""
     distances = [distance(holder.node_id, holder.weight, partition) for holder in holders]
     return sorted(range(len(holders)), key=distances.__getitem__)
 
 
 @attrs.frozen
 class _Domains:
-    """The failure domains of one kind: each holder's, and how many copies one of them should hold at most."""
+    """Failure domains of one kind: each holder's domain, and the most replicas that one should hold."""
 
     of: Sequence[Hashable]
     cap: int
@@ -79,14 +67,14 @@ class _Domains:
 
 
 def _domains(holders: Sequence[Holder], copies: int) -> tuple[_Domains, _Domains]:
-    """Return the zones and the machines. A holder that names no machine has one to itself."""
+    """Return the zones and the machines. A holder that names no machine has its own."""
     places = [split_location(holder.zone) for holder in holders]
     machines = [place if place[1] else index for index, place in enumerate(places)]
     return _Domains.sharing(copies, [zone for zone, _ in places]), _Domains.sharing(copies, machines)
 
 
 def _owners(order: Sequence[int], copies: int, limits: Sequence[_Domains]) -> list[int]:
-    """Return the first ``copies`` of ``order`` within all limits. If they are too few, give up the first limit."""
+    """Return the first ``copies`` of ``order`` within all limits, dropping limits in order if they are too few."""
     if not limits:
         return list(order[:copies])
     owners: list[int] = []
@@ -100,7 +88,7 @@ def _owners(order: Sequence[int], copies: int, limits: Sequence[_Domains]) -> li
 
 
 def _fallbacks(order: Sequence[int], owners: Sequence[int], domains: Sequence[_Domains]) -> list[int]:
-    """Return all but the owners, those first whose zone, and then machine, holds the fewest copies before them."""
+    """Return the other holders, first those whose zone, and then machine, has the fewest replicas so far."""
     held = Counter((kind, each.of[index]) for kind, each in enumerate(domains) for index in owners)
     crowding: dict[int, list[int]] = {}
     for index in order:
@@ -120,10 +108,10 @@ class Assignment:
     owners: tuple[tuple[NodeId, ...], ...]
     """By partition, nearest first."""
     zone_violations: int
-    """Partitions with more copies in one zone than the cap, because the zones could not hold them otherwise."""
+    """Partitions that had to exceed the cap per zone."""
 
     def preference(self, partition: int) -> tuple[NodeId, ...]:
-        """Return all holders: the partition's owners, then the others, zones with the fewest copies first."""
+        """Return all holders: the partition's owners, then the others, zones with the fewest replicas first."""
         ids = [holder.node_id for holder in self.holders]
         order = _order(self.holders, partition)
         owners = [ids.index(node_id) for node_id in self.owners[partition]]
@@ -133,10 +121,9 @@ class Assignment:
 
 @lru_cache(maxsize=_CACHED_ASSIGNMENTS)
 def assign(holders: tuple[Holder, ...], partition_count: int, copies: int) -> Assignment:
-    """Return the owners of all partitions; ``holders`` stand in order of node id, without duplicates.
+    """Return the owners of all partitions. ``holders`` must be distinct and sorted by node id.
 
-    Each partition has min(copies, number of holders) owners. Cached, as most changes of a member table (an address, a
-    version) do not touch it.
+    The result is cached, because most changes to a member table, such as an address, do not affect it.
     """
     zones, machines = _domains(holders, copies)
     limits = [each for each in (zones, machines) if each.cap < min(copies, max(Counter(each.of).values(), default=0))]

@@ -1,23 +1,17 @@
-"""The member table: who belongs to the cluster and in which state of belonging.
+"""The member table: a CRDT that maps each node id to its ring membership.
 
-What: an immutable map from node id to the entry that this node wrote about itself, with the two numbers that were fixed
-at birth (partition count, replication factor) and the id of the cluster. It spreads by gossip and merges without a
-coordinator.
+Each node writes its own entry, so nothing has to be elected or locked. The exception is the removal of a dead member,
+which others write (``sim.ring`` is its model). The table also holds the cluster id, partition count and replication
+factor. Tables of different clusters never merge.
 
-Invariant: ``merge`` is associative, commutative and idempotent, and an entry only ever moves up. A node that left or
-was removed takes a new *place* when it comes back, and the later place wins. Within a place two things rise apart from
-each other: the state that the node itself wrote, by version; the process that it is now and where it is reached, by
-generation; and how far others have come with removing it (condemned, REMOVING, REMOVED). So neither a removal nor a
-step of its own is undone by a process that was restarted with an older table, and a table always tells how far its
-member had come when it was removed. Two different states with one version never come from a correct node; should they,
-the remaining fields decide, so that all tables still agree.
-The digest is the same in every process for equal tables. Tables of different clusters never merge.
-The factors beside the cluster's that namespaces use are a part of it, each with the hybrid millisecond before which
-nobody can have held anything of it: they are only ever added, and merge by union and the earliest time, so that a table
-also tells all partitions there are (``cluster.placement.placement``).
+A node that returns after leaving or being removed starts a new membership with a higher ``place``, and the higher one
+wins. Within a membership three things merge separately: the node's own state by version, its process and address by
+generation, and the progress of its removal (condemned, REMOVING, REMOVED). A process that restarts with an older table
+therefore undoes no step, and the table shows how far a removed member had come. A correct node never writes two states
+with one version. If that happens, the remaining fields decide, so tables still converge.
 
-Why a map of self-written entries and not an agreed table: there is nothing to elect, to lock or to lose. The one
-exception is the removal of a dead member, which others write (``sim.ring`` is its model).
+The table also lists the other replication factors that namespaces use, and so all partitions that exist. Each has the
+hybrid millisecond before which no node can have held its data. Factors merge by union and the earliest time.
 """
 
 import enum
@@ -34,30 +28,19 @@ from dynacache.cluster.placement.partitions import MAX_FACTOR, partition_shift
 from dynacache.errors import ClusterMismatch
 from dynacache.types import NodeId
 
-__all__ = [
-    "CLUSTER_ID_BYTES",
-    "FACTORS_LIMIT",
-    "FACTORS_PARTITION_LIMIT",
-    "HOST_LIMIT_CHARACTERS",
-    "MAX_MEMBERS",
-    "MAX_REPLICATION_FACTOR",
-    "MAX_WEIGHT",
-    "NODE_ID_LIMIT_CHARACTERS",
-    "ZONE_LIMIT_CHARACTERS",
-    "MemberEntry",
-    "MemberState",
-    "MemberTable",
-]
-
 MAX_MEMBERS = 4096
 MAX_WEIGHT = 64
 MAX_REPLICATION_FACTOR = MAX_FACTOR
 FACTORS_LIMIT = 4
-"""Replication factors beside the cluster's that a cluster is given; two sides of a partition may each have given it so
-many, so that a merged table can have more, ``MAX_REPLICATION_FACTOR`` at most."""
+"""The most extra replication factors that a node adds.
+
+After a network partition, a merged table can have up to ``MAX_REPLICATION_FACTOR``.
+"""
 FACTORS_PARTITION_LIMIT = 4096
-"""The most partitions a cluster may have to be given other factors: with those of the largest factor their numbers fit
-16 bits, in which queues of entries note them (``storage.eviction.lines``)."""
+"""The largest partition count that allows extra factors.
+
+All partition numbers must fit the 16 bits that the eviction queues store.
+"""
 CLUSTER_ID_BYTES = 16
 NODE_ID_LIMIT_CHARACTERS = 64
 ZONE_LIMIT_CHARACTERS = 64
@@ -65,9 +48,9 @@ HOST_LIMIT_CHARACTERS = 255
 
 
 class MemberState(enum.IntEnum):
-    """How a node belongs to the ring. The numbers travel on the wire."""
+    """A node's state in the ring. The numbers are part of the wire protocol."""
 
-    OUTSIDE = 0  # joined the gossip, owns nothing
+    OUTSIDE = 0  # gossips, but owns nothing
     JOINING = 1
     SETTLING = 2
     NORMAL = 3
@@ -75,7 +58,7 @@ class MemberState(enum.IntEnum):
     RETIRING = 5
     LEFT = 6
     REMOVED = 7
-    REMOVING = 8  # held dead and asked no more, but its share of every quorum is still kept
+    REMOVING = 8  # dead and no longer asked, but still counted in every quorum
 
 
 _STATES = {int(state): state for state in MemberState}
@@ -84,22 +67,22 @@ _BY_OTHERS = frozenset({MemberState.REMOVING, MemberState.REMOVED})
 
 @attrs.frozen
 class MemberEntry:
-    """One node's place: written by the node itself, except for its removal."""
+    """One node's ring membership. The node writes it, except for its removal."""
 
     node_id: NodeId
     generation: int  # u64, the incarnation of the process that wrote it
-    version: int  # u64, grows with each change of state, and not by a restart
+    version: int  # u64, raised by each change of state but not by a restart
     state: MemberState
     zone: str
     weight: int  # share of the partitions, relative to the others
     host: str
     port: int
     place: int = attrs.field()
-    """u64; grows by one when the node comes back after it left or was removed."""
+    """The membership number, a u64. It grows by one when the node returns after leaving or being removed."""
     condemned: bool = False
-    """Others are about to remove it; until REMOVING it counts as before."""
+    """Others are about to remove it. Until REMOVING it counts as before."""
     removed_from: MemberState | None = None
-    """What the node itself last wrote, where ``state`` is REMOVING or REMOVED; None where that is not known."""
+    """If ``state`` is REMOVING or REMOVED, the state that the node itself last wrote, if known."""
 
     @place.default
     def _first_place(self) -> int:
@@ -112,13 +95,13 @@ class MemberEntry:
 
     @property
     def removal(self) -> int:
-        """How far its removal has come: 0 not at all, 1 condemned, 2 REMOVING, 3 REMOVED."""
+        """The removal level: 0 none, 1 condemned, 2 REMOVING, 3 REMOVED."""
         if self.state in _BY_OTHERS:
             return 3 if self.state is MemberState.REMOVED else 2
         return int(self.condemned)
 
     def at_removal(self, level: int) -> "MemberEntry":
-        """Return the entry with its removal at ``level``, see ``removal``."""
+        """Return the entry with this ``removal`` level."""
         if level < 2:
             return attrs.evolve(self, state=self.written, condemned=level == 1, removed_from=None)
         state = MemberState.REMOVED if level == 3 else MemberState.REMOVING
@@ -126,7 +109,7 @@ class MemberEntry:
         return attrs.evolve(self, state=state, condemned=False, removed_from=known)
 
     def joined(self, other: "MemberEntry") -> "MemberEntry":
-        """Return what two entries of one node say together."""
+        """Return the merge of two entries of one node."""
         if self.place != other.place:
             return self if self.place > other.place else other
         further = self if self._step() >= other._step() else other
@@ -144,13 +127,12 @@ class MemberEntry:
         return (self.generation, self.host, self.port)
 
     def to_wire(self) -> list[object]:
-        """Return the entry as a list that msgpack can carry."""
         own = (self.node_id, self.generation, self.version, int(self.written))
         return [*own, self.zone, self.weight, self.host, self.port, self.place, self.removal]
 
     @classmethod
     def from_wire(cls, wire: object) -> "MemberEntry":
-        """Return the entry that a list stands for; raises ``WireValueError`` naming what is wrong."""
+        """Parse an entry. Raises ``WireValueError``."""
         fields = sequence(wire, "member entry", 10, 10)
         node_id = text(fields[0], "node id", 1, NODE_ID_LIMIT_CHARACTERS)
         state = fields[3]
@@ -185,14 +167,14 @@ def _canonical(entries: Mapping[NodeId, MemberEntry]) -> Mapping[NodeId, MemberE
 
 @attrs.frozen
 class MemberTable:
-    """All entries in order of node id, and what was fixed at birth."""
+    """All entries, sorted by node id, and the settings fixed at bootstrap."""
 
     cluster_id: bytes
     partition_count: int
     replication_factor: int
     entries: Mapping[NodeId, MemberEntry] = attrs.field(converter=_canonical)
     factors: tuple[tuple[int, int], ...] = ()
-    """Replication factors of namespaces that have another than the cluster's, ascending, each with when it was born."""
+    """The extra replication factors, ascending, each with its creation time."""
 
     def __hash__(self) -> int:
         return self.digest
@@ -201,21 +183,21 @@ class MemberTable:
     def of(
         cls, cluster_id: bytes, partition_count: int, replication_factor: int, entries: Iterable[MemberEntry]
     ) -> "MemberTable":
-        """Return the table of these entries; of several for one node the one that beats the others."""
+        """Return a table of these entries, merging those of the same node."""
         kept: dict[NodeId, MemberEntry] = {}
         _raise_to(kept, entries)
         return cls(cluster_id, partition_count, replication_factor, kept)
 
     @cached_property
     def digest(self) -> int:
-        """64 bits that are equal for equal tables, in every process."""
+        """A 64-bit hash that is the same in every process."""
         packed: bytes = msgpack.packb(self.to_wire())
         return int.from_bytes(blake2b(packed, digest_size=8).digest(), "big")
 
     def merge(self, other: "MemberTable") -> "MemberTable":
-        """Return the least table that holds all that both know; ``self`` if ``other`` knows nothing more.
+        """Return the merge of two tables, which is ``self`` if ``other`` adds nothing.
 
-        Raises ``ClusterMismatch`` for a table of another cluster, ``WireValueError`` above ``MAX_MEMBERS`` members.
+        Raises ``ClusterMismatch`` for a table of another cluster, and ``WireValueError`` above ``MAX_MEMBERS``.
         """
         if other is self:
             return self
@@ -229,7 +211,7 @@ class MemberTable:
         return attrs.evolve(self, entries=merged, factors=factors)
 
     def with_factor(self, factor: int, born_ms: int) -> "MemberTable":
-        """Return the table with a replication factor beside the cluster's; ``self`` if it is there since then."""
+        """Return the table with an extra replication factor; ``self`` if that changes nothing."""
         factors = _union(self.factors, ((factor, born_ms),))
         if factor == self.replication_factor or factors == self.factors:
             return self
@@ -252,7 +234,7 @@ class MemberTable:
             raise ClusterMismatch(f"member table has (partitions, replicas) {theirs}, expected {mine}")
 
     def to_wire(self) -> list[object]:
-        """Return the table as nested lists that msgpack can carry; equal tables give equal lists."""
+        """Return the canonical wire form."""
         entries = [entry.to_wire() for entry in self.entries.values()]
         wire: list[object] = [self.cluster_id, self.partition_count, self.replication_factor, entries]
         if self.factors:
@@ -261,7 +243,7 @@ class MemberTable:
 
     @classmethod
     def from_wire(cls, wire: object) -> "MemberTable":
-        """Return the table that nested lists stand for; raises ``WireValueError`` naming what is wrong."""
+        """Parse a table. Raises ``WireValueError``."""
         fields = sequence(wire, "member table", 4, 5)
         cluster_id = octets(fields[0], "cluster id", CLUSTER_ID_BYTES)
         partition_shift(fields[1])
@@ -277,7 +259,6 @@ class MemberTable:
 
 
 def _factors(wire: object, cluster: int, partition_count: int) -> tuple[tuple[int, int], ...]:
-    """Return the checked factors of a table."""
     if partition_count > FACTORS_PARTITION_LIMIT:
         raise WireValueError(f"factors: got {partition_count} partitions, expected at most {FACTORS_PARTITION_LIMIT}")
     factors = []
@@ -300,7 +281,7 @@ def _union(*several: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
 
 
 def _raise_to(kept: dict[NodeId, MemberEntry], entries: Iterable[MemberEntry]) -> bool:
-    """Join every entry to the kept one; return whether that taught anything."""
+    """Merge entries into ``kept``, and return whether it changed."""
     changed = False
     for entry in entries:
         known = kept.get(entry.node_id)

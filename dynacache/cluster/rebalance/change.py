@@ -1,23 +1,21 @@
-"""A node's own change of place: it joins, it leaves, it comes back after it was removed.
+"""A node's own ring changes: joining, leaving, and rejoining after a removal.
 
-What: a machine over the state of our own entry, one step a look::
+Each tick advances the node's entry by at most one step::
 
-    OUTSIDE  --asked to join, nobody else changes-->  JOINING   owner in New only; what it gains is being filled
-    JOINING  --all is filled, a majority knows------>  SETTLING  read; the node it displaces still counts in Old
-    SETTLING --enough of Old know------------------->  NORMAL
-    NORMAL   --asked to leave, nobody else changes-->  LEAVING   not in New; others fill what they gain
-    LEAVING  --they have, a majority knows---------->  RETIRING  read no more, still counts in Old
-    RETIRING --enough of Old know------------------->  LEFT      hands over what only it may hold, and ends
-    REMOVED  --its data handed over----------------->  OUTSIDE   in a new place, and joins again
+OUTSIDE  --asked to join, no other change--->  JOINING   in New only; receives its partitions
+    JOINING  --transfer done, a majority knows-->  SETTLING  serves reads; the displaced node still counts in Old
+    SETTLING --enough of Old know--------------->  NORMAL
+    NORMAL   --asked to leave, no other change-->  LEAVING   not in New; others receive its partitions
+    LEAVING  --transfer done, a majority knows-->  RETIRING  serves no reads, still counts in Old
+    RETIRING --enough of Old know--------------->  LEFT      hands over what only it may hold, and exits
+    REMOVED  --its data handed over------------->  OUTSIDE   starts a new membership and joins again
 
-Invariant: only the node itself writes these, each a version above the last; a restart goes on where the entry stands. A
-step is taken only from our present table and from confirmations of our present entry. JOINING and LEAVING make way for
-a removal, for a change that is in effect, and for the node with the lower (generation, id): they go back, rest, and try
-again.
+Only the node itself writes these steps, each with a higher version, and a restart continues from the entry. A step
+depends only on the current table and on confirmations of the current entry. JOINING and LEAVING back off and retry if
+another change has priority (``ring_rules.yields_to``).
 
-Why a removed node joins again by itself: it was cut off, not switched off, and has its memory and its clients still; it
-gives what it took meanwhile to those who own it now and starts over. A process that was restarted after its removal
-joins only if it is told to (``cluster.join``). Model: ``sim.ring``.
+A removed node that is still running was only partitioned, and still has data and clients, so it rejoins by itself. One
+that restarted after its removal joins only with ``cluster.join``. ``sim.ring`` is the model.
 """
 
 from collections.abc import Callable, Mapping
@@ -47,8 +45,6 @@ from dynacache.repair.ports import Handler, RepairPort
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE
 
-__all__ = ["HANDOVER_LIMIT_S", "RingChange"]
-
 HANDOVER_LIMIT_S = 600.0
 """A node that left or was removed waits at most this long for the owners to take what only it may hold."""
 
@@ -61,8 +57,11 @@ def _no_partitions() -> BitMap:
 
 @attrs.define(eq=False)
 class RingChange:
-    """The ring core of one node. ``copies``: our own partitions that are not whole; ``departing``: those that we own no
-    longer and have not handed over yet; ``left`` is called once when this node may end."""
+    """Drives one node's ring changes.
+
+    ``copies`` gives its incomplete replicas, and ``departing`` the partitions that it has yet to hand over. ``left`` is
+    called once when the node may exit.
+    """
 
     port: RepairPort
     ring: Ring
@@ -80,7 +79,7 @@ class RingChange:
     """Steps that this node took."""
     steps_back: int = 0
     _wants: MemberState | None = attrs.field(init=False, default=None)
-    """JOINING or LEAVING, until it has begun and cannot be taken back."""
+    """JOINING or LEAVING, if that was requested and has not begun."""
     _rest_until_s: float = attrs.field(init=False, default=float("-inf"))
     _gone_since_s: float | None = attrs.field(init=False, default=None)
     _has_ended: bool = attrs.field(init=False, default=False)
@@ -93,13 +92,12 @@ class RingChange:
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """What this core answers."""
         return {FENCE: self._serve_fence}
 
-    # What an operator asks for; the answer comes at once, the change takes its time
+    # Operator requests. They return at once, and the change proceeds in the background.
 
     def request_join(self) -> None:
-        """Become an owner. Raises ``InvalidRequest`` for a node that leaves; again for a member changes nothing."""
+        """Join the ring, unless already in it. Raises ``InvalidRequest`` if this node is leaving."""
         state = self._own.state
         if state in (MemberState.LEAVING, MemberState.RETIRING, MemberState.LEFT):
             raise InvalidRequest(f"join: {self.port.node_id} cannot join the ring while it is {state.name}")
@@ -107,7 +105,7 @@ class RingChange:
             self._wants = MemberState.JOINING
 
     def request_leave(self) -> None:
-        """Give the place up, hand over, and end. Raises ``InvalidRequest`` where nobody would be left to take over."""
+        """Leave the ring, hand over the data and exit. Raises ``InvalidRequest`` for the last member."""
         state = self._own.state
         if state is MemberState.OUTSIDE:
             self._wants = None
@@ -117,11 +115,11 @@ class RingChange:
         self._wants = MemberState.LEAVING
 
     def request_remove(self, node_id: NodeId) -> None:
-        """Remove a member that is held dead. Raises ``InvalidRequest`` naming what stands against it."""
+        """Remove a dead member. Raises ``InvalidRequest``."""
         self.removals.request(node_id)
 
     def progress(self) -> dict[str, object]:
-        """Return what this node's change has come to, and what it waits for."""
+        """Return the state of this node's change, and what it is waiting for."""
         own = self._own
         stuck = {name: why for name in self.confirmations.removals if (why := self.removals.why_stuck([name]))}
         return {
@@ -132,10 +130,10 @@ class RingChange:
             **({"stuck_removals": stuck} if stuck else {}),
         }
 
-    # What drives it
+    # Called by the node
 
     def tick(self) -> None:
-        """Look at the table, ask for confirmations, and take the steps that are due."""
+        """Ask for confirmations, and take the steps that are due."""
         self.confirmations.follow(self.ring.table)
         self.removals.tick()
         self._step()
@@ -144,16 +142,15 @@ class RingChange:
             self.confirmations.ask(self.ring.table)
 
     def next_due_s(self) -> float:
-        """Return when to look again."""
+        """Return when ``tick`` is due."""
         busy = self._wants is not None or self._own.state in TRANSITIONS or self.confirmations.removals
         return self.port.now_s + (_WATCH_S / 5 if busy else _WATCH_S)
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Ask again at once: what was asked under another table was refused."""
+        """Ask again at once, because requests sent under the old table are refused."""
         self.confirmations.asked.clear()
 
     def statistics(self) -> Mapping[str, object]:
-        """Return counters and gauges."""
         return {
             "changes": self.changes,
             "steps_back": self.steps_back,
@@ -162,7 +159,7 @@ class RingChange:
             "fences_sent": self.confirmations.fences_sent,
         }
 
-    # The steps
+    # Steps
 
     @property
     def _own(self) -> MemberEntry:
@@ -176,9 +173,9 @@ class RingChange:
         if own.state in (MemberState.LEFT, MemberState.REMOVED):
             self._end_of_place(own)
         elif own.removal:
-            return  # others decide; what was asked for is taken up in the next place
+            return  # others decide; a pending request applies to the next membership
         elif own.state is MemberState.NORMAL and self._wants is MemberState.LEAVING and self._is_last():
-            self._wants = None  # whoever was there when it was asked for has gone first
+            self._wants = None  # the other members left first
             self.port.note("ring.leave_given_up", "warning")
         elif own.state in (MemberState.JOINING, MemberState.LEAVING) and self._makes_way(own):
             return
@@ -227,7 +224,7 @@ class RingChange:
         return f"{len(left)} partitions to be transferred" if left else self._why_not_old(own)
 
     def _why_not_old(self, own: MemberEntry) -> str | None:
-        """So many of Old must know that the rest of them can form no quorum."""
+        """So many of Old must know that the rest cannot form a quorum."""
         sets = sets_of(self.port.placement, own.node_id)
         if enough_know(sets, self.confirmations.confirmed):
             return None
@@ -238,7 +235,7 @@ class RingChange:
         return self.why_needed() or self._why_not_old(own)
 
     def _why_not_retire(self, own: MemberEntry) -> str | None:
-        """Whoever gains a partition must have filled it; then a majority must know."""
+        """Every new owner must have received its partitions, and then a majority must know."""
         placement, incomplete = self.port.placement, self.confirmations.incomplete
         waiting: dict[NodeId, int] = {}
         for partition in placement.owned_by(own.node_id):
@@ -256,7 +253,7 @@ class RingChange:
         return self._why_not_known(own)
 
     def _makes_way(self, own: MemberEntry) -> bool:
-        """Go back if another's change goes first, and try again after a rest."""
+        """Back off if another change has priority, and retry after a pause."""
         other = yields_to(self.ring.table, own)
         if other is None:
             return False
@@ -269,7 +266,7 @@ class RingChange:
         return True
 
     def _end_of_place(self, own: MemberEntry) -> None:
-        """Wait until all is handed over; then end, or take a new place."""
+        """Wait until all data is handed over. Then exit, or start a new membership."""
         now_s = self.port.now_s
         if self._gone_since_s is None:
             self._gone_since_s = now_s
@@ -330,7 +327,7 @@ _WAITS = {
     MemberState.LEAVING: RingChange._why_not_retire,
     MemberState.RETIRING: RingChange._why_not_gone,
 }
-"""What tells why the step from a state has to wait."""
+"""For each state, the function that returns why its next step must wait."""
 
 
 def _shown(entry: MemberEntry) -> str:

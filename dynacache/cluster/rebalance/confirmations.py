@@ -1,14 +1,8 @@
-"""Who is known to hold our member table: questions by FENCE, and what their answers prove.
+"""Tracks which members have confirmed this node's change and each removal, using FENCE requests.
 
-What: ``Confirmations`` asks every member of the ring from time to time and remembers, for our own change and for each
-removal under way, who has confirmed a table that holds it, and which partitions of each are not whole.
-
-Invariant: a FENCED proves that the answerer held a table with our placement digest, and tables only grow: so whatever
-stood in our table when we *asked* is known there for good. What was remembered for one state of an entry is forgotten
-as soon as the entry says anything else.
-
-Why FENCE and not gossip's word: a table that was sent may be lost or late; only an answer to a request that carries the
-digest proves that requests with an older one are refused from now on.
+A FENCED reply proves that the member held a table with our placement digest, and from now on refuses requests with an
+older one. Gossip cannot prove that. Tables only grow, so the member permanently knows what our table held when we
+*asked*. Confirmations of an entry are discarded as soon as the entry changes.
 """
 
 from typing import Protocol
@@ -24,16 +18,14 @@ from dynacache.repair.replica_state import pack_state, unpack_state
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE, FENCED
 
-__all__ = ["ASK_INTERVAL_S", "Confirmations", "Copies"]
-
 ASK_INTERVAL_S = 1.0
-"""Pause between two questions to one member while something waits for its confirmation."""
+"""The pause between two FENCE requests to one member."""
 
 _ASK_TIMEOUT_MS = 2_000
 
 
 class Copies(Protocol):
-    """This node's own partitions that are not whole: the store, as far as it matters here."""
+    """This node's incomplete replicas."""
 
     warming: BitMap
     stale: BitMap
@@ -41,7 +33,7 @@ class Copies(Protocol):
 
 @attrs.define(eq=False)
 class _Question:
-    """One FENCE under way, and what its answer will prove."""
+    """A pending FENCE, and what its reply will prove."""
 
     confirmations: "Confirmations"
     node_id: NodeId
@@ -55,35 +47,35 @@ class _Question:
         self.confirmations.answered(self, message)
 
     def failed(self) -> None:
-        """No answer, or another table: it is asked again."""
+        """Ask again after a timeout or a table mismatch."""
         self.confirmations.asked.pop(self.node_id, None)
 
 
 @attrs.define(eq=False)
 class Confirmations:
-    """What the other members are known to hold of our table. ``own`` is the entry of ours that it is about."""
+    """What other members have confirmed of our table. ``own`` is the entry that the confirmations are for."""
 
     port: RepairPort
     own: MemberEntry
     claims: set[NodeId] = attrs.field(factory=set)
-    """Who confirmed our change in a table without any other."""
+    """Members that confirmed our change in a table with no other change."""
     confirmed: set[NodeId] = attrs.field(factory=set)
-    """Who confirmed our present entry."""
+    """Members that confirmed our current entry."""
     incomplete: dict[NodeId, BitMap] = attrs.field(factory=dict)
-    """The partitions that are not whole at each who confirmed our present entry, as it last said."""
+    """The incomplete partitions that each of those last reported."""
     removals: dict[NodeId, tuple[MemberEntry, set[NodeId]]] = attrs.field(factory=dict)
-    """By member that is being removed: the entry that is meant, and who confirmed it."""
+    """For each member being removed: its entry, and the members that confirmed it."""
     stalemate: tuple[MemberEntry, ...] = ()
-    """The members of the ring, where nobody among them is left to decide anything (``ring_rules.stalemate``)."""
+    """The result of ``ring_rules.stalemate``."""
     stalled: set[NodeId] = attrs.field(factory=set)
-    """Who confirmed just that."""
+    """Members that confirmed the stalemate."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
-    """When each member was last asked, while its answer is awaited or young."""
+    """When each member was last asked."""
     fences_sent: int = 0
     _followed: MemberTable | None = None
 
     def follow(self, table: MemberTable) -> None:
-        """Forget what was confirmed of entries that have changed, and count ourselves for what stands now."""
+        """Discard the confirmations of changed entries, and add our own."""
         if table is self._followed:
             return
         self._followed = table
@@ -112,7 +104,7 @@ class Confirmations:
             self.stalled = {node_id}
 
     def ask(self, table: MemberTable) -> None:
-        """Ask every member of the ring that was not asked for a while."""
+        """Ask every ring member that was not asked recently."""
         port = self.port
         for entry in table.entries.values():
             name = entry.node_id
@@ -127,7 +119,7 @@ class Confirmations:
             port.ask(name, FENCE, (port.digest,), question, _ASK_TIMEOUT_MS)
 
     def answered(self, question: _Question, message: Message) -> None:
-        """Count an answer for what stood in our table when it was asked for; a malformed one counts for nothing."""
+        """Count a reply for the table as it was when we asked. A malformed reply is ignored."""
         try:
             warming, stale = unpack_state(message[3], self.port.placement.numbers_end)
         except (LookupError, TypeError, ValueError):
@@ -146,7 +138,7 @@ class Confirmations:
             self.stalled.add(name)
 
     def serve(self, connection: ConnectionId, message: Message, copies: Copies) -> None:
-        """Answer a FENCE of a member whose table is ours."""
+        """Answer a FENCE whose digest matches ours."""
         state = pack_state(copies.warming, copies.stale)
         self.port.reply(connection, (FENCED, message[1], self.port.hybrid, state))
 

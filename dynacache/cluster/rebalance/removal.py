@@ -1,26 +1,22 @@
-"""Removing members that are dead: by an operator, or by itself after a time.
+"""Removes dead members, on request or after a timeout.
 
-What: ``Removals`` condemns a member that is held dead, and brings every removal that stands in the table to its end,
-whoever began it: condemned, then REMOVING once more than half of the other voters know of it and of nothing in its way,
-then REMOVED once the rest of Old can form no quorum any more.
+Only a member that is considered dead is condemned. It becomes REMOVING once a majority of the other voters have
+confirmed that and no conflicting change, and REMOVED once the rest of Old cannot form a quorum. Any node may write
+these steps, since all write the same. A member that dies while joining or leaving is removed too, because it would
+block every other change.
 
-Invariant: nobody is removed who is not held dead when it is condemned. Between condemned and REMOVED each step is
-written by whoever sees that it is due; since all write the same, it does not matter who does, or how many.
+Removal cannot be immediate. The member may only be partitioned, along with an owner and a reader that know nothing of
+the removal and would miss later writes (model mutations ``removed_at_once`` and ``early_removed``).
 
-Why not REMOVED at once, as gossip would allow: the member may be merely cut off, together with an owner and a reader
-that know nothing of it; written with its place already given away, a value would be missed by them. With its share of
-every quorum kept until enough owners know, it is not (model: ``removed_at_once``, ``early_removed``). Why a JOINING or
-SETTLING member that dies is removed too: it would hold up every other change; a LEAVING one wanted to go anyway.
-
-Two sides of a cut may condemn each other until nobody is left to vote. Nothing can move then, so when all members of
-the ring have confirmed just that, and are therefore alive, the one whose removal has come the least far takes itself
-back, by a new place, and decides on the others alone; who is removed so comes back as any member does.
+Two sides of a network partition may condemn each other until no voter is left. Once all ring members have confirmed
+this stalemate, and so are alive, the one whose removal is least advanced reinstates itself with a new membership and
+decides alone. The others are removed and rejoin.
 
 Without enough live members no removal can finish (``why_stuck``). An operator may then ``force`` it, which skips the
 confirmations and can lose acknowledged writes.
 
-Why the time that this node stood still itself does not count: it heard of nobody then. All may have been suspended
-together, and whoever was removed at waking would drop what may be the last copy of a write.
+Time during which this node was paused does not count as downtime. All nodes may have been suspended together, and one
+removed on waking could drop the last replica of a write.
 """
 
 from collections.abc import Sequence
@@ -46,29 +42,27 @@ from dynacache.errors import InvalidRequest
 from dynacache.repair.ports import RepairPort
 from dynacache.types import NodeId
 
-__all__ = ["Removals", "Ring"]
-
 _STAND_IN_S = 5.0
-"""A removal that stays as it is for so long is carried on by any voter, not only by the first live one."""
+"""After a removal has stalled for this long, any voter advances it, not only the first live one."""
 _LONGEST_LOOK_S = 2.0
-"""Of the time between two looks at who is down, no more than this counts."""
+"""At most this much of the time between two ticks counts as downtime."""
 
 
 class Ring(Protocol):
-    """The member table and the liveness of its members, as the node holds them."""
+    """The node's member table and the liveness of its members."""
 
     @property
     def table(self) -> MemberTable:
-        """The present table."""
+        """The current table."""
         ...
 
     @property
     def wants_place(self) -> bool:
-        """Whether this node joins the ring without being told to."""
+        """Whether this node joins the ring without being asked to."""
         ...
 
     def write_entry(self, entry: MemberEntry) -> None:
-        """Merge an entry into the table and tell everyone."""
+        """Merge an entry into the table and announce it."""
         ...
 
     def liveness(self, node_id: NodeId) -> str:
@@ -78,7 +72,7 @@ class Ring(Protocol):
 
 @attrs.define(eq=False)
 class Removals:
-    """The removals of one node's view of the ring."""
+    """Starts and advances removals."""
 
     port: RepairPort
     ring: Ring
@@ -87,15 +81,12 @@ class Removals:
     begun: int = 0
     finished: int = 0
     _down_since_s: dict[NodeId, float] = attrs.field(factory=dict)
-    """Since when members are held down; later by as long as this node stood still since."""
+    """When each member went down, shifted by this node's own pauses."""
     _looked_s: float | None = None
     _unchanged_since: dict[NodeId, tuple[MemberEntry, float]] = attrs.field(factory=dict)
 
     def request(self, node_id: NodeId) -> None:
-        """Begin to remove a member that is held dead; again for one that is being removed changes nothing.
-
-        Raises ``InvalidRequest`` naming what stands against it.
-        """
+        """Start removing a dead member, unless that has begun. Raises ``InvalidRequest``."""
         entry = self.removable(node_id)
         if not entry.removal:
             self._condemn(entry, "asked for")
@@ -135,10 +126,10 @@ class Removals:
         )
 
     def force(self, node_ids: Sequence[NodeId]) -> dict[str, int]:
-        """Remove members without confirmations, and count the partitions that may lose data. Raises ``InvalidRequest``.
+        """Remove members without confirmations, and count the partitions that may lose data.
 
-        This node takes a new place, which voids any removal of its own. If both sides of a network partition are
-        forced, the ring therefore still has members when they meet.
+        This node starts a new membership, which cancels any removal of itself. If both sides of a network partition are
+        forced, the ring therefore still has members when they meet. Raises ``InvalidRequest``.
         """
         table, placement = self.ring.table, self.port.placement
         own = table.entries[self.port.node_id]
@@ -160,11 +151,11 @@ class Removals:
         return loss
 
     def down_for_s(self, node_id: NodeId) -> float:
-        """Return for how many seconds this node has held a member dead or stopped, 0.0 if it does not."""
+        """Return how long a member has been dead or stopped, or 0.0."""
         return self.port.now_s - self._down_since_s.get(node_id, self.port.now_s)
 
     def tick(self) -> None:
-        """Note who is down, condemn who has been for long enough, and carry removals on."""
+        """Condemn members that have been down for too long, and advance removals."""
         table = self.ring.table
         self._watch(table)
         if not self._down_since_s and not self.confirmations.removals:
@@ -178,7 +169,7 @@ class Removals:
         self._end_stalemate()
 
     def _end_stalemate(self) -> None:
-        """Take ourselves back where all are condemned, all know it, and it falls to us."""
+        """Reinstate this node if all members have confirmed a stalemate and it is the chosen one."""
         members = self.confirmations.stalemate
         if not members or not self.confirmations.stalled.issuperset(entry.node_id for entry in members):
             return
@@ -209,7 +200,7 @@ class Removals:
         return self.ring.liveness(node_id) in ("dead", "stopped")
 
     def _leads(self, table: MemberTable) -> bool:
-        """Tell whether this node is the first of the voters that it holds alive."""
+        """Return whether this node is the first live voter."""
         live = (node_id for node_id in voters(table) if node_id == self.port.node_id or not self._is_down(node_id))
         return next(live, None) == self.port.node_id
 
@@ -218,7 +209,7 @@ class Removals:
         return self.port.now_s - since_s >= _STAND_IN_S and self.port.node_id in voters(self.ring.table)
 
     def _condemn_overdue(self, table: MemberTable) -> None:
-        """By itself: only where more than half of the voters are alive, so that a minority never removes the rest."""
+        """Requires a live majority of the voters, so that a minority never removes the rest."""
         voting = voters(table)
         if not has_majority([node_id for node_id in voting if node_id not in self._down_since_s], voting):
             return
@@ -239,7 +230,7 @@ class Removals:
         self.ring.write_entry(entry.at_removal(1))
 
     def _carry_on(self, entry: MemberEntry, known: set[NodeId]) -> None:
-        """Write the next level of a removal if enough know of this one."""
+        """Write the next removal level if enough members have confirmed this one."""
         if entry.removal == 1:
             if not has_majority(known, voters(self.ring.table)):
                 return

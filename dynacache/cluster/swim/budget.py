@@ -1,11 +1,6 @@
-"""How many packets of one kind may leave in an interval, so that no input can make a node send without bound.
+"""A rate limit for packets, so that no input can make a node send without bound.
 
-Some packets answer what others say, and some go out for every member that is about to be held dead; either may come
-in floods, after a split or from a broken peer. Each such kind has a budget that is full again after an interval.
-Nothing is saved up: what was not spent lapses.
-
-Invariant: at most `limit` in any interval that begins with one. What happens to the rest is the caller's rule, and it
-counts it.
+Replies to stale claims and last calls can come in floods, after a network partition or from a broken peer.
 """
 
 from __future__ import annotations
@@ -14,12 +9,10 @@ import math
 
 import attrs
 
-__all__ = ["Budget"]
-
 
 @attrs.define
 class Budget:
-    """`limit` per `interval_s` seconds."""
+    """At most `limit` per `interval_s`. Unused budget does not carry over."""
 
     _limit: int
     _interval_s: float
@@ -27,7 +20,7 @@ class Budget:
     _full_at_s: float = -math.inf
 
     def spend(self, now_s: float) -> bool:
-        """Take one, if one is left."""
+        """Take one unit, and return whether there was one."""
         if now_s >= self._full_at_s:
             self._full_at_s = now_s + self._interval_s
             self._left = self._limit

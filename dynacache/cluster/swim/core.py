@@ -1,20 +1,15 @@
-"""SWIM with Lifeguard: which nodes are there, and how they fare, as one deterministic machine.
+"""SWIM (Das et al., 2002) with Lifeguard (Dadgar et al., 2017), as one deterministic state machine.
 
-`Swim` joins the parts and owns the order of things; it holds no rules itself. Bytes come in by `handle_datagram`,
-peer messages by `handle_stream`, time by `tick`; each returns the effects to carry out. The driver calls `tick` no
-later than `next_deadline()`, looks that up again after every call, and hands over all waiting input before it calls
-`tick`.
+`Swim` connects the parts. `handle_datagram`, `handle_stream` and `tick` each return effects, and no input raises. The
+driver passes all waiting input before it calls `tick`, and reads `next_deadline()` after every call.
 
-    datagram -> codec -> evidence (claims first, so that answers carry what they changed)
-                      -> prober (pings and answers) -> outbox -> effects
-    stream   -> messages -> evidence or exchange or prober -> outbox -> effects
-    time     -> evidence (verdicts), prober, gossip, exchange -> outbox -> effects
+datagram -> codec -> evidence (claims first, so that replies carry what they changed)
+                      -> prober (pings and replies) -> outbox -> effects
+    stream   -> messages -> evidence, push-pull or prober -> outbox -> effects
+    time     -> evidence (deaths), prober, gossip, push-pull -> outbox -> effects
 
-A call that comes long after the deadline means that this process was held up. Then what others said may lie unread,
-so verdicts wait for one probe period and local health takes note.
-
-Liveness is not placement: nothing here adds or removes an owner of data. No input
-whatever raises. Sources: Das et al. (2002), Dadgar et al. (2017).
+A call long after the deadline means that this process was paused and may have unread messages. It then declares no
+death for one probe period, and its local health score rises. Liveness never changes who owns data.
 """
 
 from __future__ import annotations
@@ -54,18 +49,16 @@ from dynacache.cluster.swim.suspicion import SuspicionTable
 from dynacache.config.membership import MembershipConfig
 from dynacache.parsing import format_address
 
-__all__ = ["Swim"]
-
 _GOSSIP_ALONE_FACTOR: Final = 5
-"""Gossip rounds are this much rarer while there is nobody to tell."""
+"""Gossip rounds are this much rarer while there are no targets."""
 
 
 @attrs.define(init=False, eq=False)
 class Swim:
-    """The membership core of one node. Times: `now_s` monotonic seconds, `wall_ms` Unix milliseconds.
+    """One node's failure detector. `now_s` is monotonic seconds, and `wall_ms` Unix milliseconds.
 
-    `self_member` is this node's own ALIVE record, with a generation above that of every earlier life. Raises
-    ValueError if it is not ALIVE, for a cluster id above 64 bytes, and for a bad keyring.
+    `self_member` is this node's record, with a generation above that of every earlier process. Raises ValueError if it
+    is not ALIVE, for a cluster id above 64 bytes, and for a bad keyring.
     """
 
     _config: MembershipConfig
@@ -80,7 +73,7 @@ class Swim:
     _next_gossip_at_s: float
     _has_started: bool
     _deadline_s: float | None
-    """The next deadline, once computed after a call; None until somebody asks."""
+    """The cached result of `next_deadline`."""
 
     def __init__(
         self,
@@ -123,50 +116,50 @@ class Swim:
 
     @property
     def own(self) -> Member:
-        """This node's own record, as it tells it to others."""
+        """This node's own record."""
         return self._roster.own
 
     @property
     def is_announced(self) -> bool:
-        """True when what this node last said of itself has been sent as often as a rumour is, or nobody is there to
-        hear it; after `stop` or `leave` it may go."""
+        """Whether this node's latest record is fully gossiped, or has no audience.
+
+        After `stop` or `leave` it may exit.
+        """
         return self._roster.own.node_id not in self._outbox.rumours or not self._roster.contacts_count
 
     def members(self) -> list[Member]:
-        """Every known member, this node included, by id."""
+        """Return all known members, including this node, sorted by id."""
         return sorted(self._roster, key=_node_id)
 
     def member(self, node_id: str) -> Member | None:
-        """What is held of that node, if anything."""
+        """Return a node's record, if known."""
         return self._roster.get(node_id)
 
     def is_alive(self, node_id: str) -> bool:
-        """True for ALIVE and SUSPECT members: whoever is not known to be down."""
+        """Return whether a member is ALIVE or SUSPECT."""
         member = self._roster.get(node_id)
         return member is not None and member.is_live
 
     def set_ring_members(self, node_ids: Iterable[str]) -> None:
-        """These members keep a place in the ring: they are never forgotten, and contacted for ever."""
+        """Set the ring members, which are never forgotten and are contacted indefinitely."""
         self._roster.set_ring(node_ids)
 
     def set_keyring(self, keyring: Sequence[bytes], *, encrypt: bool = False) -> None:
-        """Sign or encrypt datagrams with the first key from now on, and accept any of them. Raises ValueError for a
-        bad keyring."""
+        """Sign or encrypt with the first key, and accept any. Raises ValueError for a bad keyring."""
         self._codec.set_keyring(keyring, encrypt=encrypt)
 
     def note_loop_lag(self, lag_s: float) -> None:
-        """Take in that the driver's own loop was late by so many seconds."""
+        """Account for a measured event loop lag."""
         self._health.note_loop_lag(lag_s)
 
     def join(self, now_s: float, wall_ms: int, seeds: Iterable[Address | Member]) -> list[Effect]:
-        """Contact these seeds, and keep asking until another live member is known. Raises ValueError above
-        `seeds_limit`."""
+        """Contact these seeds until another live member is known. Raises ValueError above `seeds_limit`."""
         self._begin(now_s, wall_ms)
         self._exchange.join(seed.address if isinstance(seed, Member) else seed for seed in seeds)
         return self._end()
 
     def handle_datagram(self, now_s: float, wall_ms: int, payload: bytes, address: Address) -> list[Effect]:
-        """Take in one datagram, whatever its bytes."""
+        """Handle one datagram, which may be malformed."""
         self._begin(now_s, wall_ms)
         counters = self._outbox.counters
         counters.datagrams_received += 1
@@ -186,7 +179,7 @@ class Swim:
         return self._end()
 
     def handle_stream(self, now_s: float, wall_ms: int, sender: str, payload: object) -> list[Effect]:
-        """Take in one peer message from the node `sender`, whatever it is."""
+        """Handle one TCP message from `sender`, which may be malformed."""
         self._begin(now_s, wall_ms)
         self._outbox.counters.streams_received += 1
         message = read_stream(payload, self._config.members_limit)
@@ -218,8 +211,7 @@ class Swim:
         return self._end()
 
     def next_deadline(self) -> float:
-        """When `tick` must be called at the latest; -infinity before the first call, infinity once another took our
-        name."""
+        """Return when `tick` is due: -infinity before the first call, and infinity after losing a name conflict."""
         if not self._has_started:
             return -math.inf
         deadline_s = self._deadline_s
@@ -228,17 +220,15 @@ class Swim:
         return deadline_s
 
     def stop(self, now_s: float, wall_ms: int) -> list[Effect]:
-        """Announce that this node stops and keeps its place; others treat it as down at once. Keep ticking until
-        `is_announced`."""
+        """Announce that this node is down but stays in the ring. Keep ticking until `is_announced`."""
         return self._announce_end(now_s, wall_ms, stopped=True)
 
     def leave(self, now_s: float, wall_ms: int) -> list[Effect]:
-        """Announce that this node is gone for good; its place must have been given up before. Keep ticking until
-        `is_announced`."""
+        """Announce that this node, having left the ring, is gone. Keep ticking until `is_announced`."""
         return self._announce_end(now_s, wall_ms, stopped=False)
 
     def statistics(self) -> MembershipStatistics:
-        """Totals and gauges, as a copy. Costs time in proportion to the members."""
+        """Return a snapshot of the counters and gauges. Takes O(members)."""
         counters = self._outbox.counters
         states = [member.state for member in self._roster]
         return MembershipStatistics(
@@ -286,7 +276,7 @@ class Swim:
         return deadline_s
 
     def _end(self) -> list[Effect]:
-        # Gossip that became necessary in this call is due now, not since the last round: it must not look like a pause.
+        # Gossip queued in this call is due now. An earlier deadline would look like a pause.
         self._next_gossip_at_s = max(self._next_gossip_at_s, self._outbox.now_s)
         return self._outbox.drain()
 
@@ -303,7 +293,7 @@ class Swim:
     def _announce_end(self, now_s: float, wall_ms: int, *, stopped: bool) -> list[Effect]:
         self._begin(now_s, wall_ms)
         own = self._evidence.raise_own(state=NodeState.LEFT, stopped=stopped)
-        # Told apart from the rumour, which is sent a bounded number of times, and may not reach everybody from here.
+        # Also sent directly, because the rumour is sent a bounded number of times and may miss a member.
         announcement = encode_claim(own, own.node_id)
         for target in self._roster.draw(self._random, self._config.announce_limit, now_s):
             self._outbox.tell(target.address, announcement)

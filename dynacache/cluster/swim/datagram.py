@@ -1,23 +1,22 @@
-"""Packets: from messages to bytes that fit one datagram and prove their origin, and back.
+"""The authenticated datagram format.
 
-    bytes 0-1    b"dg"
+bytes 0-1    b"dg"
     byte  2, 3   oldest and newest version that the sender speaks
-    bytes 4-11   tag of the cluster: BLAKE2b-64 of the cluster id
-    bytes 12-27  BLAKE2b-128 of everything else, keyed with a key of the keyring
+    bytes 4-11   cluster tag: BLAKE2b-64 of the cluster id
+    bytes 12-27  MAC: keyed BLAKE2b-128 of everything else
     then         one msgpack array: sender id, stamp, message, message ...
 
 An encrypted packet begins with b"de". Bytes 12-27 are then the tag of AES-SIV (RFC 5297), the rest is ciphertext, and
 bytes 0-11 are associated data. AES-SIV needs no nonce, so the packet has the same size and the codec stays
 deterministic. Equal packets would show, but the stamp makes each one different. Both forms are always accepted.
 
-A stamp is (wall clock in ms << 16 | counter), so it dates the packet and is never used twice by a sender. The checks
-run from cheap to dear: size, mark, version range, cluster, code, shape, clock, replay, then the messages. Whatever
-the bytes, the outcome is a `Packet` or a `Rejection`; nothing is raised. Several keys may be accepted at once while
-the first signs, so keys rotate without a gap: add the new one everywhere, move it to the front, remove the old.
-Without a key the code is keyed with the cluster id, which guards against accidents only; the runtime allows that on
-loopback alone.
+A stamp is (wall clock in ms << 16 | counter), and a sender never reuses one. Checks run cheapest first: size, mark,
+version range, cluster, MAC, shape, clock, replay, messages. Decoding never raises, and rejects any packet that was
+altered or replayed.
 
-Invariants: no packet is longer than the limit; a packet changed in any bit, or sent twice, is refused.
+The first key signs and all are accepted. To rotate, add the new key everywhere, move it to the front, and remove the
+old one. Without a key the MAC uses the cluster id, which only guards against accidents, so the runtime allows that only
+on loopback.
 """
 
 from __future__ import annotations
@@ -40,10 +39,9 @@ from dynacache.config.membership import MembershipConfig
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESSIV
 
-__all__ = ["MESSAGES_LIMIT", "DatagramCodec", "Packet", "Rejection"]
 
 MESSAGES_LIMIT: Final = 64
-"""Messages in one packet."""
+"""The most messages in one packet."""
 
 _MARK: Final = b"dg"
 _ENCRYPTED_MARK: Final = b"de"
@@ -52,13 +50,13 @@ _PREFIX: Final = struct.Struct(">2sBB8s")
 _HEADER_BYTES: Final = _PREFIX.size + _CODE_BYTES
 _STAMP: Final = struct.Struct(">BQ")
 _UINT_64: Final = 0xCF
-"""What msgpack puts before an unsigned number of 8 bytes."""
+"""The msgpack type byte of a 64-bit unsigned integer."""
 _COUNTER_BITS: Final = 16
 _STAMP_LIMIT: Final = 2**64
 _ARRAY_AND_STAMP_BYTES: Final = 3 + 9
 _KEY_LIMIT: Final = 16
 _CLOCK_STEP_BACK_MS: Final = 1_000
-"""A wall clock that steps back further than this is followed; until then stamps just count on."""
+"""Stamps follow a wall clock that steps back further than this. Otherwise they keep counting up."""
 
 
 class Rejection(enum.Enum):
@@ -76,7 +74,7 @@ class Rejection(enum.Enum):
 
 @attrs.frozen
 class Packet:
-    """A datagram that passed every check; `skipped` counts messages of unknown kind or out of limits."""
+    """A valid datagram. `skipped` counts its unknown or malformed messages."""
 
     sender_id: str
     stamp_ms: int
@@ -101,7 +99,7 @@ class DatagramCodec:
     _encrypts: bool = attrs.field(init=False)
     _keys: list[_Hash] = attrs.field(init=False)
     _hashes: list[_Hash] = attrs.field(init=False)
-    """The keys, each after our own prefix, which is that of almost every packet."""
+    """The keyed hashes, already fed with our own prefix, which almost every packet has."""
     _replays: ReplayWindow = attrs.field(init=False)
     _prefix: bytes = attrs.field(init=False)
     _own_id_packed: bytes = attrs.field(init=False)
@@ -116,7 +114,7 @@ class DatagramCodec:
         self.set_keyring(())
 
     def set_keyring(self, keyring: Sequence[bytes], *, encrypt: bool = False) -> None:
-        """Sign or encrypt with the first key from now on and accept any of them; none means no authentication.
+        """Sign or encrypt with the first key, and accept any. An empty keyring means no authentication.
 
         Raises ValueError for an empty key or more than 16 keys.
         """
@@ -135,7 +133,7 @@ class DatagramCodec:
         return self._config.packet_limit_bytes - _HEADER_BYTES - _ARRAY_AND_STAMP_BYTES - len(self._own_id_packed)
 
     def encode(self, encoded_messages: Sequence[bytes], wall_ms: int) -> bytes:
-        """One packet with these messages, which the caller has fitted into `room_bytes`."""
+        """Return a packet with these messages, which must fit into `room_bytes`."""
         assert len(encoded_messages) <= MESSAGES_LIMIT
         head = _array_header(2 + len(encoded_messages)) + self._own_id_packed
         body = b"".join((head, _STAMP.pack(_UINT_64, self._next_stamp(wall_ms)), *encoded_messages))
@@ -148,7 +146,7 @@ class DatagramCodec:
         return packet
 
     def decode(self, payload: bytes, wall_ms: int) -> Packet | Rejection:
-        """The packet in these bytes, or why it is refused. Accepting it uses up its stamp."""
+        """Return the packet, or why it is rejected. Accepting it uses up its stamp."""
         refused = self._check_header(payload)
         if refused is not None:
             return refused
@@ -221,7 +219,7 @@ def _cipher(key: bytes) -> AESSIV:
 
 
 def _keyed(key: bytes) -> _Hash:
-    """A hash under a key of any length: it is brought to the length that BLAKE2b takes first."""
+    """Return a keyed hash. The key may have any length, since it is hashed first."""
     derived = hashlib.blake2b(key, digest_size=32, person=b"dynacache gossip").digest()
     return hashlib.blake2b(key=derived, digest_size=_CODE_BYTES)
 

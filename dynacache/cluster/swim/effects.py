@@ -1,11 +1,6 @@
-"""What a membership core asks of the world, and what it tells about itself.
+"""The effects that `Swim` returns. The driver performs them in order.
 
-A core never sends: it returns a list of these values, and whoever drives it carries them out in order. All are
-frozen, so one list may be recorded, compared and replayed. Nothing here has a deadline or an answer of its own: a
-datagram or a stream message that is lost is an ordinary event for the protocol, so the driver reports no failures
-back.
-
-Invariant: an effect carries everything that is needed to perform it.
+The protocol tolerates lost messages, so the driver reports no failures back.
 """
 
 from __future__ import annotations
@@ -15,8 +10,6 @@ import enum
 import attrs
 
 from dynacache.cluster.swim.state import Address, Member, NodeState
-
-__all__ = ["Effect", "MemberChanged", "NameConflict", "Note", "NoteKind", "SendDatagram", "SendStream"]
 
 
 @attrs.frozen
@@ -29,11 +22,9 @@ class SendDatagram:
 
 @attrs.frozen
 class SendStream:
-    """Send `payload`, lists of numbers, text and bytes, inside a peer message over TCP.
+    """Send `payload` over TCP, for the peer's `Swim.handle_stream`.
 
-    At least one of `node_id` and `address` is given: the id alone in an answer to a peer of unknown address, the
-    address alone when a seed is contacted whose id is not known yet. The other side passes it to `Swim.handle_stream`
-    with our node id.
+    `address` is None in a reply to a peer of unknown address, and `node_id` is None for a seed of unknown id.
     """
 
     node_id: str | None
@@ -43,9 +34,9 @@ class SendStream:
 
 @attrs.frozen
 class MemberChanged:
-    """The view of one member changed, in more than its incarnation; `previous_state` is None for a new one.
+    """A member's record changed in more than its incarnation. `previous_state` is None for a new member.
 
-    It is also issued for this node itself when it raised its own generation, which must then be stored.
+    It is also issued when this node raises its own generation, which must then be stored.
     """
 
     member: Member
@@ -54,14 +45,13 @@ class MemberChanged:
 
 @attrs.frozen
 class NameConflict:
-    """Another live process with our node id and a better claim to it exists; this core is silent from now on and must
-    be shut down."""
+    """Another live process has won our node id. This one is now silent and must shut down."""
 
     winner: Member
 
 
 class NoteKind(enum.Enum):
-    """Things worth counting or logging that change nothing."""
+    """Events to count or log."""
 
     MEMBERS_LIMIT_REACHED = "members_limit_reached"
     MEMBER_FORGOTTEN = "member_forgotten"
@@ -76,7 +66,7 @@ class NoteKind(enum.Enum):
 
 @attrs.frozen
 class Note:
-    """An observation: `subject` is a node id or an address as text, `detail` one short phrase."""
+    """An event. `subject` is a node id or an address, and `detail` a short phrase."""
 
     kind: NoteKind
     subject: str
@@ -84,4 +74,3 @@ class Note:
 
 
 Effect = SendDatagram | SendStream | MemberChanged | NameConflict | Note
-"""Anything that a membership core returns."""

@@ -1,21 +1,18 @@
-"""What a node makes of a claim: the rules by which a view changes.
+"""The rules by which claims change a node's view of the members.
 
-Every claim, from whichever packet or stream, goes through `Evidence.take`. One about this node is contradicted if it
-is wrong; one about somebody else is kept if it is larger than what is held (see `state`), and then told on. Three
-cases need care, each a known fault elsewhere:
+A wrong claim about this node is refuted. A claim about another is kept and gossiped if it is larger than the stored
+record (see `state`). These cases need care:
 
-- a claim that is larger but changes no state still raises the stored life, or a late ALIVE could undo a death;
-- an ALIVE that is stale is answered with the accusation, to its sender and to the node itself, or a restarted cluster
-  keeps live nodes buried in some views;
-- an accusation that is stale is answered with the contradiction, or the one view that a refutation missed buries a
-  live node and keeps it buried: a DEAD at once, a SUSPECT in the ACK if it came with a PING, which costs no packet;
-- an accusation about a node not yet known is kept aside and told on once, and is applied when the node becomes known.
+- A larger claim with the same state is still stored, or a late ALIVE could undo a death.
+- A stale ALIVE is answered with the accusation, to its sender and to the node itself. Otherwise live nodes stay dead in
+  some views after a cluster restart.
+- A stale accusation is answered with its refutation, or a view that missed the refutation declares a live node dead. A
+  DEAD is answered at once, and a SUSPECT in the ACK of the PING that carried it.
+- An accusation against an unknown node is gossiped once, and kept until the node is known.
 
-A claim about our own name at another address means two processes with one name: the one with the higher (generation,
-address) keeps it, the other falls silent. Tables from streams carry old knowledge, so their DEAD is taken as SUSPECT,
-which the accused can still contradict.
-
-Invariant: the life held for a node never goes down; only the node itself raises its incarnation.
+A claim of our own name at another address means two processes with one name. The higher (generation, address) keeps it,
+and the other falls silent. Tables received over TCP may be old, so their DEAD counts as SUSPECT, which the node can
+still refute. A stored (generation, incarnation) never decreases, and only a node itself raises its incarnation.
 """
 
 from __future__ import annotations
@@ -36,12 +33,10 @@ from dynacache.cluster.swim.state import GENERATION_LIMIT, INCARNATION_LIMIT, Ad
 from dynacache.cluster.swim.suspicion import SuspicionTable
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Evidence"]
-
 
 @attrs.define
 class Evidence:
-    """Applies claims to the roster; `on_live` is called with the id of each member that became live."""
+    """Applies claims to the roster. `on_live` is called with the id of each member that becomes live."""
 
     _config: MembershipConfig
     _roster: Roster
@@ -51,7 +46,7 @@ class Evidence:
     suspicions: SuspicionTable
     hold_verdicts_until_s: float = -math.inf
     outdated: dict[str, None] = attrs.field(factory=dict)
-    """Members that the datagram at hand suspects on old knowledge."""
+    """Members against which the current datagram has a stale suspicion."""
     _pending: dict[str, Claim] = attrs.field(factory=dict)
     _answers: Budget = attrs.field(init=False)
 
@@ -60,11 +55,11 @@ class Evidence:
 
     @property
     def pending_count(self) -> int:
-        """Accusations kept about members that are not known."""
+        """The number of stored accusations against unknown members."""
         return len(self._pending)
 
     def take_all(self, messages: Sequence[object], origin: Address) -> None:
-        """Apply the claims among the messages of a datagram from `origin`, in their order."""
+        """Apply the claims in a datagram from `origin`, in order."""
         self.outdated.clear()
         get = self._roster.get
         has_accused = self.suspicions.has_accused
@@ -72,8 +67,7 @@ class Evidence:
             if type(claim) is not Claim:
                 continue
             member = claim.member
-            # By far the most frequent case, first: what is known already. Records are remembered, so it is the same
-            # object; and whoever confirms a suspicion has mostly been heard.
+            # The common case is a known claim from a known accuser. Records are interned, so identity is enough.
             if member is get(member.node_id) and (
                 member.state is not NodeState.SUSPECT or has_accused(member.node_id, claim.source)
             ):
@@ -81,7 +75,7 @@ class Evidence:
             self.take(claim, origin)
 
     def take(self, claim: Claim, origin: Address | None) -> None:
-        """Apply a claim heard in a datagram from `origin`."""
+        """Apply one claim."""
         member = claim.member
         known = self._roster.get(member.node_id)
         if member.node_id == self._roster.own.node_id:
@@ -105,7 +99,7 @@ class Evidence:
                 self._answer(known, origin)
 
     def take_from_table(self, claim: Claim, sender_id: str) -> None:
-        """Apply a claim from a member table that `sender_id` sent over a stream."""
+        """Apply a claim from a member table that `sender_id` sent over TCP."""
         member = claim.member
         if member.node_id != self._roster.own.node_id:
             known = self._roster.get(member.node_id)
@@ -117,18 +111,18 @@ class Evidence:
         self.take(claim, None)
 
     def accuse(self, member: Member) -> None:
-        """This node's own probe of `member`, as it was when the probe began, failed."""
+        """Suspect a member after a failed probe. `member` is its record from when the probe began."""
         self.take(Claim(member.in_state(NodeState.SUSPECT), self._roster.own.node_id), None)
 
     def accusation_against(self, node_id: str) -> bytes | None:
-        """What speaks against a member that is not held ALIVE, encoded for the member itself; None if nothing does."""
+        """Return the encoded claim against a member that is not ALIVE, or None."""
         member = self._roster.get(node_id)
         if member is None or member.state is NodeState.ALIVE:
             return None
         return encode_claim(member, self.source_of(member))
 
     def corrections(self, room_bytes: int) -> list[bytes]:
-        """What contradicts the old suspicions of the packet at hand, encoded, as far as it fits."""
+        """Return as many encoded refutations of the current datagram's stale suspicions as fit."""
         chosen: list[bytes] = []
         for node_id in self.outdated:
             member = self._roster.get(node_id)
@@ -143,7 +137,7 @@ class Evidence:
         return chosen
 
     def source_of(self, member: Member) -> str:
-        """On whose word `member` is in its state: its own if ALIVE or LEFT, else ours if we are among the accusers."""
+        """Return the source of a member's state: itself if ALIVE or LEFT, otherwise an accuser, preferably us."""
         if member.state is NodeState.ALIVE or member.state is NodeState.LEFT:
             return member.node_id
         own_id = self._roster.own.node_id
@@ -152,7 +146,7 @@ class Evidence:
     def raise_own(
         self, above: Member | None = None, *, state: NodeState | None = None, stopped: bool = False
     ) -> Member:
-        """A new record of this node that wins over the present one and over `above`; it is spread at once."""
+        """Gossip and return a new record of this node that beats the current one and `above`."""
         own = self._roster.own if state is None else self._roster.own.in_state(state, stopped=stopped)
         before = self._roster.own
         generation, incarnation = max(own.life, above.life) if above is not None else own.life
@@ -170,8 +164,7 @@ class Evidence:
         return raised
 
     def bury_due(self) -> list[str]:
-        """Hold DEAD every member whose suspicion ran out, unless verdicts are held back; returns the ids of those for
-        whom it is time for the last call."""
+        """Declare members DEAD whose suspicion has expired, and return those due for a last call."""
         now_s = self._outbox.now_s
         if now_s < self.hold_verdicts_until_s:
             return []
@@ -185,7 +178,7 @@ class Evidence:
         return called
 
     def next_deadline_s(self) -> float:
-        """When `bury_due` has something to do."""
+        """Return when `bury_due` has work."""
         due_s = self.suspicions.next_deadline_s()
         return max(self.hold_verdicts_until_s, due_s)
 
@@ -212,7 +205,7 @@ class Evidence:
             self._outbox.spread(known, source)
 
     def _answer(self, truth: Member, *addresses: Address | None) -> None:
-        """Send what we hold straight to these addresses, within the budget of the gossip interval."""
+        """Send our record directly to these addresses, within the rate limit."""
         if not self._answers.spend(self._outbox.now_s):
             self._outbox.counters.stale_claims_unanswered += 1
             return
@@ -280,4 +273,4 @@ class Evidence:
 
 _ACCUSED: Final = (NodeState.SUSPECT, NodeState.DEAD)
 _CORRECTIONS_LIMIT: Final = 8
-"""Contradictions in one ACK; what is left over is contradicted after a later ping, or when it becomes a DEAD."""
+"""The most refutations in one ACK. The rest wait for a later ping, or for the DEAD claim."""

@@ -1,20 +1,18 @@
-"""The messages of the membership protocol as lists of plain values, and their strict reading.
+"""The membership messages and their strict parsing.
 
-A message is a list whose first element is its kind. Kinds and the positions of fields are append-only: a reader takes
-the fields it knows, ignores what follows them, and skips kinds it does not know, so releases side by side understand
-each other. The same lists travel in datagrams (several in one packet) and in peer messages over TCP (one each).
+A message is a list that begins with its kind. Kinds and fields are append-only, and a reader skips those it does not
+know, so different releases interoperate. A datagram carries several messages, and a TCP message one.
 
-    1 PING          sequence, target id               are you there, under that name
-    2 PING_REQUEST  sequence, target id, host, port   ask it for me
-    3 ACK           sequence                          it is there
-    4 NACK          sequence                          it did not answer me, but I am here
+1 PING          sequence, target id               probe
+    2 PING_REQUEST  sequence, target id, host, port   indirect probe
+    3 ACK           sequence                          the target answered
+    4 NACK          sequence                          the relay is alive, but the target did not answer
     5 CLAIM         state, id, generation, incarnation, host, port, source, stopped, zone, weight,
                     oldest protocol, newest protocol
-    6 PUSH          cluster id, [claim fields ...]    my whole table, send me yours
-    7 PULL          cluster id, [claim fields ...]    here it is
+    6 PUSH          cluster id, [claim fields ...]    the sender's table; asks for the receiver's
+    7 PULL          cluster id, [claim fields ...]    the reply to a PUSH
 
-Invariant: a reader returns a value or None, for anything whatever; nothing it returns is out of the limits of
-`state`.
+Readers never raise. They return None for anything malformed or outside the limits of `state`.
 """
 
 from __future__ import annotations
@@ -27,31 +25,6 @@ import attrs
 import msgpack
 
 from dynacache.cluster.swim.state import Claim, Member, NodeState
-
-__all__ = [
-    "ACK",
-    "CLAIM",
-    "CLUSTER_ID_LIMIT_BYTES",
-    "NACK",
-    "PING",
-    "PING_REQUEST",
-    "PULL",
-    "PUSH",
-    "SEQUENCE_LIMIT",
-    "Ack",
-    "Exchange",
-    "Message",
-    "Nack",
-    "Ping",
-    "PingRequest",
-    "claim_fields",
-    "encode_claim",
-    "exchange_payload",
-    "read_claim",
-    "read_message",
-    "read_messages",
-    "read_stream",
-]
 
 PING: Final = 1
 PING_REQUEST: Final = 2
@@ -71,7 +44,7 @@ _STATES: Final = {int(state): state for state in NodeState}
 
 @attrs.frozen
 class Ping:
-    """Asks `target_id` for an ACK; whoever else gets it stays silent."""
+    """Asks `target_id` for an ACK. Any other receiver ignores it."""
 
     sequence: int
     target_id: str
@@ -103,7 +76,7 @@ class Nack:
 
 @attrs.frozen
 class Exchange:
-    """A whole member table; `is_answer` tells PULL from PUSH, `refused` counts claims that could not be read."""
+    """A whole member table: a PULL if `is_answer`, otherwise a PUSH. `refused` counts malformed claims."""
 
     cluster_id: bytes
     claims: list[Claim]
@@ -112,11 +85,11 @@ class Exchange:
 
 
 Message = Ping | PingRequest | Ack | Nack | Claim
-"""What may stand in a datagram."""
+"""The messages that a datagram can hold."""
 
 
 def claim_fields(member: Member, source: str) -> list[object]:
-    """The fields of a claim in their order on the wire, without the kind."""
+    """Return a claim's fields in wire order, without the kind."""
     return [
         int(member.state),
         member.node_id,
@@ -134,7 +107,7 @@ def claim_fields(member: Member, source: str) -> list[object]:
 
 
 def encode_claim(member: Member, source: str) -> bytes:
-    """A CLAIM as msgpack."""
+    """Return a CLAIM as msgpack."""
     fields = claim_fields(member, source)
     key = tuple(fields)
     encoded = _encodings.get(key)
@@ -147,16 +120,16 @@ def encode_claim(member: Member, source: str) -> bytes:
 
 
 def read_claim(fields: object) -> Claim | None:
-    """The claim in these fields (without the kind), or None if they are none."""
+    """Parse a claim's fields, without the kind. Returns None if they are malformed."""
     if type(fields) is not list or len(fields) < _CLAIM_FIELDS:
         return None
     key = tuple(fields) if len(fields) == _CLAIM_FIELDS else tuple(fields[:_CLAIM_FIELDS])
     try:
         claim = _claims.get(key)
     except TypeError:
-        return None  # a field that is a list or a map cannot be looked up, and is no claim
+        return None  # an unhashable field, such as a list
     state, _, generation, incarnation, _, port, _, stopped, _, weight, oldest, newest = key
-    # Equal keys may still differ in the types of numbers: True and 1.0 equal 1, and are refused all the same.
+    # True and 1.0 equal 1 as cache keys, but must be rejected.
     if not (
         type(state) is type(generation) is type(incarnation) is type(port) is int
         and type(stopped) is type(weight) is type(oldest) is type(newest) is int
@@ -172,8 +145,7 @@ def read_claim(fields: object) -> Claim | None:
 
 
 def read_message(fields: object) -> Message | None:
-    """The message in this list of a datagram, or None if it is malformed or of a kind that this release does not
-    know."""
+    """Parse a message. Returns None if it is malformed or of an unknown kind."""
     if type(fields) is not list or not fields or type(fields[0]) is not int:
         return None
     reader = _READERS.get(fields[0])
@@ -181,11 +153,11 @@ def read_message(fields: object) -> Message | None:
 
 
 def read_messages(lists: list[object]) -> tuple[list[Message], int]:
-    """The messages in these lists of a datagram, and how many of the lists were none."""
+    """Return a datagram's messages, and how many were skipped."""
     messages: list[Message] = []
     for fields in lists:
         if type(fields) is list and len(fields) == _CLAIM_LENGTH and fields[0] == CLAIM and type(fields[0]) is int:
-            message: Message | None = read_claim(fields[1:])  # most of what is sent while there is news
+            message: Message | None = read_claim(fields[1:])  # the most common message
         else:
             message = read_message(fields)
         if message is not None:
@@ -194,12 +166,12 @@ def read_messages(lists: list[object]) -> tuple[list[Message], int]:
 
 
 def exchange_payload(cluster_id: bytes, table: Iterable[tuple[Member, str]], *, is_answer: bool) -> list[object]:
-    """PUSH or PULL with every member of `table` and the source of what is said about it."""
+    """Return a PUSH or PULL of (member, source) pairs."""
     return [PULL if is_answer else PUSH, cluster_id, [claim_fields(member, source) for member, source in table]]
 
 
 def read_stream(payload: object, members_limit: int) -> Message | Exchange | None:
-    """The message in a peer message over TCP, or None; a table of more than `members_limit` claims is refused whole."""
+    """Parse a TCP message, or return None. A table of more than `members_limit` claims is rejected whole."""
     if type(payload) is tuple:
         payload = list(payload)
     if type(payload) is not list or not payload or type(payload[0]) is not int:
@@ -223,10 +195,9 @@ def _read_exchange(payload: Sequence[object], members_limit: int) -> Exchange | 
 
 
 _encodings: Final[dict[tuple[object, ...], bytes]] = {}
-"""Claims as bytes, by the same key: what is told on is mostly what was heard a moment ago."""
+"""A cache of encoded claims by their fields."""
 _claims: Final[dict[tuple[object, ...], Claim]] = {}
-"""Claims by their fields: whole tables, and rumours, repeat the same ones over and over. What is found here depends on
-nothing but the key, so it is no state. At the limit it is emptied."""
+"""A cache of parsed claims by their fields, since tables and rumours repeat them. It is cleared when full."""
 
 
 def _claim_of(
@@ -243,7 +214,7 @@ def _claim_of(
     oldest: int,
     newest: int,
 ) -> Claim | None:
-    """The claim in fields of any type."""
+    """Validate untrusted fields and return their claim, or None."""
     if type(state) is not int or type(source) is not str or type(stopped) is not int:
         return None
     known_state = _STATES.get(state)
@@ -273,7 +244,7 @@ def _member_of(
     oldest: int,
     newest: int,
 ) -> Member:
-    """The record in these fields, the same object whoever says it, so that most comparisons end at identity."""
+    """Return an interned record, so that most comparisons are identity checks."""
     return Member(node_id, host, port, generation, incarnation, state, stopped, zone, weight, oldest, newest)
 
 

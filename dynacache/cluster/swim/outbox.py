@@ -1,11 +1,4 @@
-"""The way out of a membership core: it gathers effects and lets rumours ride on every packet.
-
-All parts of a core hand what they want sent to the one outbox, which fits messages and the most urgent rumours into
-packets, counts, and gives the effects of one call back in their order. The clock readings of the current call stand
-here too, so that no part needs them passed through every function.
-
-Invariants: every packet fits `packet_limit_bytes`; a silenced core sends nothing more; `drain` empties the outbox.
-"""
+"""Collects the effects of one call into `Swim`, and piggybacks rumours on outgoing packets."""
 
 from __future__ import annotations
 
@@ -22,12 +15,10 @@ from dynacache.cluster.swim.state import Address, Member, NodeState
 from dynacache.cluster.swim.statistics import Counters
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Outbox"]
-
 
 @attrs.define
 class Outbox:
-    """Effects of the current call; `now_s` is monotonic, `wall_ms` the wall clock of that call."""
+    """The current call's effects and clock readings. Every packet fits `packet_limit_bytes`."""
 
     _config: MembershipConfig
     _codec: DatagramCodec
@@ -39,7 +30,7 @@ class Outbox:
     is_silenced: bool = False
     _effects: list[Effect] = attrs.field(factory=list)
     _sends_of: tuple[int, int] = (-1, 0)
-    """Live members, and how often a rumour is sent among so many."""
+    """A cached pair: the live member count, and how often a rumour is sent for it."""
 
     @property
     def room_bytes(self) -> int:
@@ -52,13 +43,13 @@ class Outbox:
         self.wall_ms = wall_ms
 
     def drain(self) -> list[Effect]:
-        """The effects since the last time, in order."""
+        """Remove and return the collected effects."""
         effects = self._effects
         self._effects = []
         return effects
 
     def send(self, address: Address, messages: Sequence[bytes]) -> None:
-        """One packet with these encoded messages, filled up with rumours."""
+        """Send these encoded messages, and as many rumours as fit."""
         if self.is_silenced:
             return
         room_bytes = self._codec.room_bytes - sum(map(len, messages))
@@ -67,11 +58,11 @@ class Outbox:
         self._send_packet(address, [*messages, *rumours])
 
     def tell(self, address: Address, message: bytes) -> None:
-        """One packet with this encoded message alone."""
+        """Send one encoded message without rumours."""
         self._send_packet(address, [message])
 
     def gossip(self, address: Address) -> bool:
-        """One packet of rumours alone; False if there is none to tell."""
+        """Send a packet of rumours, and return whether there were any."""
         rumours = self.rumours.take(self._codec.room_bytes, self._sends_limit(), MESSAGES_LIMIT)
         if rumours:
             counters = self.counters
@@ -82,27 +73,25 @@ class Outbox:
         return bool(rumours)
 
     def stream(self, node_id: str | None, address: Address | None, payload: list[object]) -> None:
-        """One peer message over TCP."""
+        """Send one message over TCP."""
         if self.is_silenced:
             return
         self.counters.streams_sent += 1
         self._effects.append(SendStream(node_id, address, payload))
 
     def spread(self, member: Member, source: str, *, once: bool = False) -> None:
-        """Tell everybody, over time, that `source` says this; or `once`, whoever comes first."""
+        """Queue a claim for gossip. With `once`, it is sent only one time."""
         sent = self._sends_limit() - 1 if once else 0
         self.rumours.add(member.node_id, encode_claim(member, source), sent=sent)
 
     def member_changed(self, member: Member, previous_state: NodeState | None) -> None:
-        """Tell the driver."""
         self._effects.append(MemberChanged(member, previous_state))
 
     def note(self, kind: NoteKind, subject: str, detail: str = "") -> None:
-        """Tell whoever watches."""
         self._effects.append(Note(kind, subject, detail))
 
     def lose_name(self, winner: Member) -> None:
-        """Say nothing more under this name, and have the process shut down."""
+        """Stop sending, and have the process shut down."""
         if not self.is_silenced:
             self.is_silenced = True
             self._effects.append(NameConflict(winner))

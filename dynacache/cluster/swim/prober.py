@@ -1,22 +1,13 @@
-"""The failure detector proper: one probe a period, with help from others before anybody is accused.
+"""Probes one member per period (SWIM sections 3.1 and 4, Lifeguard section 3.1).
 
-A probe goes through three steps: a direct ping; when the timeout passes, requests to k other members to ping the
-target, and in parallel a ping over TCP, because a network that drops UDP alone should not bury anybody; at the end of
-the period, an accusation if nothing came back. A ping to a member under suspicion carries the suspicion, so that it
-can contradict at once; an answer to a member that we do not hold ALIVE carries what speaks against it, and any answer
-carries what contradicts old suspicions that came with the ping. Period and timeout are stretched by local health.
+A probe starts with a direct ping. After the timeout it asks k other members to ping the target, and also pings over
+TCP, so that a network that drops only UDP kills no member. Without an answer by the end of the period, it suspects the
+incarnation that it probed. Local health stretches the period and the timeout, and a pause of this process extends the
+current probe once, because its answer may be unread.
 
-Nobody is held dead unheard: at the last call (see `suspicion`) the accused and a few others are pinged with the
-accusation, so that either the accused itself or whoever has heard its contradiction sets us right. And nobody stays
-buried by mistake: every `reconnect_interval_s` one of those held down, in turn, is pinged with what speaks against
-it.
-
-When this process itself was held up, the probe under way gets one more timeout: its answer may lie unread in our
-socket.
-
-Invariants: one probe at a time; an accusation names the life that was probed, so one contradicted meanwhile has no
-effect; O(1) per period, whatever the size of the cluster; last calls have a budget. Source: SWIM section 3.1 and 4,
-Lifeguard section 3.1.
+A ping or ACK to a member that is not ALIVE carries the accusation, so that it can refute at once. An ACK also refutes
+the ping's stale suspicions. At the rate-limited *last call* (see `suspicion`), the suspect and a few others are pinged
+with the accusation. Every `reconnect_interval_s`, one member that is down is pinged in the same way.
 """
 
 from __future__ import annotations
@@ -38,12 +29,10 @@ from dynacache.cluster.swim.roster import Roster
 from dynacache.cluster.swim.state import Address, Member, NodeState
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Prober"]
-
 
 @attrs.define
 class Prober:
-    """Probes others, answers probes, and carries out probes for others."""
+    """Sends, answers and relays probes."""
 
     _config: MembershipConfig
     _random: random.Random
@@ -65,8 +54,7 @@ class Prober:
         self._calls = Budget(self._config.last_calls_limit, self._config.gossip_interval_s)
 
     def start(self, now_s: float) -> None:
-        """Begin probing within the next period, at a random moment, so that nodes started together do not move in
-        step."""
+        """Start at a random time within the next period, so that nodes started together do not probe in step."""
         self._next_probe_at_s = now_s + self._random.random() * self._config.probe_period_s
         self._sequence = self._random.randrange(SEQUENCE_LIMIT)
         self._next_reminder_at_s = self._next_probe_at_s + self._config.reconnect_interval_s
@@ -90,12 +78,12 @@ class Prober:
             self._fail(probe)
 
     def next_deadline_s(self) -> float:
-        """When `tick` has something to do."""
+        """Return when `tick` is due."""
         own_s = self._next_probe_at_s if self._probe is None else self._probe.next_deadline_s
         return min(own_s, self.relays.next_deadline_s(), self._next_reminder_at_s)
 
     def last_call(self, node_ids: list[str]) -> None:
-        """Ask once more about each of these, whom we are about to hold dead: themselves, and some others."""
+        """Ping each of these suspects, and a few other members, before declaring it dead."""
         for node_id in node_ids:
             suspect = self._roster.get(node_id)
             accusation = self._evidence.accusation_against(node_id)
@@ -112,7 +100,7 @@ class Prober:
                 self._outbox.send(witness.address, [ping, accusation])
 
     def excuse_pause(self) -> None:
-        """This process was held up: give the probe under way one more timeout, once."""
+        """Extend the current probe once, because this process was paused."""
         probe = self._probe
         if probe is None or probe.was_extended:
             return
@@ -134,7 +122,7 @@ class Prober:
         self._outbox.send(origin, messages)
 
     def on_ping_request(self, request: PingRequest, origin: Address) -> None:
-        """Ping a member for another."""
+        """Ping a member on another's behalf."""
         if self.relays.is_full:
             self._outbox.counters.relays_refused += 1
             self._outbox.send(origin, [msgpack.packb([NACK, request.sequence])])
@@ -145,7 +133,7 @@ class Prober:
         self._ping(request.target_id, (request.host, request.port), sequence)
 
     def on_ack(self, sequence: int, sender_id: str) -> None:
-        """Take an answer, to our own probe or to one for another."""
+        """Handle the ACK of our own probe or a relayed one."""
         relay = self.relays.answered(sequence, sender_id)
         if relay is not None:
             self._outbox.send(relay.asker, [msgpack.packb([ACK, relay.asker_sequence])])
@@ -161,7 +149,7 @@ class Prober:
             self._succeed(probe)
 
     def on_stream_ack(self, sequence: int, sender_id: str) -> None:
-        """Take an answer that came over TCP only."""
+        """Handle an ACK that came only over TCP."""
         probe = self._probe
         if probe is not None and probe.sequence == sequence and probe.target.node_id == sender_id:
             self._outbox.counters.probes_answered_by_stream_only += 1
@@ -169,7 +157,7 @@ class Prober:
             self._succeed(probe)
 
     def on_nack(self, sequence: int, sender_id: str) -> None:
-        """A relay is well, though the target did not answer it."""
+        """Record that a relay is alive, although the target did not answer it."""
         probe = self._probe
         if probe is not None and probe.sequence == sequence and sender_id in probe.relays:
             probe.relays[sender_id] = True

@@ -1,14 +1,8 @@
-"""Whom to probe next, how long to wait for it, and what is known of a probe under way.
+"""The probe order, the adaptive probe timeout, and the state of a probe.
 
-Members are probed in the order of a shuffled list, which is shuffled again at its end, and new members enter at a
-random place: so a death is noticed within a bounded number of periods by everybody, not just on average (SWIM,
-section 4.3). A member that is not to be probed is dropped from the list when its turn comes, and enters again when it
-comes back to life.
-
-The wait for a direct answer follows the measured round trips, so that on a fast network help is asked for early. All
-figures that a probe needs are fixed when it begins.
-
-Invariants: each member stands in the list at most once; finding the next costs constant time on average.
+Members are probed round-robin in a shuffled list, and new ones enter at a random position. Every node therefore detects
+a failure within a bounded number of periods (SWIM, section 4.3). A member that is down is dropped at its turn, and
+added again when it returns. The timeout follows measured round trips, so a fast network probes indirectly early.
 """
 
 from __future__ import annotations
@@ -23,8 +17,6 @@ import attrs
 from dynacache.cluster.swim.state import Member
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Probe", "ProbeOrder", "RoundTrips"]
-
 _SAMPLES: Final = 128
 _SAMPLES_NEEDED: Final = 16
 _RECOMPUTE_EVERY: Final = 8
@@ -33,9 +25,9 @@ _TIMEOUT_PER_ROUND_TRIP: Final = 3.0
 
 @attrs.define
 class Probe:
-    """A probe under way of `target`, as the record stood when it began.
+    """A probe in progress. `target` is the record from when it began.
 
-    `relays` maps the id of each member asked to help to whether it has sent a NACK.
+    `relays` maps each member asked to probe indirectly to whether it has sent a NACK.
     """
 
     target: Member
@@ -49,12 +41,12 @@ class Probe:
 
     @property
     def next_deadline_s(self) -> float:
-        """When something is to be done about it."""
+        """When the next step is due."""
         return self.ends_at_s if self.is_indirect else self.indirect_at_s
 
     @property
     def missing_nacks(self) -> int:
-        """How many of the members asked to help sent nothing at all."""
+        """How many relays sent nothing."""
         return sum(not has_answered for has_answered in self.relays.values())
 
 
@@ -71,7 +63,7 @@ class ProbeOrder:
         return len(self._node_ids)
 
     def add(self, node_id: str) -> None:
-        """Let the member be probed, at a random place in the round; nothing changes if it stands there already."""
+        """Insert a member at a random position, unless it is in the list."""
         if node_id in self._present:
             return
         self._present.add(node_id)
@@ -81,7 +73,7 @@ class ProbeOrder:
             self._position += 1
 
     def next(self, wanted: Callable[[str], bool]) -> str | None:
-        """The id whose turn it is; those that are not `wanted` drop out. None if nobody is left."""
+        """Return the next member to probe, or None. Those that are not `wanted` are dropped."""
         node_ids = self._node_ids
         while node_ids:
             if self._position >= len(node_ids):
@@ -98,7 +90,7 @@ class ProbeOrder:
 
 @attrs.define
 class RoundTrips:
-    """The last round trips, and how long a direct probe should wait."""
+    """Recent round-trip times, and the direct probe timeout derived from them."""
 
     _config: MembershipConfig
     timeout_s: float = attrs.field(init=False)
@@ -109,7 +101,7 @@ class RoundTrips:
         self.timeout_s = self._config.probe_timeout_s
 
     def add(self, round_trip_s: float) -> None:
-        """Take in one measured round trip, in seconds."""
+        """Add a sample."""
         self._samples_s.append(round_trip_s)
         self._since_recompute += 1
         if len(self._samples_s) >= _SAMPLES_NEEDED and self._since_recompute >= _RECOMPUTE_EVERY:

@@ -1,15 +1,10 @@
-"""Whole member tables over TCP: joining, the regular exchange, and finding each other again after a split.
+"""Push-pull: two nodes exchange their whole member tables over TCP.
 
-Gossip spreads news fast but may miss somebody; now and then two nodes therefore exchange all they know, and each
-takes the other's table as claims (PUSH, answered by PULL). The same exchange lets a new node join through any one
-seed, and lets the halves of a split cluster heal: each node contacts, for ever, a member of the ring or a seed that
-it does not hold alive, with a probability that keeps the load low when few are down and certain when most are.
+It repairs what gossip missed, lets a new node join through any seed, and heals network partitions. For that, each node
+keeps contacting ring members that are down and unknown seeds, with a probability that rises with their number.
 
-A node that has just started exchanges tables often and then ever more rarely: what was told around while others did
-not know it yet has passed it by.
-
-Invariants: a node that knows nobody else asks its seeds until one answers; members of the ring are never given up; a
-table of another cluster is refused.
+A new node missed the gossip from before others knew it, so it starts with short intervals and backs off. A node that
+knows no other member retries its seeds until one answers.
 """
 
 from __future__ import annotations
@@ -28,15 +23,13 @@ from dynacache.cluster.swim.roster import Roster
 from dynacache.cluster.swim.state import Address
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["TableExchange"]
-
 _SCALE_FROM_MEMBERS = 32
 _SEEDS_AT_ONCE = 5
 
 
 @attrs.define
 class TableExchange:
-    """Sends and answers whole tables, on time and on demand."""
+    """Sends and answers whole tables."""
 
     _config: MembershipConfig
     _cluster_id: bytes
@@ -52,13 +45,13 @@ class TableExchange:
     _push_pull_wait_s: float = 0.0
 
     def start(self, now_s: float) -> None:
-        """Begin, at random moments within the intervals."""
+        """Start the timers at random offsets."""
         self._push_pull_wait_s = self._config.join_retry_s
         self._next_push_pull_at_s = now_s + self._push_pull_wait_s * (0.5 + self._random.random())
         self._next_reconnect_at_s = now_s + self._reconnect_wait_s()
 
     def join(self, seeds: Iterable[Address]) -> None:
-        """Add these seeds and contact them; raises ValueError, changing nothing, above `seeds_limit`."""
+        """Add and contact these seeds. Above `seeds_limit`, raises ValueError and changes nothing."""
         merged = self.seeds | dict.fromkeys(seeds)
         merged.pop(self._roster.own.address, None)
         if len(merged) > self._config.seeds_limit:
@@ -82,11 +75,11 @@ class TableExchange:
             self._reconnect()
 
     def next_deadline_s(self) -> float:
-        """When `tick` has something to do."""
+        """Return when `tick` is due."""
         return min(self._next_push_pull_at_s, self._next_reconnect_at_s, self._next_join_at_s)
 
     def on_exchange(self, exchange: Exchange, sender_id: str) -> None:
-        """Take the other's table; send ours if it was not an answer."""
+        """Merge a peer's table, and answer a PUSH with ours."""
         if exchange.cluster_id != self._cluster_id:
             self._outbox.counters.streams_rejected += 1
             self._outbox.note(NoteKind.STREAM_REJECTED, sender_id, "table of another cluster")

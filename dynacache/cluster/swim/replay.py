@@ -1,19 +1,16 @@
-"""Which stamped packets were seen before, so that a recorded packet cannot be sent again.
+"""An anti-replay window for datagrams.
 
-Each sender stamps its packets with a number that it never uses twice. For each sender the last stamps are remembered
-exactly, and everything not newer than the oldest that was forgotten is refused: the anti-replay window of IPsec (RFC
-4303, section 3.4.3) with a list instead of bits, since stamps are times and have gaps. Packets older than the clock
-tolerance are refused before, so a sender that fell silent can be dropped.
+The latest stamps of each sender are remembered, and any stamp up to the newest forgotten one is rejected. This is
+IPsec's window (RFC 4303, section 3.4.3) with a list instead of a bitmap, since stamps are times and have gaps. The
+codec rejects packets outside the clock tolerance first, so old stamps can be dropped.
 
-Invariant: a (sender, stamp) pair is accepted at most once while its stamp lies within the clock tolerance, as long as
-fewer than `senders_limit` senders are active. At that limit the sender heard least recently is dropped and counted.
+A (sender, stamp) pair is accepted at most once while fewer than `senders_limit` senders are active. At that limit the
+least recently heard sender is dropped.
 """
 
 from __future__ import annotations
 
 import attrs
-
-__all__ = ["ReplayWindow"]
 
 
 @attrs.define
@@ -21,12 +18,12 @@ class _Sender:
     floor: int = -1
     newest: int = -1
     stamps: list[int] = attrs.field(factory=list)
-    """In the order of arrival, which is almost always theirs, so that a look into the list is rare."""
+    """In arrival order, which is almost always ascending, so the list is rarely searched."""
 
 
 @attrs.define
 class ReplayWindow:
-    """Stamps seen, by sender; at most `_stamps_limit` for each of `_senders_limit` senders."""
+    """Up to `_stamps_limit` stamps for each of `_senders_limit` senders."""
 
     _stamps_limit: int
     _senders_limit: int
@@ -37,7 +34,7 @@ class ReplayWindow:
         return len(self._senders)
 
     def accept(self, sender: str, stamp: int, oldest: int) -> bool:
-        """True if this stamp is new. Stamps below `oldest` are refused elsewhere and forgotten here."""
+        """Return whether a stamp is new. Stamps below `oldest` are rejected by the caller, and forgotten here."""
         window = self._senders.pop(sender, None)
         if window is None:
             window = _Sender()

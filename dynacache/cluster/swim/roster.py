@@ -1,15 +1,8 @@
-"""The member table of one node, with the indexes that keep every periodic step independent of the size of the
-cluster.
+"""One node's member records, indexed so that periodic work does not grow with the cluster.
 
-Besides the records by id there are: the contacts, a list from which random gossip targets are drawn (live members and
-those that died lately); the members that are down, for reconnecting and forgetting; the live count; the node at each
-address. Records only ever grow in the order of `state`.
-
-Members of the ring are never forgotten, whatever their state, since a half of a split that forgot the other would
-never look for it again. Other members that are down go after a day.
-
-Invariants: `put` takes no record that is not larger than the one it replaces; indexes agree with the records; at most
-`members_limit` records.
+The *contacts* are the gossip targets: live members and those that died recently. Ring members are never forgotten,
+because one side of a network partition would then stop looking for the other. Other members are forgotten after a day
+down. There are at most `members_limit` records.
 """
 
 from __future__ import annotations
@@ -24,8 +17,6 @@ import attrs
 from dynacache.cluster.swim.state import Address, Member, NodeState
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Roster"]
-
 _DRAWS_PER_CONTACT = 8
 """Random draws tried for each wanted contact before fewer are returned."""
 
@@ -39,7 +30,7 @@ class Roster:
     live_count: int = 0
     ring_ids: frozenset[str] = frozenset()
     get: Callable[[str], Member | None] = attrs.field(init=False, repr=False, eq=False)
-    """The record of that node, if it is known; the table's own look-up, since everything begins with it."""
+    """Return a node's record, if known. This is the dict's own method, for speed."""
     _members: dict[str, Member] = attrs.field(factory=dict)
     _by_address: dict[Address, str] = attrs.field(factory=dict)
     _contacts: list[str] = attrs.field(factory=list)
@@ -61,21 +52,21 @@ class Roster:
 
     @property
     def is_full(self) -> bool:
-        """True if no further member is taken in."""
+        """Whether further members are refused."""
         return len(self._members) >= self._config.members_limit
 
     @property
     def contacts_count(self) -> int:
-        """How many members gossip may go to."""
+        """The number of gossip targets."""
         return len(self._contacts)
 
     def at(self, address: Address) -> Member | None:
-        """The record of the node that listens there, if it is known."""
+        """Return the record of the node at an address, if known."""
         node_id = self._by_address.get(address)
         return None if node_id is None else self._members[node_id]
 
     def put(self, member: Member, now_s: float) -> None:
-        """Take in a record that is larger than the one held; raises AssertionError otherwise."""
+        """Store a record, which must be larger than the current one."""
         node_id = member.node_id
         known = self._members.get(node_id)
         is_live = member.is_live
@@ -103,7 +94,7 @@ class Roster:
             self._add_contact(node_id)
 
     def draw(self, random_source: random.Random, count: int, now_s: float) -> list[Member]:
-        """Up to `count` different random members that gossip goes to."""
+        """Return up to `count` distinct random gossip targets."""
         if count >= len(self._contacts):
             everybody = random_source.sample(self._contacts, len(self._contacts))
             return [self._members[node_id] for node_id in everybody if self._is_contact(node_id, now_s)]
@@ -119,21 +110,21 @@ class Roster:
     def draw_live(
         self, random_source: random.Random, count: int, now_s: float, wanted: Callable[[Member], bool]
     ) -> list[Member]:
-        """Up to `count` different random members for which `wanted` is true, among ALIVE ones."""
+        """Return up to `count` distinct random ALIVE members that are `wanted`."""
         drawn = self.draw(random_source, count * 2 + 2, now_s)
         return [member for member in drawn if member.state is NodeState.ALIVE and wanted(member)][:count]
 
     def down(self) -> list[Member]:
-        """Members worth contacting again: DEAD ones, and those that stopped but keep their place in the ring."""
+        """Return the members worth contacting again: DEAD ones, and those that stopped but stay in the ring."""
         members = [self._members[node_id] for node_id in self._down_since_s]
         return [member for member in members if member.state is NodeState.DEAD or member.stopped]
 
     def set_ring(self, node_ids: Iterable[str]) -> None:
-        """These members are never forgotten."""
+        """Set the members that are never forgotten."""
         self.ring_ids = frozenset(node_ids)
 
     def forget_due(self, now_s: float) -> list[str]:
-        """Forget whoever has been down for long enough; returns their ids."""
+        """Forget the members that have been down for long enough, and return their ids."""
         forgotten: list[str] = []
         while self._to_forget and self._to_forget[0][0] <= now_s:
             node_id = self._to_forget.popleft()[1]
@@ -148,11 +139,11 @@ class Roster:
         return forgotten
 
     def next_forget_s(self) -> float:
-        """When `forget_due` has something to look at; infinity if never."""
+        """Return when `forget_due` has work, or infinity."""
         return self._to_forget[0][0] if self._to_forget else math.inf
 
     def _is_contact(self, node_id: str, now_s: float) -> bool:
-        """False, and no contact any more, for one that died too long ago."""
+        """Drop a contact that died too long ago, and return whether it remains."""
         since_s = self._down_since_s.get(node_id)
         if since_s is None or now_s - since_s <= self._config.gossip_to_dead_s:
             return True

@@ -1,13 +1,10 @@
-"""The rumours that wait to ride on packets, least sent and newest first.
+"""The queue of claims to gossip, least sent and newest first.
 
-Every claim worth spreading is put here once, already encoded, and leaves on packets that are sent anyway or by the
-gossip round. A rumour is sent a bounded number of times by each node; epidemics need no more (SWIM section 4.1).
-Rumours are kept in levels by the number of times they were sent, each level in the order of arrival, so choosing what
-goes into a packet costs time in proportion to what is taken, not to what waits.
+Each node sends a rumour a bounded number of times (SWIM section 4.1), piggybacked or in a gossip round. Rumours are
+grouped by send count, so filling a packet takes time proportional to what is taken.
 
-Invariants: at most one rumour about a node (a newer claim replaces the older and starts again); at most `limit`
-rumours; the rumour about this node itself leaves first. At the limit the most sent and oldest rumour is dropped and
-counted.
+There is at most one rumour per node, and a newer claim restarts the count. The one about this node goes first. At
+`limit`, the most sent and oldest rumour is dropped.
 """
 
 from __future__ import annotations
@@ -17,17 +14,15 @@ from typing import Final
 
 import attrs
 
-__all__ = ["RumourQueue", "sends_limit"]
-
 _MISFITS_LIMIT: Final = 8
-"""Rumours too large for what is left of a packet that are passed over before the search ends."""
+"""How many rumours that do not fit are skipped before the search stops."""
 
 _SMALLEST_BYTES: Final = 24
-"""No encoded claim is smaller, so less room than this ends the search."""
+"""No encoded claim is smaller than this."""
 
 
 def sends_limit(members: int, minimum: int, factor: int) -> int:
-    """How often each node sends one rumour in a cluster of `members` nodes."""
+    """Return how often each node sends a rumour in a cluster of this size."""
     return max(minimum, factor * math.ceil(math.log10(members + 1)))
 
 
@@ -49,11 +44,11 @@ class RumourQueue:
 
     @property
     def is_waiting(self) -> bool:
-        """True while there is anything to tell."""
+        """Whether any rumour is queued."""
         return bool(self._level_of)
 
     def add(self, node_id: str, encoded: bytes, *, sent: int = 0) -> None:
-        """Queue a claim about `node_id`, in place of any older one; `sent` counts as sends it has already had."""
+        """Queue a claim about `node_id`, replacing any older one, as if it had been sent `sent` times."""
         assert sent >= 0
         self.discard(node_id)
         if len(self._level_of) >= self._limit:
@@ -67,9 +62,9 @@ class RumourQueue:
             del self._levels[level][node_id]
 
     def take(self, room_bytes: int, sends: int, count_limit: int) -> list[bytes]:
-        """At most `count_limit` claims that fit into `room_bytes` together; each of them has then been sent once more.
+        """Return up to `count_limit` claims that fit into `room_bytes`, and count them as sent.
 
-        `sends` is how often a rumour may be sent in all; a rumour that reaches it is gone.
+        A rumour is dropped once it has been sent `sends` times.
         """
         if not self._level_of:
             return []
@@ -102,7 +97,7 @@ class RumourQueue:
         return chosen
 
     def _advance(self, chosen: list[tuple[int, str, bytes]], sends: int) -> None:
-        """Count one more send of each: the newest last, as they stood."""
+        """Count one more send of each, keeping their order."""
         levels, level_of = self._levels, self._level_of
         for level, node_id, encoded in reversed(chosen):
             del levels[level][node_id]

@@ -1,18 +1,11 @@
-"""What one node knows of another: a member record, and which of two records wins.
+"""A member record, and the total order that decides which of two wins.
 
-A record says where a node listens, which life of it is meant (generation, incarnation), and how it fares. The
-generation grows with every start of the process, the incarnation only by the node itself, whenever it contradicts an
-accusation. Everything a node hears is a record, and hearing is one operation: keep the larger of two records in a
-total order. So the outcome of any number of messages does not depend on their order, their repetition or their path.
+The generation grows with every process start. The incarnation grows when the node refutes an accusation. A view always
+keeps the larger record, so it does not depend on the order or repetition of messages.
 
-Invariants: the stored (generation, incarnation) never goes down; two views that have seen the same evidence are
-equal.
-
-The order is (generation, incarnation, precedence of the state), then address and description, which differ at equal
-life only when two processes claim one name, and then every view must still settle on the same one. At an equal life,
-a worse state wins, since only the node itself may contradict it, by a higher incarnation (SWIM, Das et al. 2002,
-section 4.2). LEFT closes the life: it is said by the node itself, with `stopped` when it will come back to its place,
-without it when it gave the place up.
+The order is (generation, incarnation, state precedence). Address and description break ties between two processes with
+one name. At equal incarnations the worse state wins, since only the node itself may refute it (SWIM, Das et al. 2002,
+section 4.2). A node announces LEFT itself, with `stopped` if it stays in the ring.
 """
 
 from __future__ import annotations
@@ -21,19 +14,6 @@ import enum
 from typing import Final
 
 import attrs
-
-__all__ = [
-    "ADDRESS_HOST_LIMIT_BYTES",
-    "GENERATION_LIMIT",
-    "INCARNATION_LIMIT",
-    "NODE_ID_LIMIT_BYTES",
-    "PRECEDENCE",
-    "ZONE_LIMIT_BYTES",
-    "Address",
-    "Claim",
-    "Member",
-    "NodeState",
-]
 
 Address = tuple[str, int]
 """A host name or textual IP address, and a port."""
@@ -48,7 +28,7 @@ _VERSION_LIMIT: Final = 256
 
 
 class NodeState(enum.IntEnum):
-    """How a node fares; the numbers are the ones on the wire."""
+    """A node's liveness. The numbers are part of the wire protocol."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -63,15 +43,14 @@ PRECEDENCE: Final[dict[tuple[NodeState, bool], int]] = {
     (NodeState.LEFT, True): 3,
     (NodeState.LEFT, False): 4,
 }
-"""Which state wins at an equal (generation, incarnation), by (state, stopped); a pair that is missing cannot exist."""
+"""Which (state, stopped) wins at an equal (generation, incarnation). Other pairs are invalid."""
 
 
 @attrs.frozen
 class Member:
-    """One record about one node. Raises ValueError, naming the field, for anything out of range.
+    """A record about one node. Raises ValueError for a field out of range.
 
-    `weight` is the node's relative share of the data; `protocol_minimum` and `protocol_maximum` are the versions it
-    speaks.
+    `weight` is its relative share of the data. It speaks versions `protocol_minimum` to `protocol_maximum`.
     """
 
     node_id: str
@@ -108,17 +87,17 @@ class Member:
 
     @property
     def life(self) -> tuple[int, int]:
-        """(generation, incarnation): which life of the node the record is about."""
+        """(generation, incarnation)."""
         return (self.generation, self.incarnation)
 
     @property
     def is_live(self) -> bool:
-        """True for ALIVE and SUSPECT: not known to be down."""
+        """Whether it is ALIVE or SUSPECT."""
         return self.state <= NodeState.SUSPECT
 
     @property
     def order_key(self) -> tuple[int, int, int, str, int, str, int, int, int]:
-        """The total order of records about one node; of two records the one with the larger key is kept."""
+        """The sort key. Of two records about one node, the larger is kept."""
         return (
             self.generation,
             self.incarnation,
@@ -133,18 +112,18 @@ class Member:
 
     @property
     def without_incarnation(self) -> tuple[object, ...]:
-        """All that others may want to know: the order without the incarnation, which only answers accusations."""
+        """`order_key` without the incarnation, which only matters for refuting."""
         generation, _, *others = self.order_key
         return (generation, *others)
 
     def in_state(self, state: NodeState, *, stopped: bool = False) -> Member:
-        """The same life in another state."""
+        """Return the same incarnation in another state."""
         return attrs.evolve(self, state=state, stopped=stopped)
 
 
 @attrs.frozen
 class Claim:
-    """A member record as somebody says it: `source` is the id of the node whose own observation it is."""
+    """A member record, and the id of the node that observed it."""
 
     member: Member
     source: str

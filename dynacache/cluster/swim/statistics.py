@@ -1,11 +1,4 @@
-"""What a membership core has done so far, as plain numbers.
-
-A core counts in one mutable record of integers, the cheapest counter there is in Python; whoever wants to look gets a
-frozen copy together with the gauges of that moment. Metrics, logs, tests and the simulator read the same copy, and
-none of them can disturb the core.
-
-Invariant: counters never decrease.
-"""
+"""Membership counters, and the frozen snapshot that metrics, tests and the simulator read."""
 
 from __future__ import annotations
 
@@ -13,20 +6,18 @@ import attrs
 
 from dynacache.cluster.swim.datagram import Rejection
 
-__all__ = ["Counters", "MembershipStatistics"]
-
 
 @attrs.define
 class Counters:
-    """Running totals; the core adds to them."""
+    """Running totals."""
 
     datagrams_sent: int = 0
     datagrams_received: int = 0
     bytes_sent: int = 0
     gossip_sent: int = 0
-    """Datagrams with rumours alone, among `datagrams_sent`."""
+    """Datagrams with only rumours. Included in `datagrams_sent`."""
     rumour_bytes_sent: int = 0
-    """Those datagrams, and the rumours that rode on others, among `bytes_sent`."""
+    """Those datagrams and piggybacked rumours. Included in `bytes_sent`."""
     bytes_received: int = 0
     streams_sent: int = 0
     streams_received: int = 0
@@ -59,7 +50,7 @@ class Counters:
 
 @attrs.frozen
 class MembershipStatistics:
-    """A frozen copy of the totals, and the gauges of the moment."""
+    """A snapshot of the totals and gauges."""
 
     counters: Counters
     alive: int

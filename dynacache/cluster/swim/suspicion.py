@@ -1,16 +1,10 @@
-"""Suspicions that run out: how long a member may stay SUSPECT before it is held DEAD.
+"""Suspicion timeouts: how long a member stays SUSPECT before it is declared DEAD.
 
-A suspicion starts long and shrinks with each independent confirmation, by the logarithm, so a first accuser that is
-itself slow leaves the accused much time, while several witnesses bring the verdict soon (Lifeguard, section 3.2). The
-formula stands alone in `timeout_s`. Deadlines live in a heap; one that moved or was cancelled leaves a dead entry
-behind, which is skipped, and the heap is rebuilt when most of it is dead.
+The timeout shrinks logarithmically with independent confirmations, so one slow accuser leaves the suspect time to
+refute (Lifeguard, section 3.2). Deadlines are in a heap with lazy deletion, which is rebuilt when mostly stale.
 
-Gossip tells a refutation to almost everybody, not to everybody: in a view that it missed, the suspicion would run out
-although the accused is well and all others know it. So every suspicion has a last call, one notice before its end:
-whoever holds it then asks the accused and some others once more, and has a whole notice to hear them.
-
-Invariants: minimum <= timeout <= maximum; a confirmation never lengthens a suspicion; one accuser counts once; no
-suspicion ends sooner than one notice after its last call; no cost per member that is not suspected.
+Gossip can miss a node with a refutation. Every suspicion therefore has a *last call* at least one probe period before
+it expires, at which the suspect and some others are asked again.
 """
 
 from __future__ import annotations
@@ -23,14 +17,11 @@ import attrs
 
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Suspicion", "SuspicionTable", "timeout_s"]
-
 _HEAP_SLACK: Final = 64
 
 
 def timeout_s(confirmations: int, needed: int, minimum_s: float, maximum_s: float) -> float:
-    """How long a suspicion lasts, in seconds, after so many of the `needed` confirmations; the minimum when none is
-    needed."""
+    """Return how long a suspicion lasts after this many of the `needed` confirmations."""
     if needed < 1:
         return minimum_s
     shrunk = math.log(confirmations + 1.0) / math.log(needed + 1.0)
@@ -39,7 +30,7 @@ def timeout_s(confirmations: int, needed: int, minimum_s: float, maximum_s: floa
 
 @attrs.define
 class Suspicion:
-    """One running suspicion; `accusers` are ids in the order they were heard."""
+    """One running suspicion. `accusers` are in arrival order."""
 
     started_at_s: float
     needed: int
@@ -47,13 +38,12 @@ class Suspicion:
     maximum_s: float
     accusers: dict[str, None]
     called_at_s: float | None = None
-    """When the last call was due and taken; None before."""
+    """When the last call was made, or None."""
     due_s: float = math.inf
-    """When something is due, the last call or the end, as it was when last computed: whoever drives a core asks for
-    it many times between two changes."""
+    """The cached time of the last call or the expiry, whichever is next."""
 
     def deadline_s(self) -> float:
-        """When the accused is held DEAD."""
+        """Return when the suspect is declared DEAD."""
         confirmations = len(self.accusers) - 1
         return self.started_at_s + timeout_s(confirmations, self.needed, self.minimum_s, self.maximum_s)
 
@@ -73,8 +63,7 @@ class SuspicionTable:
         return node_id in self._by_id
 
     def start(self, node_id: str, source: str, now_s: float, members: int) -> None:
-        """Suspect `node_id` on the word of `source`, in a cluster of `members` live nodes; replaces an older
-        suspicion."""
+        """Start or replace a suspicion reported by `source`, in a cluster of `members` live nodes."""
         config = self._config
         minimum_s = config.suspicion_minimum_factor * max(1.0, math.log10(max(members, 1))) * config.probe_period_s
         needed = config.suspicion_confirmations if members - 2 >= config.suspicion_confirmations else 0
@@ -84,8 +73,7 @@ class SuspicionTable:
         self._push(node_id)
 
     def confirm(self, node_id: str, source: str) -> bool:
-        """Count one more accuser; True if it was new and brought the deadline nearer, so that it is worth telling
-        on."""
+        """Add an accuser. Return whether it shortened the timeout, and so is worth gossiping."""
         suspicion = self._by_id.get(node_id)
         if suspicion is None or source in suspicion.accusers or len(suspicion.accusers) > suspicion.needed:
             return False
@@ -94,24 +82,22 @@ class SuspicionTable:
         return True
 
     def has_accused(self, node_id: str, source: str) -> bool:
-        """True if `source` is among the accusers of a running suspicion."""
+        """Return whether `source` is an accuser in a running suspicion."""
         suspicion = self._by_id.get(node_id)
         return suspicion is not None and source in suspicion.accusers
 
     def cancel(self, node_id: str) -> None:
-        """The suspicion is over, whatever its end."""
         self._by_id.pop(node_id, None)
 
     def source_of(self, node_id: str, preferred: str) -> str | None:
-        """Whose word the suspicion rests on: `preferred` if it is among the accusers, else the first; None without
-        one."""
+        """Return `preferred` if it is an accuser, otherwise the first accuser, or None without a suspicion."""
         suspicion = self._by_id.get(node_id)
         if suspicion is None:
             return None
         return preferred if preferred in suspicion.accusers else next(iter(suspicion.accusers))
 
     def due(self, now_s: float) -> tuple[list[str], list[str]]:
-        """The members for whom it is time for the last call, and those whose time is up, removed from the table."""
+        """Return the members due for a last call, and remove and return those whose suspicion has expired."""
         called: list[str] = []
         expired: list[str] = []
         while self.next_deadline_s() <= now_s:
@@ -127,7 +113,7 @@ class SuspicionTable:
         return called, expired
 
     def next_deadline_s(self) -> float:
-        """When the next suspicion has its last call or runs out; infinity without one."""
+        """Return the time of the next last call or expiry, or infinity."""
         heap = self._heap
         while heap:
             deadline_s, node_id = heap[0]
