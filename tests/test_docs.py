@@ -7,6 +7,8 @@ from pathlib import Path
 import attrs
 import pytest
 
+import dynacache
+from docs import generate
 from dynacache import Bitmap, Counter, Hash, HyperLogLog, List, SetOf, SortedSet, errors
 from dynacache.cli.app import app
 from dynacache.config import Config
@@ -86,6 +88,16 @@ def test_commands_parse(page: Path) -> None:
     for block in re.findall(r"^```sh\n(.*?)^```", read(page), re.DOTALL | re.MULTILINE):
         for line in re.findall(r"(?:^|bin/)dynacache ([^<\n]*)", block, re.MULTILINE):
             app.parse_args(shlex.split(line, comments=True), exit_on_error=False, print_error=False)
+
+
+@pytest.mark.parametrize("page", generate.PAGES, ids=lambda page: page.name)
+def test_generated_pages_are_current(page: Path) -> None:
+    assert read(page) == generate.regenerated(page), "run: python -m docs.generate"
+
+
+def test_every_public_name_is_in_the_api_reference() -> None:
+    listed = set(re.findall(r"\w+", read(ROOT / "docs/reference/api.md"))) | set(vars(errors))
+    assert [name for name in dynacache.__all__ if name.removeprefix("Async") not in listed] == []
 
 
 def test_every_command_is_listed() -> None:
