@@ -12,14 +12,12 @@ an invalidation, an actor's next cell starts at zero. If the actor missed the in
 invalidated later (``fates``).
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from functools import reduce
 from typing import Any
 
-import attrs
 import msgpack
 
-from dynacache.datatypes.contract import Cell
 from dynacache.datatypes.register import number_of
 from dynacache.datatypes.sums import (
     INTEGER_MAXIMUM,
@@ -60,17 +58,11 @@ _unpack = msgpack.unpackb
 _OWN = bytes((OWN_BASE,))
 
 
-@attrs.frozen
-class Counter:
-    """The counter type."""
-
-    kind: int = COUNTER
-
-    def payload(self, base: Cell | None, cells: Sequence[Cell]) -> bytes:
-        """Return the msgpack of the cells' sum, plus the base register if that is a number."""
-        numbers = [_number(version) for _, version in cells]
-        below = None if base is None else number_of(base[1].flags, base[1].payload)
-        return pack(total(numbers if below is None else [below, *numbers]))
+def payload_of(base: Version | None, cells: Iterable[Version]) -> bytes:
+    """Return the msgpack of the cells' sum, plus the base register if that is a number."""
+    numbers = [_number(cell) for cell in cells]
+    below = None if base is None else number_of(base.flags, base.payload)
+    return pack(total(numbers if below is None else [below, *numbers]))
 
 
 def increment(

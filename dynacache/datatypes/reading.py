@@ -9,15 +9,14 @@ from functools import reduce
 
 import attrs
 
-from dynacache.datatypes.contract import Cell
-from dynacache.datatypes.counter import Counter, plain_sum
-from dynacache.datatypes.register import Register, number_of
+from dynacache.datatypes.counter import payload_of, plain_sum
+from dynacache.datatypes.register import number_of
 from dynacache.versioning import kernel
 from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, united, value_start
 from dynacache.versioning.collected import opened
 from dynacache.versioning.collecting import expire, without_hidden
 from dynacache.versioning.encoding import pack
-from dynacache.versioning.kernel import COLLECTION, EXPIRED, RAW, SLIDING, TAGGED, UNEVEN, Resolution, State
+from dynacache.versioning.kernel import COLLECTION, EXPIRED, RAW, SLIDING, TAGGED, UNEVEN, Resolution, State, Version
 from dynacache.versioning.layout import COLLECTED, ENTRY_BYTES, HEADER, HEADER_BYTES, MANY, TOMBSTONE, decode
 from dynacache.versioning.successors import plain_counter
 
@@ -63,10 +62,6 @@ class View:
         return len(self.siblings)
 
 
-_register = Register()
-_counter = Counter()
-
-
 def read(record: bytes, now_ms: int) -> View:
     """Read a well-formed record at ``now_ms`` on the hybrid clock."""
     _, kind, flags, count, _, time, expire_ms, created_ms = HEADER.unpack_from(record)
@@ -102,10 +97,10 @@ def _read_collected(record: bytes, now_ms: int) -> View:
     if not without_hidden(collection).pages.count:
         return View(False, True, 0, b"", newest.time, 0, newest.created_ms)
     lives = [state.dots[dot] for dot in seen.collections]
-    others = {version.payload[-1:]: (dot, version) for dot, version in zip(seen.collections, lives, strict=True)}
+    others = {version.payload[-1:]: version for version in lives}
     others.pop(newest.payload[-1:])
     siblings = [_sibling(other, b"") for other in others.values()]
-    siblings += [_sibling((dot, state.dots[dot])) for dot in (seen.base, *seen.losers) if dot is not None]
+    siblings += [_sibling(state.dots[dot]) for dot in (seen.base, *seen.losers) if dot is not None]
     tags = united([packed_tags(each.flags, each.payload) for each in lives])
     flags = newest.flags & ~(TAGGED | UNEVEN) | (TAGGED if tags else 0)
     attached = newest.payload[: SLIDING_BYTES if flags & SLIDING else 0] + tags
@@ -115,13 +110,13 @@ def _read_collected(record: bytes, now_ms: int) -> View:
 
 def _read_many(state: State, now_ms: int) -> View:
     seen = kernel.resolve(state.dots, now_ms)
-    siblings = [_sibling((dot, state.dots[dot])) for dot in seen.losers]
+    siblings = [_sibling(state.dots[dot]) for dot in seen.losers]
     if seen.winner is None:
         return _nothing(state, tuple(siblings))
-    base = None if seen.base is None else (seen.base, state.dots[seen.base])
+    base = None if seen.base is None else state.dots[seen.base]
     if not seen.cells:
         assert base is not None, "a winner is the base or a cell"
-        return _found(base, _register.payload(base, ()), base[1].expire_ms, siblings)
+        return _found(base, _value(base), base.expire_ms, siblings)
     return _read_with_cells(state, seen, base, siblings)
 
 
@@ -134,41 +129,43 @@ def _nothing(state: State, siblings: tuple[Sibling, ...]) -> View:
     return View(False, tombstone, flags, b"", newest.time, newest.expire_ms, newest.created_ms, siblings)
 
 
-def _read_with_cells(state: State, seen: Resolution, base: Cell | None, siblings: list[Sibling]) -> View:
-    cells = [(dot, state.dots[dot]) for dot in seen.cells]
+def _read_with_cells(state: State, seen: Resolution, base: Version | None, siblings: list[Sibling]) -> View:
+    cells = [state.dots[dot] for dot in seen.cells]
     expire_ms = kernel.cells_expiry(state.dots)
-    if base is not None and number_of(base[1].flags, base[1].payload) is not None:
-        expire_ms = kernel.longest(expire_ms, base[1].expire_ms)
+    if base is not None and number_of(base.flags, base.payload) is not None:
+        expire_ms = kernel.longest(expire_ms, base.expire_ms)
     elif base is not None and seen.winner == seen.base:
-        hidden = _sibling(cells[0], _counter.payload(None, cells), expire_ms)
-        return _found(base, _register.payload(base, ()), base[1].expire_ms, [hidden, *siblings])
+        hidden = _sibling(cells[0], payload_of(None, cells), expire_ms)
+        return _found(base, _value(base), base.expire_ms, [hidden, *siblings])
     elif base is not None:
         siblings = [_sibling(base), *siblings]
         base = None
-    parts = cells if base is None else [*cells, base]
-    winner = max(parts, key=lambda cell: (cell[1].time, cell[0]))
-    view = _found(winner, _counter.payload(base, cells), expire_ms, siblings)
+    parts = seen.cells if base is None else seen.parts
+    winner = max(parts, key=lambda dot: (state.dots[dot].time, dot))
+    view = _found(state.dots[winner], payload_of(base, cells), expire_ms, siblings)
     flags, attached = view.flags & ~RAW, view.attached
-    if base is not None and base[1].flags & ~flags & SLIDING:
-        flags, attached = flags | SLIDING, base[1].payload[:SLIDING_BYTES] + attached
-    created_ms = min(version.created_ms for _, version in parts)
+    if base is not None and base.flags & ~flags & SLIDING:
+        flags, attached = flags | SLIDING, base.payload[:SLIDING_BYTES] + attached
+    created_ms = min(state.dots[dot].created_ms for dot in parts)
     return attrs.evolve(view, flags=flags, attached=attached, created_ms=created_ms)
 
 
-def _found(winner: Cell, payload: bytes, expire_ms: int, siblings: list[Sibling]) -> View:
-    version = winner[1]
+def _found(version: Version, payload: bytes, expire_ms: int, siblings: list[Sibling]) -> View:
     siblings.sort(key=lambda sibling: sibling.time, reverse=True)
     attached = version.payload[: value_start(version.flags, version.payload, 0)]
     times = (version.time, expire_ms, version.created_ms)
     return View(True, False, version.flags, payload, *times, tuple(siblings), attached)
 
 
-def _sibling(cell: Cell, payload: bytes | None = None, expire_ms: int | None = None) -> Sibling:
-    version = cell[1]
+def _sibling(version: Version, payload: bytes | None = None, expire_ms: int | None = None) -> Sibling:
     return Sibling(
         version.flags,
-        version.payload[value_start(version.flags, version.payload, 0) :] if payload is None else payload,
+        _value(version) if payload is None else payload,
         version.time,
         version.expire_ms if expire_ms is None else expire_ms,
         version.created_ms,
     )
+
+
+def _value(version: Version) -> bytes:
+    return version.payload[value_start(version.flags, version.payload, 0) :]

@@ -6,33 +6,17 @@ counter cells add to if it holds an integer, a finite float, or decimal digits a
 
 import math
 import re
-from collections.abc import Sequence
 
-import attrs
 import msgpack
 
-from dynacache.datatypes.contract import Cell
 from dynacache.versioning.attachments import ATTACHED, value_start
-from dynacache.versioning.kernel import COMPRESSED, RAW, REGISTER
+from dynacache.versioning.kernel import COMPRESSED, RAW
 
 _NUMBER_LIMIT_BYTES = 21
 """The longest encoded number: a string header, a sign and 19 digits."""
 
 _DIGITS = re.compile(rb"-?[0-9]{1,19}")
 _DECIMAL = re.compile(rb"[-+]?(?:[0-9]{1,40}\.?|[0-9]{0,40}\.[0-9]{1,40})(?:[eE][-+]?[0-9]{1,2})?")
-
-
-@attrs.frozen
-class Register:
-    """The plain value type."""
-
-    kind: int = REGISTER
-
-    def payload(self, base: Cell | None, cells: Sequence[Cell]) -> bytes:
-        """Return the winner's value; counter cells beside it do not belong to this type."""
-        assert base is not None, "a register is read from its winning version"
-        flags, payload = base[1].flags, base[1].payload
-        return payload[value_start(flags, payload, 0) :] if flags & ATTACHED else payload
 
 
 def decimal_of(flags: int, payload: bytes) -> float | None:

@@ -1,14 +1,18 @@
 """Reading a record: the winner, its siblings, and the kinds of miss."""
 
+import random
+from functools import reduce
+
 import msgpack
 from hypothesis import given
+from hypothesis import strategies as st
 
 from dynacache.datatypes.reading import read
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.kernel import BLIND, EXPIRED, RAW
 from dynacache.versioning.layout import decode
-from tests.replicas import World
+from tests.replicas import START_MS, World
 from tests.strategies import worlds
 
 NOW = 1_000_000
@@ -89,3 +93,14 @@ def test_a_hit_is_a_live_version_or_a_sum(world: World) -> None:
         assert view.expire_ms == 0 or view.expire_ms > world.now_ms or not view.found
         assert view.time in [version.time for version in versions]
         assert [s.time for s in view.siblings] == sorted((s.time for s in view.siblings), reverse=True)
+
+
+@given(worlds(), st.randoms(use_true_random=False))
+def test_replicas_read_the_same_in_any_merge_order(world: World, draw: random.Random) -> None:
+    if not world.produced:
+        return
+    shuffled = [*world.produced, *world.produced[:3]]
+    draw.shuffle(shuffled)
+    first, second = reduce(packed.merge, world.produced), reduce(packed.merge, shuffled)
+    for now_ms in (START_MS, world.now_ms, world.now_ms + 1000):
+        assert read(first, now_ms) == read(second, now_ms)

@@ -5,15 +5,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.datatypes.register import Register, number_of
-from dynacache.versioning.kernel import RAW, REGISTER, Version
+from dynacache.datatypes.register import number_of
+from dynacache.versioning.kernel import RAW
 from tests.strategies import numbers
-
-
-@given(st.binary())
-def test_a_register_reads_as_its_payload(payload: bytes) -> None:
-    version = Version(REGISTER, 0, 1, 0, 0, payload)
-    assert Register().payload((((1, 1), 1), version), ()) == payload
 
 
 @given(numbers)
