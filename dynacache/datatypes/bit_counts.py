@@ -53,10 +53,10 @@ class BitCounts:
 
     def put(self, number: int, count: int) -> None:
         """Set a chunk's count. A count of 0 removes it."""
-        place = max(bisect_right(self._firsts, number) - 1, 0)
+        index = max(bisect_right(self._firsts, number) - 1, 0)
         if not self._blocks:
             self._blocks, self._firsts = [_Block.of((), ())], [number]
-        block = self._blocks[place]
+        block = self._blocks[index]
         at = bisect_left(block.numbers, number)
         if at < len(block.numbers) and block.numbers[at] == number:
             block.bits -= block.counts[at]
@@ -65,24 +65,24 @@ class BitCounts:
             block.numbers.insert(at, number)
             block.counts.insert(at, count)
             block.bits += count
-        self._tidy(place, block)
+        self._rebalance(index, block)
 
     def total(self, first: int, end: int) -> int:
         """Return the number of set bits in the chunks [first, end)."""
         low, high = [max(bisect_right(self._firsts, number) - 1, 0) for number in (first, end)]
         whole = sum([block.bits for block in self._blocks[low:high]])
-        for sign, place, number in ((-1, low, first), (1, high, end)):
-            if place < len(self._blocks):
-                block = self._blocks[place]
+        for sign, index, number in ((-1, low, first), (1, high, end)):
+            if index < len(self._blocks):
+                block = self._blocks[index]
                 whole += sign * sum(block.counts[: bisect_left(block.numbers, number)])
         return whole
 
     def numbers(self, start: int = 0) -> Iterator[int]:
         """Yield the numbers of the non-empty chunks from ``start``, ascending."""
-        place = max(bisect_right(self._firsts, start) - 1, 0)
-        for block in self._blocks[place : place + 1]:
+        index = max(bisect_right(self._firsts, start) - 1, 0)
+        for block in self._blocks[index : index + 1]:
             yield from block.numbers[bisect_left(block.numbers, start) :]
-        for block in self._blocks[place + 1 :]:
+        for block in self._blocks[index + 1 :]:
             yield from block.numbers
 
     def first_not_full(self, start: int) -> int:
@@ -100,17 +100,17 @@ class BitCounts:
                 start += 1
         return start
 
-    def _tidy(self, place: int, block: _Block) -> None:
+    def _rebalance(self, index: int, block: _Block) -> None:
         """Split a large block, or drop an empty one."""
         numbers, counts = block.numbers, block.counts
         if not numbers:
-            del self._blocks[place], self._firsts[place]
+            del self._blocks[index], self._firsts[index]
         elif len(numbers) >= 2 * BLOCK_CHUNKS:
             halves = [_Block.of(numbers[part], counts[part]) for part in _HALVES]
-            self._blocks[place : place + 1] = halves
-            self._firsts[place : place + 1] = [half.numbers[0] for half in halves]
+            self._blocks[index : index + 1] = halves
+            self._firsts[index : index + 1] = [half.numbers[0] for half in halves]
         else:
-            self._firsts[place] = numbers[0]
+            self._firsts[index] = numbers[0]
 
 
 _HALVES: Final = (slice(BLOCK_CHUNKS), slice(BLOCK_CHUNKS, None))
@@ -119,13 +119,13 @@ _HALVES: Final = (slice(BLOCK_CHUNKS), slice(BLOCK_CHUNKS, None))
 class ByNumber:
     """The ``Index`` whose view is ``BitCounts``."""
 
-    def made(self, members: Mapping[bytes, Cells]) -> BitCounts:
+    def build(self, members: Mapping[bytes, Cells]) -> BitCounts:
         return BitCounts.of({int.from_bytes(name, "big"): _count(cells) for name, cells in members.items()})
 
-    def changed(self, view: BitCounts, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> BitCounts:
-        for name in gone.keys() - come.keys():
+    def changed(self, view: BitCounts, gone: Mapping[bytes, Cells], added: Mapping[bytes, Cells]) -> BitCounts:
+        for name in gone.keys() - added.keys():
             view.put(int.from_bytes(name, "big"), 0)
-        for name, cells in come.items():
+        for name, cells in added.items():
             view.put(int.from_bytes(name, "big"), _count(cells))
         return view
 

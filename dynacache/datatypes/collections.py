@@ -41,7 +41,7 @@ from dynacache.versioning.layout import HEADER, OWN_BASE
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of, unpack_page
 
 _NOTHING = Collection(EMPTY)
-_SHOWN: Final = {
+_TYPE_NAMES: Final = {
     SET: "a set",
     HASH: "a hash",
     SORTED_SET: "a sorted set",
@@ -53,7 +53,7 @@ _SHOWN: Final = {
 
 
 @attrs.define(eq=False)
-class Held:
+class VisibleMembers:
     """A record's visible members of one type. Implements ``members.Members``."""
 
     key: bytes
@@ -74,24 +74,24 @@ class Held:
 
     def _find(self, member: bytes) -> Cells | None:
         name = self.type_code + member
-        place = self.pages.place_of(name)
-        found = self._unpacked.get(place)
+        index = self.pages.page_index(name)
+        found = self._unpacked.get(index)
         if found is None:
-            page = self.pages.pages[place]
+            page = self.pages.pages[index]
             if name not in page:
                 return None
-            found = self._unpacked[place] = unpack_page(page)
+            found = self._unpacked[index] = unpack_page(page)
         return found.get(name)
 
     def part(self, start: Any, enough: int) -> tuple[dict[bytes, Cells], Any]:
         starts, pages, code = self.pages.starts, self.pages.pages, self.type_code
-        place = 0 if start is None else bisect_right(starts, start) - 1
+        index = 0 if start is None else bisect_right(starts, start) - 1
         found: dict[bytes, Cells] = {}
-        while place < len(pages) and len(found) < enough:
-            members = unpack_page(pages[place])
+        while index < len(pages) and len(found) < enough:
+            members = unpack_page(pages[index])
             found.update({name[1:]: cells for name, cells in members.items() if name.startswith(code)})
-            place += 1
-        return found, starts[place] if place < len(pages) else None
+            index += 1
+        return found, starts[index] if index < len(pages) else None
 
     def present(self, members: Iterable[bytes]) -> list[bytes]:
         return [member for member in members if self._find(member) is not None]
@@ -127,12 +127,12 @@ class Terms:
     """The TTL and tags that a request sets on a collection.
 
     ``expire_ms`` is 0 for never, or None to keep the expiry. ``first_expire_ms`` applies if the request creates the
-    collection. ``life_ms`` is a sliding TTL, or 0 for a fixed one. Empty ``tags`` keep the current ones.
+    collection. ``sliding_ms`` is a sliding TTL, or 0 for a fixed one. Empty ``tags`` keep the current ones.
     """
 
     expire_ms: int | None = None
     first_expire_ms: int = 0
-    life_ms: int = 0
+    sliding_ms: int = 0
     tags: tuple[bytes, ...] = ()
 
 
@@ -164,7 +164,7 @@ def inspect(
 ) -> Any:
     """Run a read operation on a record at ``call.now_ms``. Raises WrongType."""
     _, members = _visible(record, key, type_code, call.now_ms, orders)
-    outcome = _carried_out(operate, members, arguments, call)
+    outcome = _run(operate, members, arguments, call)
     assert not outcome.changes, "an operation that reads changes nothing"
     return outcome.result
 
@@ -194,7 +194,7 @@ def perform(
     if record is not None:
         collection = resumed(collection, record[0])
     call = Call(time, now_ms, issuer.incarnation, member_actor(collection, is_own, issuer), random)
-    outcome = _carried_out(operate, members, arguments, call)
+    outcome = _run(operate, members, arguments, call)
     is_empty = not len(members)
     if not outcome.changes and (is_empty or (terms.expire_ms is None and not terms.tags)):
         return Performed(outcome.result, rest=outcome.rest)
@@ -207,25 +207,27 @@ def perform(
     ]
     if members.is_mixed:
         edits += _removals(members)
-    begins = is_empty
+    creates = is_empty
     if is_empty and may_lack_members(collection, is_own, issuer, unasked):
-        begins = not _goes_on(collection.state, type_code)
-    shape = _shape(collection.state, type_code, terms, begins)
+        creates = not _is_live(collection.state, type_code)
+    shape = _shape(collection.state, type_code, terms, creates)
     local, replica = write(collection, is_own, issuer, time, now_ms, shape, edits, history_unknown, unasked, gone)
     return Performed(outcome.result, local, replica, outcome.rest)
 
 
-def _carried_out(operate: Operate, members: Held, arguments: Sequence[Any], call: Call) -> Outcome:
+def _run(operate: Operate, members: VisibleMembers, arguments: Sequence[Any], call: Call) -> Outcome:
     try:
         return operate(members, arguments, call)
     except (LookupError, TypeError, ValueError, ArithmeticError) as error:
         raise InvalidRequest(f"the collection has a member that cannot be read: {error}") from error
 
 
-def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orders: Orders) -> tuple[Collection, Held]:
+def _visible(
+    record: bytes | None, key: bytes, type_code: int, now_ms: int, orders: Orders
+) -> tuple[Collection, VisibleMembers]:
     """Return the record's content at ``now_ms``, and its visible members of one type. Raises WrongType."""
     if record is None:
-        return _NOTHING, Held(key, bytes((type_code,)), NO_PAGES, orders)
+        return _NOTHING, VisibleMembers(key, bytes((type_code,)), NO_PAGES, orders)
     collection = opened(record)
     if 0 < HEADER.unpack_from(record)[6] <= now_ms:
         collection = expire(collection, now_ms)
@@ -233,18 +235,18 @@ def _visible(record: bytes | None, key: bytes, type_code: int, now_ms: int, orde
     if len(state.dots) == 1:
         (version,) = state.dots.values()
         if version.kind == COLLECTION and version.payload[-1] == type_code:
-            return collection, Held(key, code, collection.pages, orders)
+            return collection, VisibleMembers(key, code, collection.pages, orders)
     seen = kernel.resolve(state.dots, None)
     if seen.winner is None:
-        return collection, Held(key, code, NO_PAGES, orders)
+        return collection, VisibleMembers(key, code, NO_PAGES, orders)
     found = type_code_of(state, seen)
     if found != type_code and (not found or collection.pages.count):
-        raise WrongType(f"the key holds {_SHOWN.get(found, 'a plain value')}, not {_SHOWN[type_code]}")
+        raise WrongType(f"the key holds {_TYPE_NAMES.get(found, 'a plain value')}, not {_TYPE_NAMES[type_code]}")
     types = {version.payload[-1] for version in state.dots.values() if version.kind == COLLECTION}
-    return collection, Held(key, code, without_hidden(collection).pages, orders, len(types) > 1)
+    return collection, VisibleMembers(key, code, without_hidden(collection).pages, orders, len(types) > 1)
 
 
-def _goes_on(state: State, type_code: int) -> bool:
+def _is_live(state: State, type_code: int) -> bool:
     """Return whether a collection that is empty here is still live. Raises WrongType if it has another type.
 
     Members that this replica missed will arrive under its next version, which must keep the TTL, tags and type.
@@ -252,38 +254,38 @@ def _goes_on(state: State, type_code: int) -> bool:
     found = type_code_of(state, kernel.resolve(state.dots, None))
     if found and found != type_code:
         raise WrongType(
-            f"the key holds {_SHOWN.get(found, 'a collection')}, not {_SHOWN[type_code]};"
+            f"the key holds {_TYPE_NAMES.get(found, 'a collection')}, not {_TYPE_NAMES[type_code]};"
             " it is empty on this node but may have members on other replicas, so delete it first"
         )
     return found != 0
 
 
-def _removals(members: Held) -> list[Edit]:
+def _removals(members: VisibleMembers) -> list[Edit]:
     """Return the edits that remove members of other types."""
     foreign = [(name, cells) for name, cells in members.pages.items() if not name.startswith(members.type_code)]
     return [Edit(name, None, tuple(cell.dot for cell in cells_of(cells))) for name, cells in foreign]
 
 
-def _shape(state: State, type_code: int, terms: Terms, begins: bool) -> Shape:
+def _shape(state: State, type_code: int, terms: Terms, creates: bool) -> Shape:
     """Return the type, TTL and tags of a new version, from the visible versions and the request.
 
     Written members get the request's tags, or else those that the collection was created with.
     """
     versions = list(state.dots.values())
-    if len(versions) == 1 and not (begins or terms.tags or terms.life_ms) and fast_paths.enabled:
+    if len(versions) == 1 and not (creates or terms.tags or terms.sliding_ms) and fast_paths.enabled:
         last = versions[0]
         if last.kind == COLLECTION and not last.flags & (TAGGED | SLIDING | UNEVEN):  # only the expiry can change
             kept_ms = last.expire_ms if terms.expire_ms is None else terms.expire_ms
             return Shape(0, kept_ms, last.created_ms, bytes((type_code,)))
     if len(versions) != 1 or versions[0].kind != COLLECTION:
         versions = [state.dots[dot] for dot in kernel.resolve(state.dots, None).collections]
-    versions = [] if begins else versions
-    expire_ms, life_ms, created_ms = terms.first_expire_ms if begins else terms.expire_ms, terms.life_ms, 0
+    versions = [] if creates else versions
+    expire_ms, sliding_ms, created_ms = terms.first_expire_ms if creates else terms.expire_ms, terms.sliding_ms, 0
     if versions:
         created_ms = min(version.created_ms for version in versions)
         if expire_ms is None:
             expire_ms = reduce(kernel.longest, [version.expire_ms for version in versions])
-            life_ms = sliding_ms_of(versions[0].flags, versions[0].payload)
+            sliding_ms = sliding_ms_of(versions[0].flags, versions[0].payload)
     held = [packed_tags(version.flags, version.payload) for version in versions]
     named = join_tags(terms.tags) if terms.tags else b""
     begun = united(map(begun_tags, versions)) if versions else named
@@ -293,6 +295,6 @@ def _shape(state: State, type_code: int, terms: Terms, begins: bool) -> Shape:
     if len({tags, written, *held}) > 1 or any(version.flags & UNEVEN for version in versions):
         flags, payload = flags | UNEVEN, tags + begun
     payload += bytes((type_code,))
-    if life_ms and expire_ms:
-        flags, payload = attach_life(flags | SLIDING, payload, life_ms)
+    if sliding_ms and expire_ms:
+        flags, payload = attach_life(flags | SLIDING, payload, sliding_ms)
     return Shape(flags, expire_ms or 0, created_ms, payload, written)

@@ -19,15 +19,7 @@ from typing import Any
 import msgpack
 
 from dynacache.datatypes.register import number_of
-from dynacache.datatypes.sums import (
-    INTEGER_MAXIMUM,
-    INTEGER_MINIMUM,
-    Number,
-    bounded,
-    bounded_total,
-    check_increment,
-    total,
-)
+from dynacache.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
@@ -53,6 +45,7 @@ from dynacache.versioning.kernel import (
 from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, HEADER_BYTES, OWN_BASE, closed, decode
 from dynacache.versioning.packed import mint, split
 from dynacache.versioning.successors import plain_counter, with_cell
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, Number, total
 
 _unpack = msgpack.unpackb
 _OWN = bytes((OWN_BASE,))
@@ -212,13 +205,13 @@ def _with_cell(state: State, dot: Dot, cell: Version) -> State:
     dots = {
         held: version
         for held, version in state.dots.items()
-        if not (version.kind == COUNTER and held[0] == dot[0]) and _still_decides(version, registers, fills)
+        if not (version.kind == COUNTER and held[0] == dot[0]) and _is_needed(version, registers, fills)
     }
     dots[dot] = cell
     return closed(State({**state.context, dot[0]: dot[1]}, state.cloud, dots))
 
 
-def _still_decides(version: Version, registers: bool, fills: bool) -> bool:
+def _is_needed(version: Version, registers: bool, fills: bool) -> bool:
     """Return whether a version must be kept beside a new cell.
 
     A blind delete hides older versions, any delete hides concurrent fills, and an expired register hides only older

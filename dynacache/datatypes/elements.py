@@ -32,8 +32,10 @@ class Elements:
 
     def index(self, name: bytes) -> int:
         """Return the number of elements before a name."""
-        place = self.pages.place_of(IN_ORDER + name)
-        return self.pages.firsts[place] + bisect_left(sorted(unpack_page(self.pages.pages[place])), IN_ORDER + name)
+        place = self.pages.page_index(IN_ORDER + name)
+        return self.pages.first_indexes[place] + bisect_left(
+            sorted(unpack_page(self.pages.pages[place])), IN_ORDER + name
+        )
 
     def with_value(self, value: bytes, reverse: bool = False) -> Iterator[bytes]:
         """Yield the names of the elements with a value.
@@ -49,8 +51,8 @@ class Elements:
         start, stop, _ = indexes.indices(self.pages.count)
         if start >= stop:
             return []
-        place = bisect_right(self.pages.firsts, start) - 1
-        before = self.pages.firsts[place]
+        place = bisect_right(self.pages.first_indexes, start) - 1
+        before = self.pages.first_indexes[place]
         found: list[tuple[bytes, Cells]] = []
         while len(found) < stop - before:
             found += sorted(unpack_page(self.pages.pages[place]).items())

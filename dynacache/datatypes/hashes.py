@@ -16,10 +16,11 @@ from dynacache import fast_paths
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of
 from dynacache.datatypes.register import decimal_of, number_of
-from dynacache.datatypes.sums import Number, bounded, bounded_total, each_actor_once, own_increments, total
+from dynacache.datatypes.sums import bounded, bounded_total, each_actor_once, own_increments
 from dynacache.errors import WrongType
 from dynacache.versioning.cells import CELL_BYTES, LEAST_MARK, MARKS_AT
 from dynacache.versioning.encoding import pack
+from dynacache.versioning.totals import Number, total
 
 INCREMENT = 2
 """The first byte of an increment cell. No payload flag uses this bit."""

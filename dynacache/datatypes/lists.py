@@ -132,8 +132,8 @@ def _turns(*ranges: range) -> list[Sequence[range]]:
 def _removed(members: Members, names: Elements | list[bytes], turns: list[Sequence[range]], result: int) -> Outcome:
     """Remove one batch per turn. Only elements seen in the first turn are removed."""
 
-    def go_on(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
+    def resume(members: Members, arguments: Sequence[Any], call: Call) -> Outcome:
         return _removed(members, names, turns[1:], 0)
 
     gone = [name for part in turns[0] for name in names[part.start : part.stop]]
-    return Outcome(result, removed(members, gone), go_on if len(turns) > 1 else None)
+    return Outcome(result, removed(members, gone), resume if len(turns) > 1 else None)

@@ -21,7 +21,7 @@ from dynacache.versioning.cells import Cells, cell_head, cell_payload, listed
 
 ViewT = TypeVar("ViewT")
 
-_SORTED_ANEW: Final = 2
+_RESORT_RATIO: Final = 2
 """If more than one in this many sort keys changes, sorting them all again is cheaper."""
 
 
@@ -49,12 +49,12 @@ class NotYet(Exception):
 class Index(Protocol[ViewT]):
     """Builds and updates a view of all members, which is cached between calls. It receives packed cells."""
 
-    def made(self, members: Mapping[bytes, Cells]) -> ViewT:
+    def build(self, members: Mapping[bytes, Cells]) -> ViewT:
         """Build the view of some members."""
         ...
 
-    def changed(self, view: ViewT, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> ViewT:
-        """Update a view, possibly in place. A changed member is in both ``gone`` and ``come``."""
+    def changed(self, view: ViewT, gone: Mapping[bytes, Cells], added: Mapping[bytes, Cells]) -> ViewT:
+        """Update a view, possibly in place. A changed member is in both ``gone`` and ``added``."""
         ...
 
 
@@ -70,13 +70,13 @@ class Order:
     key: Callable[[bytes, Sequence[MemberCell]], Any]
     plain: Callable[[bytes, bytes], Any] | None = None
 
-    def made(self, members: Mapping[bytes, Cells]) -> "Ordered":
+    def build(self, members: Mapping[bytes, Cells]) -> "Ordered":
         ordered: Ordered = SortedList(self.places(members))
         return ordered
 
-    def changed(self, view: Any, gone: Mapping[bytes, Cells], come: Mapping[bytes, Cells]) -> "Ordered":
-        leaving, joining = self.places(gone), self.places(come)
-        if (len(leaving) + len(joining)) * _SORTED_ANEW > len(view):
+    def changed(self, view: Any, gone: Mapping[bytes, Cells], added: Mapping[bytes, Cells]) -> "Ordered":
+        leaving, joining = self.places(gone), self.places(added)
+        if (len(leaving) + len(joining)) * _RESORT_RATIO > len(view):
             left = set(leaving)
             ordered: Ordered = SortedList([place for place in view if place not in left] + sorted(joining))
             return ordered

@@ -30,7 +30,7 @@ PAGES_AT_ONCE: Final = 48
 _UNFINISHED_LIMIT: Final = 16
 """The maximum number of views in progress. They are not evicted, or none might ever finish."""
 
-_GIVEN_UP_TURNS: Final = 100
+_ABANDON_TURNS: Final = 100
 """An unfinished view that is not requested for this many turns is abandoned."""
 
 _SMALL_COUNT: Final = 64
@@ -41,12 +41,12 @@ _Changed = list[tuple[Any, bytes | None, bytes | None]]
 
 
 @attrs.define(eq=False)
-class _Kept:
+class _CachedView:
     """A view, and the pages it reflects."""
 
     view: Any
     pages: Pages = NO_PAGES
-    asked: int = 0
+    requested_turn: int = 0
     """The last turn in which it was requested while unfinished."""
 
 
@@ -56,8 +56,8 @@ class Orders:
 
     limit_count: int = LIMIT_COUNT
     count: int = 0
-    _views: OrderedDict[tuple[bytes, Index[Any]], _Kept] = attrs.field(factory=OrderedDict)
-    _unfinished: dict[tuple[bytes, Index[Any]], _Kept] = attrs.field(factory=dict)
+    _views: OrderedDict[tuple[bytes, Index[Any]], _CachedView] = attrs.field(factory=OrderedDict)
+    _unfinished: dict[tuple[bytes, Index[Any]], _CachedView] = attrs.field(factory=dict)
     _turn: int = 0
     _is_spent: bool = False
     """Whether this turn has already advanced an unfinished view."""
@@ -70,28 +70,28 @@ class Orders:
     def of(self, key: bytes, index: Index[Any], pages: Pages, type_code: bytes) -> Any:
         """Return the view of a key's members of one type, valid until the next call. Raises ``NotYet``."""
         if pages.count <= _SMALL_COUNT:
-            return index.made(_own(dict(pages.items()), type_code))
+            return index.build(_of_type(dict(pages.items()), type_code))
         name = key, index
         kept = self._views.pop(name, None)
         if kept is not None:
             self.count -= kept.pages.count
         else:
-            kept = self._unfinished.pop(name, None) or _Kept(index.made({}))
+            kept = self._unfinished.pop(name, None) or _CachedView(index.build({}))
         if kept.pages is not pages:
-            self._bring(kept, index, pages, type_code)
+            self._advance(kept, index, pages, type_code)
         if kept.pages is not pages:
             if kept.pages is not NO_PAGES:
-                kept.asked = self._turn
+                kept.requested_turn = self._turn
                 self._unfinished[name] = kept
             raise NotYet
         self._views[name] = kept
         self.count += pages.count
         while self.count > self.limit_count and len(self._views) > 1:
-            _, forgotten = self._views.popitem(last=False)
-            self.count -= forgotten.pages.count
+            _, evicted = self._views.popitem(last=False)
+            self.count -= evicted.pages.count
         return kept.view
 
-    def _bring(self, kept: _Kept, index: Index[Any], pages: Pages, type_code: bytes) -> None:
+    def _advance(self, kept: _CachedView, index: Index[Any], pages: Pages, type_code: bytes) -> None:
         """Update a view to ``pages``, or advance it by one step if this turn allows."""
         if self._is_spent and abs(len(pages.pages) - len(kept.pages.pages)) > PAGES_AT_ONCE:
             return  # at least as many pages have changed, and listing them would be slow
@@ -101,10 +101,10 @@ class Orders:
                 return
             self._is_spent = True
         if len(changed) > max(PAGES_AT_ONCE, len(pages.pages)):  # most of it is gone
-            kept.view, kept.pages = index.made({}), NO_PAGES
+            kept.view, kept.pages = index.build({}), NO_PAGES
             changed = _changed_pages(kept.pages, pages)
         if len(changed) > PAGES_AT_ONCE:
-            pages = _on_the_way(kept.pages, pages, changed)
+            pages = _intermediate(kept.pages, pages, changed)
             changed = _changed_pages(kept.pages, pages)
         kept.view = index.changed(kept.view, *_difference(changed, type_code))
         kept.pages = pages
@@ -112,8 +112,8 @@ class Orders:
     def _may_begin(self) -> bool:
         """Return whether there is room for another unfinished view."""
         if len(self._unfinished) >= _UNFINISHED_LIMIT:
-            last = self._turn - _GIVEN_UP_TURNS
-            self._unfinished = {name: kept for name, kept in self._unfinished.items() if kept.asked >= last}
+            last = self._turn - _ABANDON_TURNS
+            self._unfinished = {name: kept for name, kept in self._unfinished.items() if kept.requested_turn >= last}
         return len(self._unfinished) < _UNFINISHED_LIMIT
 
 
@@ -123,15 +123,15 @@ def _changed_pages(old: Pages, new: Pages) -> _Changed:
     low = next(compress(count(), map(ne, old.pages, new.pages)), fewer)
     high = next(compress(count(), map(ne, reversed(old.pages), reversed(new.pages))), fewer)
     after = min(high, fewer - low)
-    held, coming = [
+    held, incoming = [
         dict(zip(each.starts[low : len(each.pages) - after], each.pages[low : len(each.pages) - after], strict=True))
         for each in (old, new)
     ]
-    starts = [start for start in {**held, **coming} if held.get(start) != coming.get(start)]
-    return [(start, held.get(start), coming.get(start)) for start in starts]
+    starts = [start for start in {**held, **incoming} if held.get(start) != incoming.get(start)]
+    return [(start, held.get(start), incoming.get(start)) for start in starts]
 
 
-def _on_the_way(old: Pages, new: Pages, changed: _Changed) -> Pages:
+def _intermediate(old: Pages, new: Pages, changed: _Changed) -> Pages:
     """Return an intermediate state: the new pages up to some address, and the old ones after it.
 
     The address must start a page in both, or a member could appear on both sides. The empty page of ``NO_PAGES`` can be
@@ -148,18 +148,18 @@ def _on_the_way(old: Pages, new: Pages, changed: _Changed) -> Pages:
 def _difference(changed: _Changed, type_code: bytes) -> tuple[dict[bytes, Cells], dict[bytes, Cells]]:
     """Return the old and new cells of the changed members of one type."""
     gone: dict[bytes, Cells] = {}
-    come: dict[bytes, Cells] = {}
+    added: dict[bytes, Cells] = {}
     for _, before, after in changed:
         held = unpack_page(before) if before else {}
-        coming = unpack_page(after) if after else {}
-        gone.update([item for item in held.items() if coming.get(item[0]) != item[1]])
-        come.update([item for item in coming.items() if held.get(item[0]) != item[1]])
-    for member in gone.keys() & come.keys():
-        if gone[member] == come[member]:  # it only moved to another page
-            del gone[member], come[member]
-    return _own(gone, type_code), _own(come, type_code)
+        incoming = unpack_page(after) if after else {}
+        gone.update([item for item in held.items() if incoming.get(item[0]) != item[1]])
+        added.update([item for item in incoming.items() if held.get(item[0]) != item[1]])
+    for member in gone.keys() & added.keys():
+        if gone[member] == added[member]:  # it only moved to another page
+            del gone[member], added[member]
+    return _of_type(gone, type_code), _of_type(added, type_code)
 
 
-def _own(members: Mapping[bytes, Cells], type_code: bytes) -> dict[bytes, Cells]:
+def _of_type(members: Mapping[bytes, Cells], type_code: bytes) -> dict[bytes, Cells]:
     """Return the members of one type, without the type code."""
     return {member[1:]: cells for member, cells in members.items() if member.startswith(type_code)}

@@ -96,15 +96,15 @@ def _read_collected(record: bytes, now_ms: int) -> View:
     newest = state.dots[seen.winner]
     if not without_hidden(collection).pages.count:
         return View(False, True, 0, b"", newest.time, 0, newest.created_ms)
-    lives = [state.dots[dot] for dot in seen.collections]
-    others = {version.payload[-1:]: version for version in lives}
+    live = [state.dots[dot] for dot in seen.collections]
+    others = {version.payload[-1:]: version for version in live}
     others.pop(newest.payload[-1:])
     siblings = [_sibling(other, b"") for other in others.values()]
     siblings += [_sibling(state.dots[dot]) for dot in (seen.base, *seen.losers) if dot is not None]
-    tags = united([packed_tags(each.flags, each.payload) for each in lives])
+    tags = united([packed_tags(each.flags, each.payload) for each in live])
     flags = newest.flags & ~(TAGGED | UNEVEN) | (TAGGED if tags else 0)
     attached = newest.payload[: SLIDING_BYTES if flags & SLIDING else 0] + tags
-    times = newest.time, reduce(kernel.longest, [each.expire_ms for each in lives]), newest.created_ms
+    times = newest.time, reduce(kernel.longest, [each.expire_ms for each in live]), newest.created_ms
     return View(True, False, flags, b"", *times, tuple(siblings), attached, newest.payload[-1])
 
 

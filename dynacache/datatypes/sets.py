@@ -10,7 +10,7 @@ from typing import Any
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Members, Outcome
 
-_DRAWS_A_MEMBER = 16
+_DRAWS_PER_MEMBER = 16
 """Draws per requested member before listing all instead. Draws can hit members of another type."""
 
 
@@ -56,7 +56,7 @@ def _drawn(members: Members, count: int, call: Call) -> list[bytes]:
     """Draw distinct members one by one, unless at least half of the set is requested."""
     if 2 * count < len(members):
         drawn: dict[bytes, None] = {}
-        for _ in range(_DRAWS_A_MEMBER * (count + 1)):
+        for _ in range(_DRAWS_PER_MEMBER * (count + 1)):
             if len(drawn) == count:
                 return list(drawn)
             if (member := members.sample(call.random)) is not None:

@@ -21,9 +21,10 @@ from dynacache.datatypes.arguments import flags
 from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.members import Call, Change, MemberCell, Members, Order, Ordered, Outcome
 from dynacache.datatypes.removals import remove_between
-from dynacache.datatypes.sums import each_actor_once, own_increments, total
+from dynacache.datatypes.sums import each_actor_once, own_increments
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.encoding import pack
+from dynacache.versioning.totals import total
 
 ONLY_NEW: Final = 1
 """Flag of ``add``: do not change existing members (NX)."""

@@ -31,7 +31,7 @@ from dynacache.versioning.layout import closed
 from dynacache.versioning.pages import DIGEST_BYTES, NEVER_OLD, NO_PAGES, Pages, pages_of, unpack_page
 
 _ANY_BLOCK: Final = join_tags((ANY_TAG,))
-_RISEN_COUNT: Final = 1_024
+_TAGS_LIMIT: Final = 1_024
 """After this many tag invalidations, the cache of checked pages is cleared."""
 _UNKNOWN: Final = -1
 
@@ -43,8 +43,8 @@ def merge(first: Collection, second: Collection) -> Collection:
     """Merge two replicas of a key. The result is a delta only if both are."""
     if first.is_partial and not second.is_partial:
         first, second = second, first
-    first, second = _expired_as(first, second), _expired_as(second, first)
-    first, second = _corrected(first, second), _corrected(second, first)
+    first, second = _with_missed_expiry(first, second), _with_missed_expiry(second, first)
+    first, second = _without_yielded_dots(first, second), _without_yielded_dots(second, first)
     state = kernel.merge(first.state, second.state)
     if not first.is_partial and all(version.kind != COLLECTION for version in state.dots.values()):
         return Collection(state)  # the write that replaced the collection had seen the unlisted members
@@ -73,32 +73,32 @@ def expire(collection: Collection, now_ms: int) -> Collection:
 class Outlasting:
     """A cache of pages and whole collections, by digest, that have no member with an invalidated tag.
 
-    ``risen`` lists the tags invalidated since the first entry, encoded as in pages. Each entry records how many of them
+    ``invalidated_tags`` has those since the first entry, encoded as in pages. Each entry records how many of them
     it was checked against, so that only later ones are searched for.
     """
 
     pages: dict[bytes, int] = attrs.field(factory=dict)
     wholes: dict[int, int] = attrs.field(factory=dict)
-    risen: list[bytes] = attrs.field(factory=list)
+    invalidated_tags: list[bytes] = attrs.field(factory=list)
 
     def rise(self, tag: bytes) -> None:
         """Record that a tag was invalidated."""
-        if len(self.risen) >= _RISEN_COUNT:
+        if len(self.invalidated_tags) >= _TAGS_LIMIT:
             self.clear()
         elif self.pages or self.wholes:
-            self.risen.append(bytes((len(tag),)) + tag)
+            self.invalidated_tags.append(bytes((len(tag),)) + tag)
 
     def clear(self) -> None:
         self.pages.clear()
         self.wholes.clear()
-        self.risen.clear()
+        self.invalidated_tags.clear()
 
     def has(self, page: bytes) -> bool:
         """Return whether a page is known to have no invalidated member."""
-        met, count = self.pages.get(page[:DIGEST_BYTES], _UNKNOWN), len(self.risen)
+        met, count = self.pages.get(page[:DIGEST_BYTES], _UNKNOWN), len(self.invalidated_tags)
         if met == count:
             return True
-        if met == _UNKNOWN or any(tag in page for tag in self.risen[met:]):
+        if met == _UNKNOWN or any(tag in page for tag in self.invalidated_tags[met:]):
             return False
         self.pages[page[:DIGEST_BYTES]] = count
         return True
@@ -109,7 +109,7 @@ class Outlasting:
         ``members`` may be empty if the page has no such cell.
         """
         if not any(cell_origin(cell)[1] == _ANY_BLOCK for cells in members.values() for cell in listed(cells)):
-            self.pages[page[:DIGEST_BYTES]] = len(self.risen)
+            self.pages[page[:DIGEST_BYTES]] = len(self.invalidated_tags)
 
 
 def invalidate(collection: Collection, fate: Fate, outlasting: Outlasting | None = None) -> Collection:
@@ -123,31 +123,33 @@ def invalidate(collection: Collection, fate: Fate, outlasting: Outlasting | None
         state = fates.invalidate(collection.state, fate)
         return collection if state is collection.state else attrs.evolve(collection, state=state, pages=NO_PAGES)
 
-    def spares_some(version: Version) -> bool:
+    def is_partly_invalidated(version: Version) -> bool:
         """Return whether a version is invalidated by a tag that only some members have."""
         return version.kind == COLLECTION and version.flags & UNEVEN != 0 and fate(version) == DEAD
 
-    if any(fate(version) == ALIVE or spares_some(version) for version in versions):
-        pages = _living(collection, versions, fate, Outlasting() if outlasting is None else outlasting)
+    if any(fate(version) == ALIVE or is_partly_invalidated(version) for version in versions):
+        pages = _valid_pages(collection, versions, fate, Outlasting() if outlasting is None else outlasting)
     else:
         pages = NO_PAGES
     # If this replica missed a delta, members with other tags may exist elsewhere.
     has_more = pages.count > 0 or collection.is_partial or bool(collection.state.cloud)
-    state = fates.invalidate(collection.state, lambda each: ALIVE if has_more and spares_some(each) else fate(each))
+    state = fates.invalidate(
+        collection.state, lambda each: ALIVE if has_more and is_partly_invalidated(each) else fate(each)
+    )
     if state is collection.state and pages is collection.pages:
         return collection
     return attrs.evolve(collection, state=state, pages=pages)
 
 
-def _living(collection: Collection, versions: list[Version], fate: Fate, outlasting: Outlasting) -> Pages:
+def _valid_pages(collection: Collection, versions: list[Version], fate: Fate, outlasting: Outlasting) -> Pages:
     """Return the pages without invalidated members, or the same pages if there are none."""
     pages = collection.pages
     if not pages.count:
         return pages
-    is_dead = _judge(fate)
+    is_dead = _invalidated_predicate(fate)
     if fate(_with_tags(pages.oldest, b"")) != ALIVE:
         return _kept(pages, is_dead, collection.is_partial)
-    if outlasting.wholes.get(pages.digest) == len(outlasting.risen):
+    if outlasting.wholes.get(pages.digest) == len(outlasting.invalidated_tags):
         return pages
     # The collection has all the tags of its members, and tags appear literally in the bytes of a page. Most pages
     # therefore need no decoding.
@@ -166,29 +168,29 @@ def _living(collection: Collection, versions: list[Version], fate: Fate, outlast
             if len(changes) == count:
                 outlasting.add(page, members)
     if not changes:
-        outlasting.wholes[pages.digest] = len(outlasting.risen)
+        outlasting.wholes[pages.digest] = len(outlasting.invalidated_tags)
     return pages.updated(changes) if changes else pages
 
 
-def _judge(fate: Fate) -> Callable[[bytes], bool]:
+def _invalidated_predicate(fate: Fate) -> Callable[[bytes], bool]:
     """Return a predicate for invalidated cells.
 
     Among cells with the same tags, those older than an invalidated one are invalidated too, which saves most calls of
     ``fate``.
     """
-    borders: dict[bytes, tuple[int, int]] = {}
+    bounds: dict[bytes, tuple[int, int]] = {}
 
-    def has_ended(oldest: int, tags: bytes) -> bool:
-        ended, alive = borders.get(tags, (-1, NEVER_OLD))
+    def is_invalidated(oldest: int, tags: bytes) -> bool:
+        ended, alive = bounds.get(tags, (-1, NEVER_OLD))
         if ended < oldest < alive:
             if fate(_with_tags(oldest, tags)) == ALIVE:
                 alive = oldest
             else:
                 ended = oldest
-            borders[tags] = ended, alive
+            bounds[tags] = ended, alive
         return oldest <= ended
 
-    return lambda cell: any(starmap(has_ended, cell_dated_tags(cell)))
+    return lambda cell: any(starmap(is_invalidated, cell_dated_tags(cell)))
 
 
 def _with_tags(time: int, tags: bytes) -> Version:
@@ -237,7 +239,7 @@ def _without_members(state: State) -> State:
     return State(context, state.cloud, state.dots)
 
 
-def _expired_as(collection: Collection, other: Collection) -> Collection:
+def _with_missed_expiry(collection: Collection, other: Collection) -> Collection:
     """Apply an expiry that a replica skipped because it missed the delta that set the TTL.
 
     Such a replica keeps the version from before that delta, which keeps its later versions alive. Merged as they are,
@@ -258,20 +260,20 @@ def _expired_as(collection: Collection, other: Collection) -> Collection:
     return attrs.evolve(collection, state=attrs.evolve(collection.state, dots={**dots, **expired}))
 
 
-def _corrected(collection: Collection, other: Collection) -> Collection:
+def _without_yielded_dots(collection: Collection, other: Collection) -> Collection:
     """Forget the member dots of an expired YIELDING collection that is still live on the other replica."""
     if collection.pages.count:
         return collection
     for dot, version in collection.state.dots.items():
         if version.kind == TOMBSTONE and version.flags & YIELDING and kernel.covers(other.state, dot):
             held = other.state.dots.get(dot)
-            lives_on = _has_any(other, collection.state) if held is None else held.kind != TOMBSTONE
-            if lives_on:
+            is_live_there = _has_covered_member(other, collection.state) if held is None else held.kind != TOMBSTONE
+            if is_live_there:
                 return attrs.evolve(collection, state=_without_members(collection.state))
     return collection
 
 
-def _has_any(collection: Collection, seen: State) -> bool:
+def _has_covered_member(collection: Collection, seen: State) -> bool:
     """Return whether a collection may have members that ``seen`` covers.
 
     If not, the write that replaced the expired version had seen it expire, so its member dots must stay covered.
@@ -280,19 +282,19 @@ def _has_any(collection: Collection, seen: State) -> bool:
     return collection.is_partial or any(kernel.covers(seen, cell_dot(cell)) for cell in cells)
 
 
-def merge_members(first: Collection, coming: dict[bytes, Cells], delta: State) -> Pages:
+def merge_members(first: Collection, incoming: dict[bytes, Cells], delta: State) -> Pages:
     """Merge the members that a delta lists."""
     seen = delta.cloud
 
     def join(member: bytes, held: Cells | None) -> Cells | None:
-        cells = coming[member]
+        cells = incoming[member]
         if not cells and type(held) is bytes and cell_dot(held) in seen:
             joined = None  # the usual removal
         else:
             joined = _join(held, first.state, cells, delta)
         return [] if joined is None and first.is_partial else joined
 
-    return first.pages.changed(coming, join)
+    return first.pages.changed(incoming, join)
 
 
 def _merge_all(first: Collection, second: Collection) -> Pages:
@@ -309,18 +311,18 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
     aligned = mine.starts == theirs.starts
     regrouped = {} if aligned else _regrouped(mine, theirs)
     changes: dict[bytes, Cells | None] = {}
-    for place, page in enumerate(mine.pages):
+    for index, page in enumerate(mine.pages):
         if aligned:
-            other = theirs.pages[place]
+            other = theirs.pages[index]
             if page[:DIGEST_BYTES] == other[:DIGEST_BYTES]:
                 continue
-            coming = unpack_page(other)
+            incoming = unpack_page(other)
         else:
-            coming = regrouped.get(place, {})
+            incoming = regrouped.get(index, {})
         held = unpack_page(page)
-        for member in [*held, *[member for member in coming if member not in held]]:
+        for member in [*held, *[member for member in incoming if member not in held]]:
             cells = held.get(member)
-            joined = _join(cells, first.state, coming.get(member), second.state)
+            joined = _join(cells, first.state, incoming.get(member), second.state)
             if joined != cells:
                 changes[member] = joined
     return mine.updated(changes) if changes else mine
@@ -329,7 +331,7 @@ def _merge_all(first: Collection, second: Collection) -> Pages:
 def _regrouped(mine: Pages, theirs: Pages) -> dict[int, dict[bytes, Cells]]:
     """Group the members of ``theirs`` by the index of the page they would have in ``mine``."""
     members = dict(theirs.items())
-    return {place: {name: members[name] for name in names} for place, names in mine.grouped(members).items()}
+    return {index: {name: members[name] for name in names} for index, names in mine.grouped(members).items()}
 
 
 def _join(first: Cells | None, first_state: State, second: Cells | None, second_state: State) -> Cells | None:

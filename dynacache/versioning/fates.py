@@ -40,13 +40,13 @@ def invalidate(state: State, fate: Fate) -> State:
     dots: dict[Dot, Version] = {}
     changed = False
     for dot, version in state.dots.items():
-        met = fate(version if version.kind != COUNTER else attrs.evolve(version, time=oldest_of(version)))
-        if met == WIPED:
+        outcome = fate(version if version.kind != COUNTER else attrs.evolve(version, time=oldest_of(version)))
+        if outcome == WIPED:
             changed = True
             continue
-        if met != ALIVE and version.kind != TOMBSTONE:
+        if outcome != ALIVE and version.kind != TOMBSTONE:
             changed = True
-            version = _left_by(version, met)
+            version = _tombstone_of(version, outcome)
         dots[dot] = version
     return State(state.context, state.cloud, dots) if changed else state
 
@@ -57,9 +57,9 @@ def oldest_of(version: Version) -> int:
     return began if version.kind == COUNTER and began < version.time >> 16 << 16 else version.time
 
 
-def _left_by(version: Version, met: int) -> Version:
+def _tombstone_of(version: Version, outcome: int) -> Version:
     left = remains(version)
-    if met == GUARDED:
+    if outcome == GUARDED:
         return attrs.evolve(left, flags=left.flags | MAY_BE_OUTLIVED)
     if version.kind == COLLECTION:
         # Members that this replica has not seen may have other tags, so the tombstone must not hide by timestamp.

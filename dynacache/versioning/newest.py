@@ -34,13 +34,13 @@ def keep_newest(record: bytes) -> tuple[bytes, int]:
 
 def newest_of(state: State) -> tuple[State, int]:
     """Like ``keep_newest``, on a decoded state. Returns the same state if there is no conflict."""
-    rivals = {dot: version for dot, version in state.dots.items() if _competes(version)}
-    if len(rivals) < 2:
+    competing = {dot: version for dot, version in state.dots.items() if _competes(version)}
+    if len(competing) < 2:
         return state, 0
-    winner = max(rivals, key=lambda dot: _order(dot, rivals[dot]))
-    losers = {dot: version for dot, version in rivals.items() if dot != winner}
-    kept = {dot: version for dot, version in state.dots.items() if dot not in rivals}
-    kept[winner] = _marked(rivals[winner], losers)
+    winner = max(competing, key=lambda dot: _order(dot, competing[dot]))
+    losers = {dot: version for dot, version in competing.items() if dot != winner}
+    kept = {dot: version for dot, version in state.dots.items() if dot not in competing}
+    kept[winner] = _marked(competing[winner], losers)
     return State(state.context, state.cloud, kept), sum(version.kind == REGISTER for version in losers.values())
 
 

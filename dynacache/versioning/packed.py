@@ -174,7 +174,7 @@ def clean(record: bytes, now_ms: int) -> bytes | None:
         collection = expire_collection(before, now_ms)
         if kernel.is_spent(collection.state):
             return None
-        return sealed(collection, _local_after(record, before, collection))
+        return sealed(collection, _local_flags_after(record, before, collection))
     state = kernel.expire(decode(record), now_ms)
     return None if kernel.is_spent(state) else encode(state, record[0])
 
@@ -282,11 +282,11 @@ def _merge_collected(old: bytes, incoming: bytes) -> bytes:
         return old  # the usual case in a quorum read
     ours = opened(old)
     merged = attrs.evolve(merge_collections(ours, opened(incoming)), own_members=ours.own_members)
-    record = sealed(merged, old[0] if ours.pages.count else _local_after(old, ours, merged))
+    record = sealed(merged, old[0] if ours.pages.count else _local_flags_after(old, ours, merged))
     return old if same(old, record) and is_partial(old) == is_partial(record) else record
 
 
-def _local_after(record: bytes, before: Collection, after: Collection) -> int:
+def _local_flags_after(record: bytes, before: Collection, after: Collection) -> int:
     """Return byte 0 for a changed record. A forgotten actor can return in a merge, and must not be resumed."""
     had, has = before.state.context, after.state.context
     if kernel.clock_includes(has, had):

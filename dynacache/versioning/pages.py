@@ -93,7 +93,7 @@ class Pages:
     _firsts: list[int] | None = attrs.field(default=None, init=False, repr=False)
 
     @property
-    def firsts(self) -> Sequence[int]:
+    def first_indexes(self) -> Sequence[int]:
         """The number of members before each page, followed by the total."""
         if self._firsts is None:
             self._firsts = list(accumulate(self.counts, initial=0))
@@ -101,11 +101,11 @@ class Pages:
 
     def find(self, member: bytes) -> Cells | None:
         """Return a member's cells, or None."""
-        page = self.pages[self.place_of(member)]
+        page = self.pages[self.page_index(member)]
         # Searching the bytes costs a tenth of decoding them, and many lookups are for new members.
         return unpack_page(page).get(member) if member in page else None
 
-    def place_of(self, member: bytes) -> int:
+    def page_index(self, member: bytes) -> int:
         """Return the index of the page that covers a member's address."""
         return bisect_right(self.starts, address(member)) - 1
 
@@ -128,8 +128,8 @@ class Pages:
         """Replace each member's cells with ``change(member, cells or None)``. A result of None removes the member."""
         fresh: dict[int, list[tuple[bytes, bytes]]] = {}
         count, difference, oldest = self.count, 0, self.oldest
-        for place, names in self.grouped(members).items():
-            page = self.pages[place]
+        for index, names in self.grouped(members).items():
+            page = self.pages[index]
             contents = unpack_page(page)
             count_before, difference_before = len(contents), difference
             for member in names:
@@ -146,7 +146,7 @@ class Pages:
                         oldest = time
             if difference != difference_before or len(contents) != count_before:
                 digest = int.from_bytes(page[:DIGEST_BYTES], "big") ^ difference ^ difference_before
-                fresh[place] = self._repacked(place, contents, digest)
+                fresh[index] = self._repacked(index, contents, digest)
                 count += len(contents) - count_before
         if not fresh:
             return self
@@ -157,8 +157,8 @@ class Pages:
         fresh: dict[int, list[tuple[bytes, bytes]]] = {}
         taken: list[Cells] = []
         count, difference = self.count, 0
-        for place, names in self.grouped(members).items():
-            page = self.pages[place]
+        for index, names in self.grouped(members).items():
+            page = self.pages[index]
             contents = unpack_page(page)
             gone = {member: contents.pop(member) for member in names if member in contents}
             if gone:
@@ -168,7 +168,7 @@ class Pages:
                 difference ^= before ^ digest
                 count -= len(gone)
                 taken += gone.values()
-                fresh[place] = self._repacked(place, contents, digest)
+                fresh[index] = self._repacked(index, contents, digest)
         cells = [cell for held in taken for cell in listed(held)]
         if not fresh:
             return self, cells
@@ -178,45 +178,45 @@ class Pages:
         """Return the pages with new cells for some members. None removes a member."""
         return self.changed(changes, lambda member, _: changes[member])
 
-    def _repacked(self, place: int, contents: dict[bytes, Cells], digest: int) -> list[tuple[bytes, bytes]]:
+    def _repacked(self, index: int, contents: dict[bytes, Cells], digest: int) -> list[tuple[bytes, bytes]]:
         """Return the (start, page) pairs that replace a page whose contents changed."""
-        if not contents and place:
+        if not contents and index:
             return []  # the previous page takes over its addresses
         page = digest.to_bytes(DIGEST_BYTES, "big") + pack(contents)
         if len(contents) > PAGE_MEMBERS or (len(page) > PAGE_BYTES and len(contents) > 1):
-            return _cut(self.starts[place], self._end(place), contents)
-        return [(self.starts[place], page)]
+            return _split(self.starts[index], self._end(index), contents)
+        return [(self.starts[index], page)]
 
     def _with(self, fresh: dict[int, list[tuple[bytes, bytes]]], count: int, digest: int, oldest: int) -> "Pages":
         """Replace the pages at some indexes, copying the tuples only once."""
         pages, counts, size = list(self.pages), list(self.counts), self.size_bytes
         if len(fresh) == 1 and fast_paths.enabled:
-            ((place, parts),) = fresh.items()
+            ((index, parts),) = fresh.items()
             if len(parts) == 1:  # the usual write: one page is replaced
                 page = parts[0][1]
-                size += len(page) - len(pages[place])
-                pages[place] = page
-                counts[place] += count - self.count
+                size += len(page) - len(pages[index])
+                pages[index] = page
+                counts[index] += count - self.count
                 return Pages(self.starts, tuple(pages), count, digest, size, oldest, tuple(counts))
         starts = list(self.starts)
         # Go backwards, so that a split does not shift the remaining indexes.
-        for place in sorted(fresh, reverse=True):
-            parts = fresh[place]
-            size += sum([len(page) + _OBJECT_BYTES for _, page in parts]) - len(pages[place]) - _OBJECT_BYTES
-            starts[place : place + 1] = [start for start, _ in parts]
-            pages[place : place + 1] = [page for _, page in parts]
-            counts[place : place + 1] = [_count(page) for _, page in parts]
+        for index in sorted(fresh, reverse=True):
+            parts = fresh[index]
+            size += sum([len(page) + _OBJECT_BYTES for _, page in parts]) - len(pages[index]) - _OBJECT_BYTES
+            starts[index : index + 1] = [start for start, _ in parts]
+            pages[index : index + 1] = [page for _, page in parts]
+            counts[index : index + 1] = [_count(page) for _, page in parts]
         return Pages(tuple(starts), tuple(pages), count, digest, size, oldest, tuple(counts))
 
-    def _end(self, place: int) -> bytes:
-        return self.starts[place + 1] if place + 1 < len(self.starts) else END
+    def _end(self, index: int) -> bytes:
+        return self.starts[index + 1] if index + 1 < len(self.starts) else END
 
 
 def pages_of(members: dict[bytes, Cells]) -> Pages:
     """Build pages from members."""
     if not members:
         return NO_PAGES
-    parts = _cut(b"", END, members)
+    parts = _split(b"", END, members)
     digest = 0
     for _, page in parts:
         digest ^= int.from_bytes(page[:DIGEST_BYTES], "big")
@@ -263,7 +263,7 @@ def _oldest(cells: Cells) -> int:
     )
 
 
-def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[bytes, bytes]]:
+def _split(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[bytes, bytes]]:
     """Split the members with addresses from ``start`` to ``end`` into small (start, page) pairs."""
     if len(contents) < 2:
         return [(start, _page(contents, pack(contents)))]
@@ -271,17 +271,17 @@ def _cut(start: bytes, end: bytes, contents: dict[bytes, Cells]) -> list[tuple[b
     while left:
         start, end, members = left.pop()
         lowest = members[0][0]
-        border = _border(lowest, members[-1][0])
+        split_at = _split_point(lowest, members[-1][0])
         # A single member cannot be split. Nor can members outside their page's range, which only a faulty peer sends.
-        is_whole = not max(start, lowest) < border < end
+        is_whole = not max(start, lowest) < split_at < end
         if len(members) <= PAGE_MEMBERS or is_whole:
             part = {member: contents[member] for _, member in members}
             packed = pack(part)
             if len(packed) <= PAGE_BYTES or is_whole:
                 pages.append((start, _page(part, packed)))
                 continue
-        middle = bisect_left(members, (border,))
-        left += [(border, end, members[middle:]), (start, border, members[:middle])]
+        middle = bisect_left(members, (split_at,))
+        left += [(split_at, end, members[middle:]), (start, split_at, members[:middle])]
     return pages
 
 
@@ -289,7 +289,7 @@ def _page(contents: dict[bytes, Cells], packed: bytes) -> bytes:
     return _digest_of(contents).to_bytes(DIGEST_BYTES, "big") + packed
 
 
-def _border(first: bytes, last: bytes) -> bytes:
+def _split_point(first: bytes, last: bytes) -> bytes:
     """Return the roundest address in (first, last], so that split points hardly depend on a page's contents."""
     size = max(len(first), len(last))
     low, high = [int.from_bytes(each.ljust(size, b"\0"), "big") for each in (first, last)]
@@ -297,5 +297,5 @@ def _border(first: bytes, last: bytes) -> bytes:
     return (high >> zeros << zeros).to_bytes(size, "big").rstrip(b"\0")
 
 
-NO_PAGES: Final = assembled(_cut(b"", END, {}), 0, 0, NEVER_OLD)
+NO_PAGES: Final = assembled(_split(b"", END, {}), 0, 0, NEVER_OLD)
 """A collection without members."""

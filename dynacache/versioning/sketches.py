@@ -44,52 +44,52 @@ def is_sketch(prefix: object) -> bool:
     return type(prefix) is bytes and prefix[:1] == _MARK
 
 
-def answer(record: bytes, asked: bytes) -> Any:
-    """Answer the sketch ``asked``. Raises ValueError if it is malformed.
+def answer(record: bytes, request: bytes) -> Any:
+    """Answer the sketch ``request``. Raises ValueError if it is malformed.
 
     Returns True if the records are equal, or else [a delta of the differing pages, their packed address ranges].
     """
-    if asked[1 : 1 + _HEAD_BYTES] == packed_head(record):
+    if request[1 : 1 + _HEAD_BYTES] == packed_head(record):
         return True
-    digests, *starts = _unpacked(memoryview(asked)[1 + _HEAD_BYTES :])
+    digests, *starts = _unpacked(memoryview(request)[1 + _HEAD_BYTES :])
     collection = opened(record)
     pages = collection.pages
-    ours = {place: (end, page) for place, end, page in zip(pages.starts, _ends(pages.starts), pages.pages, strict=True)}
-    borders: list[bytes] = []
-    for place, (start, end) in enumerate(zip(starts, _ends(starts), strict=True)):
+    ours = {index: (end, page) for index, end, page in zip(pages.starts, _ends(pages.starts), pages.pages, strict=True)}
+    bounds: list[bytes] = []
+    for index, (start, end) in enumerate(zip(starts, _ends(starts), strict=True)):
         held_end, page = ours.get(start, (b"", b""))
-        if held_end == end and page[:DIGEST_BYTES] == digests[DIGEST_BYTES * place : DIGEST_BYTES * (place + 1)]:
+        if held_end == end and page[:DIGEST_BYTES] == digests[DIGEST_BYTES * index : DIGEST_BYTES * (index + 1)]:
             continue
-        if borders and borders[-1] == start:
-            borders[-1] = end
+        if bounds and bounds[-1] == start:
+            bounds[-1] = end
         else:
-            borders += (start, end)
-    members = _between(pages, borders)
+            bounds += (start, end)
+    members = _between(pages, bounds)
     part = Collection(collection.state, pages_of(members), is_partial=True)
-    return [flat(sealed(part, 0)), pack(borders)]
+    return [flat(sealed(part, 0)), pack(bounds)]
 
 
-def told_by_difference(own: bytes, told: object) -> bytes | None:
+def told_by_difference(own: bytes, reply: object) -> bytes | None:
     """Reconstruct a peer's record from its answer to our sketch. Returns None for a full or malformed answer."""
-    if told is True:
+    if reply is True:
         return own
-    if type(told) is not list or len(told) != 2 or type(told[1]) is not bytes or not is_well_formed(told[0]):
+    if type(reply) is not list or len(reply) != 2 or type(reply[1]) is not bytes or not is_well_formed(reply[0]):
         return None
     try:
-        return rebuilt(own, told)
+        return rebuilt(own, reply)
     except ValueError:
         return None
 
 
-def rebuilt(own: bytes, told: list[Any]) -> bytes:
+def rebuilt(own: bytes, reply: list[Any]) -> bytes:
     """Apply an answer to ``own``, the record that was sketched. Raises ValueError."""
-    part, borders = opened(told[0]), _unpacked(told[1])
-    if len(borders) % 2:
-        raise ValueError(f"borders: got {len(borders)} addresses, expected pairs")
+    part, bounds = opened(reply[0]), _unpacked(reply[1])
+    if len(bounds) % 2:
+        raise ValueError(f"borders: got {len(bounds)} addresses, expected pairs")
     pages = opened(own).pages
-    gone = _between(pages, borders)
-    come = dict(part.pages.items())
-    changes: dict[bytes, Cells | None] = {**dict.fromkeys(gone), **come}
+    gone = _between(pages, bounds)
+    received = dict(part.pages.items())
+    changes: dict[bytes, Cells | None] = {**dict.fromkeys(gone), **received}
     return sealed(Collection(part.state, pages.updated(changes)), 0)
 
 
@@ -110,15 +110,15 @@ def _differing(before: Pages, after: Pages) -> list[bytes]:
     for start, page in old.items():
         if new.get(start, b"")[:DIGEST_BYTES] != page[:DIGEST_BYTES]:
             held.update(unpack_page(page))
-    coming: dict[bytes, Cells] = {}
+    incoming: dict[bytes, Cells] = {}
     for start, page in new.items():
         if old.get(start, b"")[:DIGEST_BYTES] != page[:DIGEST_BYTES]:
-            coming.update(unpack_page(page))
-    members = [*held, *[member for member in coming if member not in held]]
+            incoming.update(unpack_page(page))
+    members = [*held, *[member for member in incoming if member not in held]]
     return [
         member
         for member in members
-        if cells_digest(member, held.get(member)) != cells_digest(member, coming.get(member))
+        if cells_digest(member, held.get(member)) != cells_digest(member, incoming.get(member))
     ]
 
 
@@ -133,15 +133,15 @@ def _unpacked(packed: bytes | memoryview) -> list[bytes]:
     return listed
 
 
-def _between(pages: Pages, borders: list[bytes]) -> dict[bytes, Cells]:
+def _between(pages: Pages, bounds: list[bytes]) -> dict[bytes, Cells]:
     """Return the members whose addresses lie in one of the ascending [start, end) ranges."""
     found: dict[bytes, Cells] = {}
-    for low, high in zip(borders[::2], borders[1::2], strict=True):
-        place = bisect_right(pages.starts, low) - 1
-        while 0 <= place < len(pages.starts) and pages.starts[place] < high:
-            members = unpack_page(pages.pages[place]).items()
+    for low, high in zip(bounds[::2], bounds[1::2], strict=True):
+        index = bisect_right(pages.starts, low) - 1
+        while 0 <= index < len(pages.starts) and pages.starts[index] < high:
+            members = unpack_page(pages.pages[index]).items()
             found.update({member: cells for member, cells in members if low <= address(member) < high})
-            place += 1
+            index += 1
     return found
 
 

@@ -156,7 +156,7 @@ class Replica:
         return self._packed(names[:enough]), names[enough] if enough < len(names) else None
 
     def kept(self, index: Index[Any]) -> Any:
-        return index.made(self._packed(self.held))
+        return index.build(self._packed(self.held))
 
     def _packed(self, names: Iterable[bytes]) -> dict[bytes, bytes | list[bytes]]:
         cells = {

@@ -45,7 +45,7 @@ def test_blocks_stay_small_whatever_the_order() -> None:
 
 def test_concurrent_cells_count_as_their_union() -> None:
     cells = [make_cell(((1, 1), n), n, pack_bits(unpack_bits(bits))) for n, bits in ((1, b"\1\0"), (2, b"\1\0\2\0"))]
-    held = BY_NUMBER.made({(5).to_bytes(8, "big"): cells, (6).to_bytes(8, "big"): cells[0]})
+    held = BY_NUMBER.build({(5).to_bytes(8, "big"): cells, (6).to_bytes(8, "big"): cells[0]})
     assert (held.total(5, 6), held.total(0, 9)) == (2, 3)
     held = BY_NUMBER.changed(held, {(5).to_bytes(8, "big"): cells}, {(7).to_bytes(8, "big"): cells[1]})
     assert (held.total(5, 6), held.total(0, 9)) == (0, 3)

@@ -5,12 +5,12 @@ import pytest
 
 from dynacache.datatypes.counter import increment
 from dynacache.datatypes.reading import View, read
-from dynacache.datatypes.sums import INTEGER_MAXIMUM, INTEGER_MINIMUM
 from dynacache.errors import InvalidRequest, WrongType
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.kernel import BLIND, MAY_BE_OUTLIVED, RAW, TOMBSTONE
 from dynacache.versioning.layout import decode
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM
 
 NOW = 1_000_000
 

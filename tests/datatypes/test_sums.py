@@ -7,16 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.datatypes.members import MemberCell
-from dynacache.datatypes.sums import (
-    INTEGER_MAXIMUM,
-    INTEGER_MINIMUM,
-    bounded,
-    bounded_total,
-    check_increment,
-    own_increments,
-    total,
-)
+from dynacache.datatypes.sums import bounded, bounded_total, check_increment, own_increments
 from dynacache.errors import InvalidRequest
+from dynacache.versioning.totals import INTEGER_MAXIMUM, INTEGER_MINIMUM, total
 from tests.strategies import numbers
 
 

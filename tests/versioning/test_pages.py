@@ -42,7 +42,7 @@ def check(pages: Pages, model: dict[bytes, Cells]) -> None:
         members = unpack_page(page)
         assert all(start <= address(member) < end for member in members)
         assert len(members) <= PAGE_MEMBERS or len({member.rstrip(b"\0") for member in members}) == 1
-    assert list(pages.firsts) == [sum(pages.counts[:place]) for place in range(len(pages.pages) + 1)]
+    assert list(pages.first_indexes) == [sum(pages.counts[:place]) for place in range(len(pages.pages) + 1)]
     assert pages.counts == tuple(len(unpack_page(page)) for page in pages.pages)
 
 
