@@ -18,8 +18,7 @@ from pyroaring import BitMap
 
 from dynacache.datatypes.bit_chunks import CHUNK_BITS, OFFSET_LIMIT, inverted, pack_bits, unpack_bits
 from dynacache.datatypes.bit_counts import BY_NUMBER
-from dynacache.datatypes.changes import extended, removed
-from dynacache.datatypes.members import Call, MemberCell, Members, Outcome, cells_of
+from dynacache.datatypes.members import Call, MemberCell, Members, Outcome, cells_of, extended, removed
 from dynacache.versioning.cells import Cells, cell_payload
 
 POSITIONS_LIMIT: Final = 1 << 20

@@ -13,8 +13,7 @@ from typing import Any
 import msgpack
 
 from dynacache import fast_paths
-from dynacache.datatypes.changes import removed, replaced
-from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of
+from dynacache.datatypes.members import Call, Change, MemberCell, Members, Outcome, cells_of, removed, replaced
 from dynacache.datatypes.register import decimal_of, number_of
 from dynacache.datatypes.sums import bounded, bounded_total, each_actor_once, own_increments
 from dynacache.errors import WrongType

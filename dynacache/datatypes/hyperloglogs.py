@@ -9,8 +9,7 @@ The node hashes the items, so that all clients count alike.
 from collections.abc import Sequence
 from typing import Any
 
-from dynacache.datatypes.changes import extended
-from dynacache.datatypes.members import Call, Members, Outcome
+from dynacache.datatypes.members import Call, Members, Outcome, extended
 from dynacache.datatypes.registers import estimate, pack_registers, register_of, union, unpack_registers
 
 

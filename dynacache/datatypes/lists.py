@@ -12,9 +12,8 @@ from collections.abc import Sequence
 from itertools import islice
 from typing import Any, Final
 
-from dynacache.datatypes.changes import removed, replaced
 from dynacache.datatypes.elements import Elements
-from dynacache.datatypes.members import Call, Change, Members, Outcome
+from dynacache.datatypes.members import Call, Change, Members, Outcome, removed, replaced
 from dynacache.datatypes.positions import DEEP, depth, inserted, pushed
 from dynacache.errors import InvalidRequest
 

@@ -7,8 +7,7 @@ has not seen. The record's clock remembers removals, so members need no tombston
 from collections.abc import Sequence
 from typing import Any
 
-from dynacache.datatypes.changes import removed, replaced
-from dynacache.datatypes.members import Call, Members, Outcome
+from dynacache.datatypes.members import Call, Members, Outcome, removed, replaced
 
 _DRAWS_PER_MEMBER = 16
 """Draws per requested member before listing all instead. Draws can hit members of another type."""

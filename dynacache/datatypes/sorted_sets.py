@@ -18,8 +18,7 @@ from typing import Any, Final
 import msgpack
 
 from dynacache.datatypes.arguments import flags
-from dynacache.datatypes.changes import removed, replaced
-from dynacache.datatypes.members import Call, Change, MemberCell, Members, Order, Ordered, Outcome
+from dynacache.datatypes.members import Call, Change, MemberCell, Members, Order, Ordered, Outcome, removed, replaced
 from dynacache.datatypes.removals import remove_between
 from dynacache.datatypes.sums import each_actor_once, own_increments
 from dynacache.errors import InvalidRequest

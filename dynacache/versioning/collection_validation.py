@@ -34,7 +34,7 @@ from dynacache.versioning.kernel import (
 from dynacache.versioning.layout import COLLECTED, COLLECTED_HEAD, ENTRY, ENTRY_BYTES, HEADER_BYTES, N_LIMIT
 from dynacache.versioning.pages import DIGEST_BYTES, END, unpack_page
 
-_FLAGS = {
+ALLOWED_FLAGS = {
     REGISTER: RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED,
     TOMBSTONE: MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING,
     COUNTER: MAY_BE_OUTLIVED | TAGGED,
@@ -88,7 +88,7 @@ def _is_version(version: Version) -> bool:
     numbers = (version.kind, version.flags, version.time, version.expire_ms, version.created_ms, version.ttl_time)
     if not all(type(number) is int and number >= 0 for number in numbers) or type(version.payload) is not bytes:
         return False
-    if version.kind not in _FLAGS or version.flags & ~_FLAGS[version.kind]:
+    if version.kind not in ALLOWED_FLAGS or version.flags & ~ALLOWED_FLAGS[version.kind]:
         return False
     if version.kind == TOMBSTONE:
         return not version.payload and not version.expire_ms

@@ -15,18 +15,9 @@ import msgpack
 from dynacache.errors import DynacacheError
 from dynacache.versioning.actors import FLOOR
 from dynacache.versioning.attachments import ATTACHED, is_well_formed_attachment, value_start
-from dynacache.versioning.collection_validation import is_collection
+from dynacache.versioning.collection_validation import ALLOWED_FLAGS, is_collection
 from dynacache.versioning.kernel import (
-    BLIND,
-    COMPRESSED,
     COUNTER,
-    EXPIRED,
-    FILL,
-    MAY_BE_OUTLIVED,
-    RAW,
-    SLIDING,
-    TAGGED,
-    YIELDING,
 )
 from dynacache.versioning.kernel import TOMBSTONE as TOMBSTONE_VERSION
 from dynacache.versioning.layout import (
@@ -47,9 +38,9 @@ from dynacache.versioning.layout import (
 DOT_LIMIT = 2048
 """The maximum number of versions in a record: 255 actors with 8 siblings each make 2,040."""
 
-_TOMBSTONE_FLAGS = MAY_BE_OUTLIVED | BLIND | EXPIRED | YIELDING
-_VALUE_FLAGS = RAW | MAY_BE_OUTLIVED | FILL | TAGGED | SLIDING | COMPRESSED
-_COUNTER_FLAGS = MAY_BE_OUTLIVED | TAGGED
+_TOMBSTONE_FLAGS = ALLOWED_FLAGS[TOMBSTONE_VERSION]
+_VALUE_FLAGS = ALLOWED_FLAGS[VALUE]
+_COUNTER_FLAGS = ALLOWED_FLAGS[COUNTER]
 _FIELD_COUNTS = (8, 9)
 _U64 = 2**64
 

@@ -1,7 +1,6 @@
 """A change lists exactly the cells that it saw."""
 
-from dynacache.datatypes.changes import extended, removed, replaced
-from dynacache.datatypes.members import Change
+from dynacache.datatypes.members import Change, extended, removed, replaced
 from tests.datatypes.replicas import Trio
 
 
