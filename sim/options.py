@@ -129,6 +129,10 @@ class Options:
     """Calls of ``get_or_load`` a second, from hosts of their own (``loads``)."""
     churn_keys_per_s: float = 0.0
     """New short-lived keys a second (``churn``)."""
+    hot_keys: int = 0
+    """Keys that are read constantly while cold keys fill the stores (``hot_keys``)."""
+    touch_races: bool = False
+    """Whether touches are in flight when a network partition begins (``touch_races``)."""
     fsync: str = ""
     """The policy of the nodes' data directories; empty for a run without disks."""
     compact_above_bytes: int = 16 * 1024

@@ -11,21 +11,19 @@ Why: a judge that was never seen red proves nothing.
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import cache
 from itertools import islice
 from typing import Any
 
 import attrs
 
 from dynacache.cluster.placement.partitions import key_hash
-from dynacache.cluster.placement.placement import Placement
-from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 
 from ..faults.draw import node_names
 from ..faults.schedule import Fault
 from ..options import Options
 from ..recording.history import OperationKind
 from ..runner.run import Scenario
+from ..scenario.placement import owners_of, placement_of
 from ..workload.operations import Operation
 
 __all__ = ["Bug", "Patch", "Script", "active"]
@@ -95,13 +93,11 @@ class Script:
 
     def owners(self, key: bytes = b"k0") -> tuple[str, ...]:
         """Return a key's owners in order; clients ask the first, if they reach it."""
-        return _owners(self.options, key)
+        return owners_of(self.options, node_names(self.options), key)
 
     def owners_with(self, joiner: str, key: bytes = b"k0") -> tuple[str, ...]:
         """Return a key's owners once a joiner has its place, and all others after them, nearest first."""
-        options = self.options
-        names = (*node_names(options), joiner)
-        placement = _placement(names, options.zones, options.partition_count, options.replication_factor)
+        placement = placement_of(self.options, (*node_names(self.options), joiner))
         return placement.preference(key_hash(key) >> placement.shift)
 
     def keys_of(self, owners: tuple[str, ...], count: int) -> list[bytes]:
@@ -168,17 +164,3 @@ class Script:
         options = attrs.evolve(self.options, duration_s=max(length_s, last_s + 1.0))
         operations = tuple(sorted(self.operations, key=lambda operation: operation.at_s))
         return Scenario(options, operations, tuple(sorted(self.faults, key=lambda fault: fault.at_s)))
-
-
-@cache
-def _placement(nodes: tuple[str, ...], zones: int, partition_count: int, replication_factor: int) -> Placement:
-    entries = [
-        MemberEntry(name, 1, 1, MemberState.NORMAL, f"z{index % zones}" if zones > 1 else "", 1, name, 1)
-        for index, name in enumerate(nodes)
-    ]
-    return Placement.from_table(MemberTable.of(bytes(16), partition_count, replication_factor, entries))
-
-
-def _owners(options: Options, key: bytes) -> tuple[str, ...]:
-    placement = _placement(node_names(options), options.zones, options.partition_count, options.replication_factor)
-    return placement.owners(key_hash(key) >> placement.shift)

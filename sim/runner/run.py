@@ -32,7 +32,7 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord
 from ..scenario.drawn_options import draw as draw_options
 from ..scenario.draws import Draws
-from ..workload import churn, collection_calls, consensus, counter_ttls, loads, pipelines, strong
+from ..workload import churn, collection_calls, consensus, counter_ttls, hot_keys, loads, pipelines, strong, touch_races
 from ..workload.batches import draw as draw_batches
 from ..workload.batches import keys_touched
 from ..workload.operations import THINK_LIMIT_S, Operation
@@ -107,9 +107,12 @@ def draw_scenario(seed: int, **fixed: Any) -> Scenario:
         loads.draw,
         strong.draw,
         consensus.draw,
+        hot_keys.draw,
+        touch_races.draw,
     )
     operations = tuple(sorted((each for part in parts for each in part(options, draws)), key=lambda each: each.at_s))
-    faults = sorted((*fault_draw.draw(options, draws), *disks.draw(options, draws)), key=lambda each: each.at_s)
+    schedules = (fault_draw.draw, disks.draw, hot_keys.faults, touch_races.faults)
+    faults = sorted((each for part in schedules for each in part(options, draws)), key=lambda each: each.at_s)
     return Scenario(options, operations, tuple(faults))
 
 

@@ -25,6 +25,7 @@ from .draws import Draws, Stream
 __all__ = ["draw"]
 
 _ABSENCE_SHARE: Final = 0.04
+_HOT_KEYS_SHARE: Final = 0.03
 _ROOMY_STORE_BYTES: Final = 1024 * 1024
 """A store in which the empty tables of another replication factor have room."""
 _SMALL_STORE_BYTES: Final = 160_000
@@ -50,7 +51,7 @@ def draw(seed: int, **fixed: Any) -> Options:
     """Return the options of a seed, with these fields fixed; raises TypeError for a name that is none."""
     draws = Draws(seed)
     drawn: dict[str, Any] = {"seed": seed}
-    for part in (_cluster, _workload, _limits, _weather):
+    for part in (_cluster, _workload, _limits, _weather, _hot_keys):
         drawn |= part(draws)
     options = attrs.evolve(Options(**drawn), **fixed)
     factors = {name: min(getattr(options, name), options.nodes) for name in ("replication_factor", "first_factor")}
@@ -107,6 +108,7 @@ def _workload(draws: Draws) -> dict[str, Any]:
         "consensus_per_s": _stream(draws, "consensus_per_s").weighted([(0.0, 5), (12.0, 1)]),
         "loads_per_s": _stream(draws, "loads_per_s").weighted([(0.0, 5), (3.0, 1)]),
         "counter_ttls_per_s": _stream(draws, "counter_ttls_per_s").weighted([(0.0, 3), (3.0, 1)]),
+        "touch_races": _stream(draws, "touch_races").chance(0.1),
         "sessions": _stream(draws, "sessions").weighted([(0, 4), (1, 1), (4, 1)]),
         "sliding_share": _stream(draws, "sliding_share").choice([0.0, 0.4, 0.8]) if ttl else 0.0,
         "ttl_maximum_s": _stream(draws, "ttl_maximum_s").choice([3.0, 10.0, 30.0]),
@@ -125,6 +127,35 @@ def _churn(draws: Draws) -> dict[str, Any]:
         return {}
     nodes = _stream(draws, "churn nodes").choice([3, 3, 4])
     return {"churn_keys_per_s": 15.0, "duration_s": 40.0, "operations_per_s": 5.0, "nodes": nodes}
+
+
+def _hot_keys(draws: Draws) -> dict[str, Any]:
+    """A few runs read hot keys on three small stores, with little other work and a fault schedule of their own."""
+    if not _stream(draws, "hot keys").chance(_HOT_KEYS_SHARE):
+        return {}
+    return {
+        "hot_keys": 30,
+        "nodes": 3,
+        "replication_factor": 3,
+        "partition_count": 16,
+        "storage_limit_bytes": _SMALL_STORE_BYTES,
+        "eviction": "s3fifo",
+        "ghost_share": 0.03,
+        "fsync": "",
+        "read_level": _stream(draws, "hot key level").choice([Level.ONE, Level.QUORUM]).value,
+        "duration_s": 40.0,
+        "operations_per_s": 2.0,
+        "churn_keys_per_s": 0.0,
+        "invalidate_share": 0.0,
+        "configure_share": 0.0,
+        "last_write_wins": False,
+        "unnamed_share": 0.0,
+        "compressing": False,
+        "faults_per_minute": 0.0,
+        "fault_kinds": ("crash",),
+        "startup_faults": False,
+        "loss_rate": 0.0,
+    }
 
 
 def _invalidating(draws: Draws) -> dict[str, Any]:

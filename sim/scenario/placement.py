@@ -1,0 +1,31 @@
+"""The owners of a key in a cluster as it is founded, for workloads and scenarios that aim at one node."""
+
+from functools import cache
+
+from dynacache.cluster.placement.partitions import key_hash
+from dynacache.cluster.placement.placement import Placement
+from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
+
+from ..options import Options
+
+__all__ = ["owners_of", "placement_of"]
+
+
+@cache
+def _placement(nodes: tuple[str, ...], zones: int, partition_count: int, replication_factor: int) -> Placement:
+    entries = [
+        MemberEntry(name, 1, 1, MemberState.NORMAL, f"z{index % zones}" if zones > 1 else "", 1, name, 1)
+        for index, name in enumerate(nodes)
+    ]
+    return Placement.from_table(MemberTable.of(bytes(16), partition_count, replication_factor, entries))
+
+
+def placement_of(options: Options, nodes: tuple[str, ...]) -> Placement:
+    """Return the placement of a run's ring with these members."""
+    return _placement(nodes, options.zones, options.partition_count, options.replication_factor)
+
+
+def owners_of(options: Options, nodes: tuple[str, ...], key: bytes) -> tuple[str, ...]:
+    """Return a key's owners among these members, in order."""
+    placement = placement_of(options, nodes)
+    return placement.owners(key_hash(key) >> placement.shift)
