@@ -1,13 +1,7 @@
-"""The judges: one module for each family of invariants, each a function of the evidence.
+"""The checkers: one module for each invariant, each a deterministic function of a run's evidence.
 
-What: ``CHECKERS`` names them; ``check_all`` asks every one and returns what they found, in the order of the invariants.
-``undecided`` says what none of them could settle, so that a run in which a search gave up is not taken for a good one.
-
-Invariant: a checker looks at evidence alone and is deterministic; it neither knows the cluster nor changes anything. It
-accuses only where the evidence leaves no lawful explanation, so a checker that is in doubt is silent.
-
-Why apart from the world: a judge that is tested on made-up evidence can be shown green on good and red on bad without
-running a cluster, and each is also seen red by a planted bug.
+A checker knows no cluster, so it can be tested on handwritten evidence. It accepts a finding only through
+``exemptions.exempt``. ``undecided`` reports a search that gave up, so that such a run does not count as held.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,7 +13,7 @@ from . import (
     i02_convergence,
     i03_resurrection,
     i04_siblings,
-    i05_types,
+    i05_collections,
     i06_consensus,
     i06_linearizable,
     i07_sessions,
@@ -38,6 +32,7 @@ from . import (
     i20_reports,
     i21_history,
     i22_durability,
+    i23_misses,
 )
 
 __all__ = ["CHECKERS", "Checker", "check_all", "undecided"]
@@ -49,7 +44,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I2": i02_convergence.check,
     "I3": i03_resurrection.check,
     "I4": i04_siblings.check,
-    "I5": i05_types.check,
+    "I5": i05_collections.check,
     "I6": lambda evidence: i06_linearizable.check(evidence) + i06_consensus.check(evidence),
     "I7": i07_sessions.check,
     "I8": i08_membership.check,
@@ -67,6 +62,7 @@ CHECKERS: Final[Mapping[str, Checker]] = {
     "I20": i20_reports.check,
     "I21": i21_history.check,
     "I22": i22_durability.check,
+    "I23": i23_misses.check,
 }
 """Invariant to its checker."""
 
@@ -77,7 +73,7 @@ def check_all(evidence: Evidence) -> list[Violation]:
 
 
 def undecided(evidence: Evidence) -> str:
-    """Return what could not be judged, in one sentence; empty if everything was."""
+    """Return what could not be decided, in one sentence, or an empty string."""
     keys = i06_linearizable.inconclusive(evidence)
     if keys:
         return f"I6: the search gave up on {len(keys)} key(s), the first is {keys[0]!r}"

@@ -1,78 +1,76 @@
-"""What an operator knows about a run without looking inside a node: its options, faults and restarts.
+"""When which faults were active in a run, and how far its clocks may disagree."""
 
-The history checker (I21) may use these, and nothing else, to excuse a finding.
-"""
-
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import attrs
 
 from ..faults.schedule import Fault
-from ..options import Options, write_quorum
-from ..recording.evidence import Evidence, MachineEvent
-from ..recording.history import OperationRecord
-from .i03_resurrection import clock_slack_s
-from .invalidations import namespace_of, settled_at_s
+from ..recording.evidence import Evidence
 
-__all__ = ["Conditions"]
+__all__ = ["EXITS", "Conditions"]
+
+EXITS = frozenset({"crashed", "stopped", "halted"})
+"""The machine events that end a process."""
 
 _RECOVERY_S = 10.0
 """A fault counts as active for this long after it ends, while nodes reconnect and catch up."""
-_AMPLE_BYTES = 16 * 1024 * 1024
-"""No workload fills a store of this size."""
-_EXITS = frozenset({"crashed", "stopped", "halted"})
+_MAX_CLOCK_SKEW_S = 0.5
+_LATENESS_S = 0.2
 
 
 @attrs.frozen
 class Conditions:
     """The conditions under which a history was recorded."""
 
-    options: Options
-    faults: Sequence[tuple[float, float, str]]
-    """Start, end and kind of each fault."""
-    exits: Sequence[MachineEvent]
+    faults: Sequence[tuple[float, float, Fault]]
+    """Each fault with its start and the end of its recovery."""
+    changes_s: Sequence[float]
+    """When a node's member table changed, or a node started or finished a state transfer."""
+    is_lossy: bool
+    """Whether streams stall or break at any time, even without a fault."""
     skew_s: float
-    """The most that clocks may disagree."""
-    settled_s: Mapping[int, float]
-    """By the number of each invalidation, the time after which it must spare a write that begins."""
+    """The most that clocks may disagree, unless one is wrong."""
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Conditions":
         """Extract them from a run."""
+        start_s = evidence.start_s
         faults = [
-            (evidence.start_s + fault.at_s, evidence.start_s + max(fault.at_s, 0.0) + _active_s(fault), fault.kind)
-            for fault in evidence.faults
+            (start_s + each.at_s, start_s + max(each.at_s, 0.0) + _length_s(each) + _RECOVERY_S, each)
+            for each in evidence.faults
         ]
-        exits = [event for event in evidence.machines if event.kind in _EXITS and not event.detail.get("is_durable")]
-        return cls(evidence.options, faults, exits, clock_slack_s(evidence), settled_at_s(evidence))
+        changes_s = [each.at_s for each in evidence.tables]
+        changes_s += [at_s for at_s, _, name, _ in evidence.notes if name in ("memory.warming", "memory.complete")]
+        is_lossy = bool(evidence.options.loss_rate or evidence.options.corrupt_rate)
+        return cls(faults, [each for each in changes_s if each > start_s], is_lossy, _skew_s(evidence))
 
-    def fault_during(self, operation: OperationRecord) -> bool:
-        """Return whether any fault was active during an operation."""
-        end_s = operation.return_s or operation.call_s
-        return any(begin_s <= end_s and operation.call_s <= until_s for begin_s, until_s, _ in self.faults)
+    def active(self, begin_s: float, end_s: float | None, *kinds: str) -> list[Fault]:
+        """Return the faults of these kinds, or of any kind, that were active at some time in an interval."""
+        return [
+            fault
+            for from_s, until_s, fault in self.faults
+            if begin_s <= until_s and (end_s is None or from_s <= end_s) and (not kinds or fault.kind in kinds)
+        ]
 
-    def may_evict(self, read: OperationRecord) -> bool:
-        """Return whether a store may have had to evict before a read returned."""
-        is_small = self.options.storage_limit_bytes < _AMPLE_BYTES or self._had("memory", read) > 0
-        return is_small and self.options.eviction != "noeviction"
+    def is_healthy(self, begin_s: float, end_s: float) -> bool:
+        """Return whether an interval had no fault, no packet loss, no ring change and no state transfer."""
+        is_changing = any(begin_s - _RECOVERY_S <= each <= end_s for each in self.changes_s)
+        return not (self.is_lossy or is_changing or self.active(begin_s, end_s))
 
-    def may_miss_tags(self, read: OperationRecord) -> bool:
-        """Return whether a fault may have made replicas miss more tag invalidations than their peers remember."""
-        had_fault = any(begin_s <= (read.return_s or 0.0) for begin_s, _, _ in self.faults)
-        return had_fault and self.options.tags > self.options.tag_epochs_limit
-
-    def outside_fault_model(self, write: OperationRecord, read: OperationRecord) -> str:
-        """Return why nothing guarantees that a write survived until a read, or an empty string."""
-        exits = sum(write.call_sequence < event.sequence < (read.return_sequence or 0) for event in self.exits)
-        remaining = max(1, self.options.nodes - self._had("leave", read))
-        if exits >= min(remaining, write_quorum(self.options, namespace_of(read.key)[0].decode())):
-            return "a quorum of nodes restarted"
-        return "a clock was beyond the allowed skew" if self._had("clock_wrong", read) else ""
-
-    def _had(self, kind: str, read: OperationRecord) -> int:
-        """Count the faults of a kind that began before a read returned."""
-        return sum(each == kind and begin_s <= (read.return_s or 0.0) for begin_s, _, each in self.faults)
+    def wrong_clock(self, begin_s: float, end_s: float | None) -> bool:
+        """Return whether a clock was beyond the allowed skew at some time in an interval."""
+        return bool(self.active(begin_s, end_s, "clock_wrong"))
 
 
-def _active_s(fault: Fault) -> float:
-    return sum(float(value) for name, value in fault.arguments.items() if name.endswith("_s")) + _RECOVERY_S
+def _length_s(fault: Fault) -> float:
+    return sum(float(value) for name, value in fault.arguments.items() if name.endswith("_s"))
+
+
+def _skew_s(evidence: Evidence) -> float:
+    def largest(kind: str, name: str) -> float:
+        return max((abs(float(each.arguments[name])) for each in evidence.faults if each.kind == kind), default=0.0)
+
+    offset_s = (largest("clock_offset", "offset_ms") + evidence.options.clock_offset_ms) / 1000
+    drift_ppm = max(evidence.options.clock_drift_ppm, largest("clock_drift", "parts_per_million"))
+    drift_s = drift_ppm * 1e-6 * (evidence.end_s - evidence.start_s)
+    return 2 * offset_s + 2 * drift_s + _MAX_CLOCK_SKEW_S + _LATENESS_S

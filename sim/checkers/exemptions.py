@@ -1,22 +1,53 @@
-"""Counts the findings that checkers excuse, so that an exemption that is too wide shows in a run's output.
+"""The reasons for which a checker may accept a finding, and how often each was used.
 
-The counts join the run's coverage counters. Outside ``counting`` nothing is recorded.
+Every exemption rests on a sentence of the manual, which the table in ``docs/internals/simulator.md`` quotes. It needs
+evidence about the key and the time of the finding. The counts join the run's coverage counters.
 """
 
+import enum
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-__all__ = ["counting", "exempt", "used"]
+__all__ = ["Exemption", "counting", "exempt", "used"]
 
 _PREFIX = "exemption "
 _counts: ContextVar[Counter[str] | None] = ContextVar("exemptions", default=None)
 
 
-def exempt(invariant: str, reason: str, applies: object = True) -> bool:
+class Exemption(enum.StrEnum):
+    """An outcome that the manual allows."""
+
+    EXPIRY = "expiry"
+    INVALIDATION = "invalidation"
+    EVICTION = "eviction"
+    WATERMARK = "watermark"
+    FULL_STORE = "full store"
+    SHARE_EXCEEDED = "share exceeded"
+    HINTS_FULL = "hints full"
+    SHRUNK_STORE = "shrunk store"
+    TOMBSTONE_REMOVED = "tombstone removed"
+    SIBLING = "sibling"
+    UNKNOWN_OUTCOME = "unknown outcome"
+    MEMORY_LOST = "memory lost"
+    HINT_LOST = "hint lost"
+    DISK_DAMAGED = "disk damaged"
+    SETTINGS_LOST = "settings lost"
+    WRONG_CLOCK = "wrong clock"
+    UNMEASURED_CLOCK = "unmeasured clock"
+    LONG_ABSENCE = "long absence"
+    STALE_REPLICA = "stale replica"
+    LAGGING_NODE = "lagging node"
+    FORMER_OWNER = "former owner"
+    SECOND_LOADER = "second loader"
+    SHARED_LEASE = "shared lease"
+    HIDDEN_DELETE = "hidden delete"
+
+
+def exempt(invariant: str, reason: Exemption | None, applies: object = True) -> bool:
     """Return whether there is a reason and it applies, and count it if so. Call this last, on an actual finding."""
-    if not (reason and applies):
+    if reason is None or not applies:
         return False
     counts = _counts.get()
     if counts is not None:

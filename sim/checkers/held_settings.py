@@ -1,11 +1,4 @@
-"""What each node held of the settings of namespaces, and for how long.
-
-What: ``settings_of`` turns what nodes took into their catalogues into spans, by namespace; ``held_between`` returns the
-settings that one node may have had at some moment between two.
-
-Invariant: a process holds nothing when it begins, and what it held ends with it. Nobody's own view of the settings is
-asked for.
-"""
+"""The namespace settings that each node held, and for how long. A process starts with none."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -16,11 +9,10 @@ import msgpack
 from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 
 from ..recording.evidence import CatalogueEvent, Evidence
+from .conditions import EXITS
 
-__all__ = ["LOSSES", "Span", "held_between", "settings_of"]
+__all__ = ["Span", "held_between", "settings_of"]
 
-LOSSES = frozenset({"crashed", "stopped", "halted"})
-"""What ends a process, and with it all that it knows."""
 _NEVER = float("inf")
 
 
@@ -31,7 +23,7 @@ class Span:
     node_id: str
     settings: Mapping[str, Any]
     begin: int
-    """Number of the global order; the end likewise."""
+    """A sequence number, like ``end``."""
     end: float
     begin_s: float
     end_s: float
@@ -39,7 +31,7 @@ class Span:
 
 def settings_of(evidence: Evidence) -> dict[bytes, list[Span]]:
     """Return the spans of each namespace for which anything was ever set."""
-    ends = {(event.node_id, event.incarnation): event for event in evidence.machines if event.kind in LOSSES}
+    ends = {(event.node_id, event.incarnation): event for event in evidence.machines if event.kind in EXITS}
     held: dict[tuple[bytes, str, int], CatalogueEvent] = {}
     spans: dict[bytes, list[Span]] = {}
 
@@ -61,8 +53,7 @@ def settings_of(evidence: Evidence) -> dict[bytes, list[Span]]:
 
 
 def held_between(spans: Sequence[Span], node_id: str, begin_s: float, end_s: float) -> list[Mapping[str, Any]]:
-    """Return all settings of a namespace that a node held between two moments, the defaults if it held none for a
-    while."""
+    """Return all settings that a node held in an interval, including the defaults if it held none for a while."""
     own = sorted((span for span in spans if span.node_id == node_id), key=lambda span: span.begin)
     found: list[Mapping[str, Any]] = []
     known_s = begin_s

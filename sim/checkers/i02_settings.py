@@ -1,14 +1,4 @@
-"""I2, as far as settings go: at rest all nodes hold the same of each namespace, and none older than was acknowledged.
-
-What: when the cluster has come to rest, every running node's catalogue says the same of every namespace; and it says
-what an acknowledged change said, or what a later one did.
-
-Invariant kept by: ``cluster.metadata.catalogue``, ``node.catalogue_sync``, ``node.catalogue_change``.
-
-Left out: a change of which as many nodes lost their memory as make a quorum, while it was made or before it had spread,
-which is beyond the fault model; one that was acknowledged by fewer than a quorum; and one after which all nodes were
-down at once, since settings are kept in memory and a cluster that is stopped as a whole forgets them (seed 4986).
-"""
+"""I2 for namespace settings: at rest all nodes hold the same, and none older than an acknowledged change."""
 
 from collections.abc import Iterator
 
@@ -17,34 +7,34 @@ from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, Outcome
+from .exemptions import Exemption, exempt
 from .invalidations import all_down_since, lost_while_spreading
 
 __all__ = ["check"]
 
 
 def check(evidence: Evidence) -> Iterator[Violation]:
-    """Yield a violation for each namespace of which nodes say different things, and each change that was undone."""
+    """Yield a violation for each namespace whose settings differ between nodes, and each change that was undone."""
     if not evidence.converged or evidence.stopped_early:
         return
     held = {node_id: snapshot.settings for node_id, snapshot in evidence.snapshots.items()}
     for name in sorted({name for settings in held.values() for name in settings}):
         versions = {node_id: settings[name][0] for node_id, settings in held.items() if name in settings}
-        # That a namespace was dropped is forgotten by each node when its time is over.
+        # Each node forgets a dropped namespace by its own clock.
         if len({settings.get(name) for settings in held.values()} - {None}) > 1 or _is_missing(held, name):
             shown = ", ".join(f"{node_id} {versions.get(node_id, 'nothing')}" for node_id in sorted(held))
             yield Violation("I2", None, f"the settings of {name[1:]!r} differ: {shown}")
     for operation in evidence.history:
         if operation.kind is not OperationKind.CONFIGURE or operation.outcome is not Outcome.OK:
             continue
-        if operation.level < Level.QUORUM or lost_while_spreading(evidence, operation):
-            continue
-        if all_down_since(evidence, operation.return_sequence or operation.call_sequence):
-            continue
         name = SETTINGS_KIND + operation.arguments.get("namespace", b"")
         older = sorted(
             node_id for node_id, settings in held.items() if settings.get(name, (0, b""))[0] < operation.result
         )
-        if older:
+        if not older or operation.level < Level.QUORUM:
+            continue
+        all_down = all_down_since(evidence, operation.return_sequence or operation.call_sequence)
+        if not exempt("I2", Exemption.SETTINGS_LOST, all_down or lost_while_spreading(evidence, operation)):
             text = f"operation {operation.number} (configure, acknowledged as version {operation.result}) is undone at "
             yield Violation("I2", None, text + ", ".join(older), (operation.call_sequence,))
 

@@ -9,33 +9,30 @@ These are violations:
 - A read returns a fill that had not seen an acknowledged delete or a lasting write.
 - A conditional write or an increment is applied below an epoch that its coordinator knew.
 
-Not checked: runs with a clock beyond the allowed skew, reads that a fallback node answered, and invalidations that were
-lost with the memory of a quorum. ``i03_members`` checks the members of collections.
+Reads that a fallback node answered are not checked. ``i03_members`` checks the members of collections.
 """
 
 from collections.abc import Iterator, Mapping
 
 from dynacache.types import Level
-from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
 from dynacache.versioning.layout import decode
 from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, OperationRecord, Outcome
+from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
 from ..recording.ledger import Mint
 from . import i03_members
 from .case import SETTERS, Case, value_of
-from .exemptions import exempt
+from .exemptions import Exemption, exempt
 from .invalidations import applies, clock_doubt_s, concerns, lost_while_spreading
+from .ordering import is_earlier, named
 
 __all__ = ["check"]
 
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each invalidated value that was read or is still held, and each fill that came late."""
-    if any(fault.kind == "clock_wrong" for fault in evidence.faults):
-        return []
     case = Case.of(evidence)
     return [*_reads(case), *_held(case), *_named(case), *_fills(case), *_in_vain(case), *i03_members.check(case)]
 
@@ -44,12 +41,17 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _reads(case: Case) -> Iterator[Violation]:
-    binding = [each for each in case.invalidations.operations if _binds(case, each)]
-    final = {record.number for record in case.evidence.final_reads}
+    binding = [
+        each for each in case.invalidations.operations if each.outcome is Outcome.OK and each.level >= Level.QUORUM
+    ]
     values = _values(case)
     for read in case.evidence.history if binding else ():
         value = _relied_on(read, values)
-        if value is None or (not _sees_all(read) and read.number not in final):
+        if (
+            value is None
+            or (read.key, value) not in case.writers
+            or not (read.number in case.order.fresh or _sees_all(read))
+        ):
             continue
         mints = case.minted_value(read.key, value)
         tags = case.invalidations.tags_of(value)
@@ -57,23 +59,25 @@ def _reads(case: Case) -> Iterator[Violation]:
             if (each.return_sequence or 0) >= read.call_sequence or not concerns(each, read.key, tags):
                 continue
             if mints and all(_began(case, mint, value) < each.call_sequence for mint in mints):
-                if exempt("I3", "an unreachable node's clock moved", _was_unheard(case, each, value, mints)):
+                if exempt("I3", _why_survived(case, each, case.writers[read.key, value], mints)):
                     continue
                 text = f"found {value[:40]!r}, which operation {each.number} ({each.kind.value}) had invalidated"
                 yield _violation(read, text, (each.return_sequence or 0, *(mint.event.sequence for mint in mints)))
                 break
 
 
-def _was_unheard(case: Case, invalidation: OperationRecord, value: bytes, mints: list[Mint]) -> bool:
-    """Return whether a value may be dated by a clock that an invalidation could neither ask nor estimate."""
-    writer = next(each for each in case.evidence.history if each.arguments.get("value") == value)
-    is_replicated = (
-        writer.outcome is Outcome.OK
-        and writer.level >= Level.QUORUM
-        and (writer.return_sequence or 0) < invalidation.call_sequence
-    )
+def _why_survived(
+    case: Case, invalidation: OperationRecord, writer: OperationRecord, mints: list[Mint]
+) -> Exemption | None:
+    """Return why an invalidation was lost, or could neither ask nor estimate the clock that dated a value."""
+    if lost_while_spreading(case.evidence, invalidation):
+        return Exemption.MEMORY_LOST
+    if any(case.conditions.wrong_clock(each.call_s, each.return_s) for each in (writer, invalidation)):
+        return Exemption.WRONG_CLOCK
+    is_replicated = writer.outcome is Outcome.OK and writer.level >= Level.QUORUM and is_earlier(writer, invalidation)
     age_s = invalidation.call_s - max(mint.event.at_s for mint in mints)
-    return not is_replicated and max(0.0, age_s) < clock_doubt_s(case.evidence, invalidation)
+    is_unheard = not is_replicated and max(0.0, age_s) < clock_doubt_s(case.evidence, invalidation)
+    return Exemption.UNMEASURED_CLOCK if is_unheard else None
 
 
 def _values(case: Case) -> dict[bytes, bytes]:
@@ -93,7 +97,7 @@ def _relied_on(operation: OperationRecord, values: Mapping[bytes, bytes]) -> byt
 
 
 def _sees_all(read: OperationRecord) -> bool:
-    """Return whether a read asked a quorum of owners and nobody stood in for one."""
+    """Return whether a read asked a quorum of owners and no fallback node."""
     if read.level in (Level.STRICT_QUORUM, Level.ALL):
         return True
     receipt = read.metadata.get("receipt")
@@ -102,16 +106,10 @@ def _sees_all(read: OperationRecord) -> bool:
     return not (receipt.get("stood_in") or receipt.get("degraded") or receipt.get("unknown"))
 
 
-def _binds(case: Case, operation: OperationRecord) -> bool:
-    """Return whether a quorum acknowledged an invalidation, whose memories were not lost before it had spread."""
-    if operation.outcome is not Outcome.OK or operation.level < Level.QUORUM:
-        return False
-    return not lost_while_spreading(case.evidence, operation)
-
-
 def _began(case: Case, mint: Mint, value: bytes) -> int:
-    """Return when a version began to be: when it was minted, or when its fill was given its token."""
-    return case.fills.get(value, mint.event.sequence)
+    """Return when a version was minted, or when its fill was given its token."""
+    sequence: int = case.writers[mint.event.key, value].metadata.get("token_sequence", mint.event.sequence)
+    return sequence
 
 
 # What is held at the end
@@ -127,7 +125,7 @@ def _held(case: Case) -> Iterator[Violation]:
             for dot, version in decode(record).dots.items():
                 if version.kind not in (TOMBSTONE, COLLECTION) and case.invalidated(key, dot, version, kept=True):
                     is_lapsed = case.is_under_lapsed_invalidation(key, dot)
-                    if exempt("I3", "an unacknowledged invalidation expired during faults", is_lapsed):
+                    if exempt("I3", Exemption.LONG_ABSENCE, is_lapsed):
                         continue
                     text = f"{name} holds {dot}{place} at the end, which was invalidated"
                     yield Violation("I3", key, text, (case.ledger.mints[key, dot].event.sequence,))
@@ -150,22 +148,18 @@ def _named(case: Case) -> Iterator[Violation]:
 
 
 def _fills(case: Case) -> Iterator[Violation]:
-    for read in case.evidence.history if case.fills else ():
-        value = read.result
-        if read.kind is not OperationKind.GET or read.outcome is not Outcome.OK or not isinstance(value, bytes):
+    for read in case.evidence.history:
+        fill = case.writers.get((read.key, read.result)) if isinstance(read.result, bytes) else None
+        if fill is None or fill.kind is not OperationKind.FILL or not _sees_all(read):
             continue
-        began = case.fills.get(value)
-        if began is None or not _sees_all(read):
-            continue
-        for operation, mints in case.acknowledged():
-            if operation.key != read.key or operation.kind is OperationKind.FILL:
+        for operation in case.operations[read.key]:
+            is_binding = operation.outcome is Outcome.OK and operation.level >= Level.QUORUM and case.applied(operation)
+            if not is_binding or operation.kind is OperationKind.FILL or not is_earlier(operation, read):
                 continue
-            if (operation.return_sequence or 0) >= read.call_sequence or _seen_by(case, read.key, value, mints):
-                continue
-            if _lasts(case, operation, mints):
-                named = f"operation {operation.number} ({operation.kind.value})"
-                text = f"read {value[:40]!r}, a fill that had not seen {named}"
-                yield _violation(read, text, (began, operation.return_sequence or 0))
+            mints = case.mints_of(operation)
+            if mints and not _seen_by(case, read.key, read.result, mints) and not exempt("I3", _why_gone(case, mints)):
+                text = f"read {read.result[:40]!r}, a fill that had not seen {named(operation)}"
+                yield _violation(read, text, (fill.call_sequence, operation.return_sequence or 0))
                 break
 
 
@@ -175,28 +169,28 @@ def _seen_by(case: Case, key: bytes, value: bytes, mints: list[Mint]) -> bool:
     return any(not fills.isdisjoint(case.last_writes.successors(key, mint.dot)) for mint in mints)
 
 
-def _lasts(case: Case, operation: OperationRecord, mints: list[Mint]) -> bool:
-    """Return whether what an operation wrote is still known wherever it was acknowledged."""
-    key = operation.key
-    for mint in mints:
-        for dot in (mint.dot, *case.last_writes.successors(key, mint.dot)):
-            if case.evicted(key, dot) or case.unprotected(key, dot) or case.ledger.life_ms.get((key, dot)):
-                return False
-            if _reaped(case, key, dot) or case.invalidated(key, dot, case.ledger.mints[key, dot].version):
-                return False
-    return bool(mints)
+def _why_gone(case: Case, mints: list[Mint]) -> Exemption | None:
+    """Return why a fill may rightly have found nothing of these versions or their successors."""
+    key = mints[0].event.key
+    for dot in sorted({each for mint in mints for each in (mint.dot, *case.last_writes.successors(key, mint.dot))}):
+        if case.expired(key, dot):
+            return Exemption.EXPIRY
+        if case.evicted(key, dot):
+            return Exemption.EVICTION
+        if case.invalidated(key, dot):
+            return Exemption.INVALIDATION
+        if reason := case.unprotected(key, dot):
+            return reason
+        if any(case.ledger.left_by(key, dot, cause) for cause in (StoreCause.REAP, StoreCause.DISCARD)):
+            return Exemption.TOMBSTONE_REMOVED
+    return None
 
 
-def _reaped(case: Case, key: bytes, dot: Dot) -> bool:
-    changes = case.ledger.departures.get((key, dot), [])
-    return any(change.event.after is None for change in changes)
-
-
-# Writes that were over as they came
+# Writes that were invalid on arrival
 
 
 def _in_vain(case: Case) -> Iterator[Violation]:
-    """Find writes that tell more than that they were done, and were minted below an epoch that their node knew."""
+    """Find conditional writes and increments that were minted below an epoch that their node knew."""
     taken = [event for event in case.evidence.catalogue if event.name[:1] == EPOCH_PREFIX]
     telling = {
         operation.arguments["value"]: operation
@@ -211,11 +205,12 @@ def _in_vain(case: Case) -> Iterator[Violation]:
             known = (event.node_id, event.incarnation) == process and event.sequence < mint.event.sequence
             is_over = known and event.stamp >= mint.version.time
             if is_over and applies(parse_epoch_name(event.name), key, case.invalidations.tags_of(value)):
-                text = f"{dot} was minted at {process[0]}, which knew an epoch that had ended it"
+                text = f"{dot} was minted at {process[0]}, which knew an epoch that covers it"
                 yield Violation("I3", key, text, (event.sequence, mint.event.sequence))
                 break
 
 
 def _violation(read: OperationRecord, text: str, sequences: tuple[int, ...]) -> Violation:
-    named = f"operation {read.number} ({read.kind.value} at {Level(read.level).name.lower()}) {text}"
-    return Violation("I3", read.key, named, (read.call_sequence, read.return_sequence or 0, *sequences))
+    return Violation(
+        "I3", read.key, f"{named(read)} {text}", (read.call_sequence, read.return_sequence or 0, *sequences)
+    )

@@ -1,130 +1,273 @@
-"""I5, what holds for a collection as a whole: its copies, its life, and its end.
+"""I5: every read of a collection agrees with the calls that precede it (``ordering``), item by item.
 
-What:
+- An item that a preceding call wrote is there, unless a call may have removed it. It has no value that was replaced.
+- An item that a preceding call removed, or that was written before a preceding delete, is not there.
+- A number is the sum of the preceding increments and some of the others.
+- Every item was written by some call and appears once. A list keeps the order of each push, the side of an insert's
+  pivot, and the order of the previous read.
 
-- A copy is whole or there is none: what a call has changed is stored where the rest is held, and nowhere else.
-- A call leaves a collection the life that it has, the longest where writers gave it several at the same time.
-- What was written before a delete began, and by nobody since, is gone, whether its node had seen it or not.
-
-Invariant kept by: ``coordinator.local_store`` (``merge``), ``datatypes.collections``, ``versioning.collecting``.
-
-What is let pass: bits and registers, since who writes one writes all of its chunk or block anew.
-
-Why apart from ``i05_types``: there each item is held against the calls that name it; these rules name none.
+A cleared bit or a deleted register may return, because writing one writes its whole chunk. ``type_models`` says what
+each call does. The stores are checked for two things: no replica holds a delta alone, and only a touch changes the TTL.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import Any
 
-from dynacache.types import Level
-from dynacache.versioning.collected import Collection, is_partial, opened
-from dynacache.versioning.kernel import COLLECTION, covers
+import attrs
+import msgpack
 
-from ..recording.evidence import Violation
-from ..recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from dynacache.versioning.collected import is_partial, opened
+from dynacache.versioning.kernel import COLLECTION, RAW
+
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord
 from ..recording.ledger import Mint
-from .case import Case
-from .item_traces import Trace
-from .type_models import Item, shown, type_of, written
+from .absences import Absences
+from .case import SETTERS, Case
+from .exemptions import Exemption, exempt
+from .ordering import is_earlier, may_be_late, named
+from .type_models import Item, added, shown, taken, type_of, written
 
 __all__ = ["check"]
 
-_WRITTEN_TOGETHER = ("bitmap", "hyperloglog")
+_CHUNKED = ("bitmap", "hyperloglog")
 
 
-def check(case: Case, slack_s: float) -> list[Violation]:
-    """Return a violation for each copy that is none, each life that a call changed, and each item that outlived a
-    delete; what clocks say may differ by the slack."""
-    return [*_partial_copies(case), *_changed_lives(case), *_undeleted(case, slack_s)]
-
-
-def _partial_copies(case: Case) -> list[Violation]:
-    found = []
-    for event in case.evidence.store_events:
-        if event.place or event.after is None or not is_partial(event.after):
-            continue
-        if event.before is None or not is_partial(event.before):
-            text = f"{event.node_id} holds what a call changed, and not the collection that it belongs to"
-            found.append(Violation("I5", event.key, text, (event.sequence,)))
+def check(evidence: Evidence) -> list[Violation]:
+    """Return a violation for each item that is lost, came back or was never written."""
+    case = Case.of(evidence)
+    found = [*_partial_replicas(evidence), *_changed_ttls(case)]
+    for operations in case.operations.values():
+        types = set(map(type_of, operations)) - {""}
+        if types:
+            found += _invented(operations)
+        if len(types) == 1 and not any(each.kind in SETTERS for each in operations):
+            found += _Collection(case, types.pop(), operations).check()
     return found
 
 
-def _changed_lives(case: Case) -> list[Violation]:
-    touches: dict[bytes, list[OperationRecord]] = {}
-    for record in case.evidence.history:
-        if record.kind is OperationKind.TOUCH:
-            touches.setdefault(record.key, []).append(record)
-    found = []
+def _invented(operations: Sequence[OperationRecord]) -> Iterator[Violation]:
+    """Find items that no call wrote, that appear twice, or that changed their order."""
+    values: dict[tuple[str, Item], list[tuple[OperationRecord, Any]]] = {}
+    numbers = {(type_of(each), amount[0]) for each in operations if (amount := added(each)) is not None}
+    for each in operations:
+        for item, value in written(each).items():
+            values.setdefault((type_of(each), item), []).append((each, value))
+    before: list[Item] = []
+    for read in operations:
+        items = shown(read)
+        if items is None:
+            continue
+        type_name, names = type_of(read), [item for item, _ in items]
+        if len(set(names)) < len(names):
+            yield _violation(read, "shows an item twice")
+        for item, value in items:
+            is_written = any(it == value and not is_earlier(read, by) for by, it in values.get((type_name, item), ()))
+            if not is_written and (type_name, item) not in numbers:
+                yield _violation(read, f"shows {item!r} with {value!r}, which nobody wrote")
+        if type_name == "list":
+            for first, second in _swapped(names, operations, before):
+                yield _violation(read, f"shows {second!r} before {first!r}")
+            before = names
+
+
+def _swapped(
+    names: Sequence[Item], operations: Sequence[OperationRecord], before: Sequence[Item]
+) -> Iterator[tuple[Item, Item]]:
+    """Yield the pairs of elements that a list shows in the wrong order."""
+    places = {name: place for place, name in enumerate(names)}
+    orders = [before]
+    for each in operations:
+        if type_of(each) != "list" or not written(each):
+            continue
+        call, given = each.arguments["call"].removeprefix("list."), each.arguments["given"]
+        if call == "insert":
+            orders.append([given[1], given[0]] if given[2] else [given[0], given[1]])
+        else:
+            orders.append(given[0] if call == "push_right" else given[0][::-1])
+    for order in orders:
+        there = [name for name in order if name in places]
+        yield from (pair for pair in pairwise(there) if places[pair[0]] > places[pair[1]])
+
+
+@attrs.define
+class _Collection:
+    """The operations on a key that only ever held one type."""
+
+    case: Case
+    type_name: str
+    operations: Sequence[OperationRecord]
+    _writers: dict[Item, list[tuple[OperationRecord, Any]]] = attrs.field(factory=dict)
+    _increments: dict[Item, list[tuple[OperationRecord, int]]] = attrs.field(factory=dict)
+    _removers: dict[Item, list[OperationRecord]] = attrs.field(factory=dict)
+    """Under None, those that may remove any item."""
+    _tags: set[bytes] = attrs.field(factory=set)
+
+    def check(self) -> Iterator[Violation]:
+        """Check every read that something is guaranteed to precede."""
+        for each in self.operations:
+            for item, value in written(each).items():
+                self._writers.setdefault(item, []).append((each, value))
+            if (amount := added(each)) is not None:
+                self._increments.setdefault(amount[0], []).append((each, amount[1]))
+            removed = None if each.kind is OperationKind.DELETE else taken(each)
+            for item in [None] if removed is None else removed:
+                self._removers.setdefault(item, []).append(each)
+            self._tags.update(each.arguments.get("tags", ()))
+        for read in self.operations:
+            if read.number in self.case.order.fresh and (items := shown(read)) is not None:
+                writes = [each for each in self.operations if each.writes and not is_earlier(read, each)]
+                seen = {each.number for each in writes if self.case.order.precedes(each, read)}
+                there, absences = dict(items), Absences(self.case, read, writes)
+                yield from self._lost(read, there, seen, absences)
+                yield from self._back(read, there, seen)
+                yield from self._sums(read, there, seen, absences)
+
+    def _lost(
+        self, read: OperationRecord, there: Mapping[Item, Any], seen: set[int], absences: Absences
+    ) -> Iterator[Violation]:
+        reasons: dict[tuple[int, ...], Exemption | None] = {}
+        for item, writers in self._writers.items():
+            writer, value = next((each for each in reversed(writers) if each[0].number in seen), (None, None))
+            if writer is None or (item in there and self._is_current(item, there[item], writer, value)):
+                continue
+            if self._may_be_removed(item, writer, read):
+                continue
+            # A HyperLogLog add writes nothing to a register that an earlier one has raised as far.
+            is_noop = self.type_name == "hyperloglog"
+            since = [each for each, _ in writers if is_noop or not self.case.order.finished_before(each, writer)]
+            if is_noop and any(each.number not in seen and rank >= value for each, rank in writers):
+                continue
+            name = tuple(each.number for each in since)
+            if name not in reasons:
+                reasons[name] = next(filter(None, (self._why_gone(each, absences) for each in since)), None)
+            if not exempt("I5", reasons[name]):
+                yield _violation(read, f"misses {item!r}, which operation {writer.number} had written", writer)
+                return
+
+    def _is_current(self, item: Item, found: Any, writer: OperationRecord, value: Any) -> bool:
+        """Return whether a value that a read found can be a writer's or a later one."""
+        if found == value or self.type_name == "hyperloglog":
+            return found == value or bool(found > value)
+        by = [each for each, other in self._writers[item] if other == found]
+        order = self.case.order
+        return not all(order.long_before(each, writer) or order.finished_before(each, writer) for each in by)
+
+    def _may_be_removed(self, item: Item, writer: OperationRecord, read: OperationRecord) -> bool:
+        """A delete also removes by timestamp what it has not seen, so the clock skew counts for it."""
+        order = self.case.order
+        for each in (*self._removers.get(item, ()), *self._removers.get(None, ())):
+            if each.kind is OperationKind.DELETE:
+                is_over = order.long_before(each, writer) or order.finished_before(each, writer)
+            else:
+                is_over = not may_be_late(each) and is_earlier(each, writer)
+            if not is_over and not is_earlier(read, each):
+                return True
+        return False
+
+    def _why_gone(self, writer: OperationRecord, absences: Absences, *, is_sum: bool = False) -> Exemption | None:
+        """A write without tags takes the collection's. A chunk or a number has those of all its writers."""
+        is_sum = is_sum or self.type_name in _CHUNKED
+        tags = () if writer.arguments.get("tags") and not is_sum else sorted(self._tags)
+        return absences.reason(writer, tags, is_sum=is_sum)
+
+    def _back(self, read: OperationRecord, there: Mapping[Item, Any], seen: set[int]) -> Iterator[Violation]:
+        deletes = [each for each in self._removers.get(None, ()) if each.kind is OperationKind.DELETE]
+        for item in there if self.type_name not in _CHUNKED else ():
+            removers = [each for each in (*self._removers.get(item, ()), *deletes) if each.number in seen]
+            writers = [each for each, _ in self._writers.get(item, ()) if not is_earlier(read, each)]
+            for remover in removers if writers else ():
+                if all(self._removes(remover, each, len(writers) == 1) for each in writers):
+                    if exempt("I5", self.case.forgotten(remover, read)):
+                        continue
+                    yield _violation(read, f"shows {item!r}, which operation {remover.number} had removed", remover)
+                    return
+
+    def _removes(self, remover: OperationRecord, writer: OperationRecord, is_only: bool) -> bool:
+        """Return whether a call certainly removed what a writer wrote. A forwarded call may run twice."""
+        order = self.case.order
+        if remover.kind is OperationKind.DELETE:
+            return order.long_before(writer, remover) or order.finished_before(writer, remover)
+        if remover.arguments["call"].endswith(".remove") and order.finished_before(writer, remover):
+            return True
+        return is_only and _found_all(remover) and (not may_be_late(writer) or len(self.case.mints_of(writer)) == 1)
+
+    def _sums(
+        self, read: OperationRecord, there: Mapping[Item, Any], seen: set[int], absences: Absences
+    ) -> Iterator[Violation]:
+        for item, increments in self._increments.items():
+            total = _number(there.get(item, 0))
+            amounts = {each.number: by for each, by in increments if not is_earlier(read, each)}
+            certain = [each for each, _ in increments if each.number in seen]
+            certain = [each for each in certain if not self._may_be_removed(item, each, read)]
+            if total in _totals(amounts, certain):
+                continue
+            reasons = [self._why_gone(each, absences, is_sum=True) for each in certain]
+            left = [each for each, reason in zip(certain, reasons, strict=True) if not reason]
+            if not exempt("I5", next(filter(None, reversed(reasons)), None), total in _totals(amounts, left)):
+                yield _violation(read, f"shows {item!r} as {total}, which the increments do not add up to", *left)
+
+
+def _totals(amounts: Mapping[int, int], certain: Iterable[OperationRecord]) -> set[int]:
+    """Return every sum of the certain increments and some of the others."""
+    numbers = {each.number for each in certain}
+    totals = {sum(amounts[number] for number in numbers)}
+    for number in amounts.keys() - numbers:
+        totals |= {each + amounts[number] for each in totals}
+    return totals
+
+
+def _number(value: Any) -> int:
+    if type(value) is tuple:
+        flags, payload = value
+        return -1 if flags & RAW else int(msgpack.unpackb(payload))
+    return int(value)
+
+
+def _found_all(remover: OperationRecord) -> bool:
+    """Return whether a call says that each item that it names was there."""
+    call, given = remover.arguments["call"], remover.arguments["given"]
+    if call == "list.remove":
+        return bool(remover.result)
+    return not call.endswith(".remove") or remover.result == len(given[0])
+
+
+def _partial_replicas(evidence: Evidence) -> Iterator[Violation]:
+    for event in evidence.store_events:
+        is_delta = not event.place and event.after is not None and is_partial(event.after)
+        if is_delta and (event.before is None or not is_partial(event.before)):
+            yield Violation("I5", event.key, f"{event.node_id} holds a delta without its collection", (event.sequence,))
+
+
+def _changed_ttls(case: Case) -> Iterator[Violation]:
     for (key, dot), mint in case.ledger.mints.items():
-        lives = _lives_before(mint)
-        longest_ms = 0 if 0 in lives else max(lives, default=0)
-        if not lives or mint.version.expire_ms == longest_ms:
+        expiries = _replaced_expiries_ms(mint)
+        longest_ms = 0 if 0 in expiries else max(expiries, default=0)
+        if not expiries or mint.version.expire_ms == longest_ms:
             continue
-        if not any(_may_have_minted(touch, mint) for touch in touches.get(key, ())):
-            text = (
-                f"{dot} ends at {mint.version.expire_ms}, but what it replaced at {longest_ms}, and nobody asked for it"
-            )
-            found.append(Violation("I5", key, text, (mint.event.sequence,)))
-    return found
+        at = mint.event.sequence
+        touches = (each for each in case.operations.get(key, ()) if each.kind is OperationKind.TOUCH)
+        if not any(
+            each.call_sequence < at and (may_be_late(each) or at < (each.return_sequence or 0)) for each in touches
+        ):
+            text = f"{dot} expires at {mint.version.expire_ms} instead of {longest_ms}, without a touch"
+            yield Violation("I5", key, text, (at,))
 
 
-def _lives_before(mint: Mint) -> list[int]:
-    """Return when the writes of a collection that a write of it replaced would have ended; none where it began anew."""
+def _replaced_expiries_ms(mint: Mint) -> list[int]:
+    """Return the expiries of the versions that a write to an existing collection replaced."""
     event = mint.event
     if mint.version.kind != COLLECTION or event.before is None:
         return []
     before = opened(event.before)
     versions = before.state.dots.values()
-    if not before.pages.count or {(each.kind, each.payload[-1:]) for each in versions} != {
-        (COLLECTION, mint.version.payload[-1:])
-    }:
-        return []  # of several types, or deleted beside it: what is visible may have been nothing
+    types = {(each.kind, each.payload[-1:]) for each in versions}
+    if not before.pages.count or types != {(COLLECTION, mint.version.payload[-1:])}:
+        return []  # with another type or a tombstone beside it, nothing may have been visible
     return [each.expire_ms for each in versions if not 0 < each.expire_ms <= event.hybrid_ms]
 
 
-def _may_have_minted(operation: OperationRecord, mint: Mint) -> bool:
-    until = operation.return_sequence if operation.outcome is Outcome.OK else None
-    return operation.call_sequence < mint.event.sequence and (until is None or mint.event.sequence < until)
-
-
-def _undeleted(case: Case, slack_s: float) -> list[Violation]:
-    found = []
-    for final in case.evidence.final_reads:
-        items = shown(final)
-        if not items or type_of(final) in _WRITTEN_TOGETHER:
-            continue
-        records = [record for record in case.evidence.history if record.key == final.key]
-        last_s = _last_writes(records)
-        for delete in records:
-            if (
-                delete.kind is not OperationKind.DELETE
-                or delete.outcome is not Outcome.OK
-                or delete.level < Level.QUORUM
-            ):
-                continue
-            left = [item for item, _ in items if last_s.get(item, delete.call_s) + slack_s < delete.call_s]
-            if left and _is_known(case, delete):
-                text = f"operation {delete.number} (delete) was to end {left[0]!r}, which is there"
-                found.append(Violation("I5", final.key, text, (delete.call_sequence, final.call_sequence)))
-    return found
-
-
-def _last_writes(records: Sequence[OperationRecord]) -> dict[Item, float]:
-    """Return by item when the last call that wrote it had ended; a call of unknown outcome may still go on."""
-    last_s: dict[Item, float] = {}
-    for record in records:
-        ended_s = record.return_s if record.outcome is Outcome.OK and record.return_s is not None else float("inf")
-        for item in written(record):
-            last_s[item] = max(ended_s, last_s.get(item, 0.0))
-    return last_s
-
-
-def _is_known(case: Case, delete: OperationRecord) -> bool:
-    """Return whether the owners should still know of a delete."""
-    mints = case.mints_of(delete)
-    if len(mints) != 1 or case.ledger.left_by(delete.key, mints[0].dot, StoreCause.REAP):
-        return False
-
-    def knows(collection: Collection) -> bool:
-        return covers(collection.state, mints[0].dot)
-
-    return not Trace.of(case, delete.key, knows).excuse()
+def _violation(read: OperationRecord, text: str, *others: OperationRecord) -> Violation:
+    sequences = (*(each.call_sequence for each in others), read.call_sequence, read.return_sequence or 0)
+    return Violation("I5", read.key, f"{named(read)} {text}", sequences)

@@ -4,33 +4,37 @@ Every key's history is linearizable, including conditions, increments and expiry
 late by more than the clocks allow. Fencing tokens rise, and no two clients rely on a lock at the same time. The
 acceptors work again after the faults, unless at least two of them were lost.
 
-Exemptions: after a clock has exceeded the allowed skew, the times of expiry and of leases are not checked. If most
-nodes lose their data at once, the namespace can be lost with it, and only the history before that is checked.
+Expiries and leases are not checked while a clock is beyond the allowed skew. If the namespace is lost with the data of
+most nodes, only the history before that is checked.
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import combinations
 
 import attrs
 
 from ..recording.consensus import Action, ConsensusHistory, Tenure
 from ..recording.evidence import Evidence, Violation
-from .exemptions import exempt
+from .case import Case
+from .conditions import EXITS
+from .exemptions import Exemption, exempt
 from .i06_linearizable import ANY, NEXT, Step, Verdict, search
 
 __all__ = ["check", "findings", "inconclusive", "until"]
 
 _SLACK_S = 1.0
 """How far the clocks of two nodes may differ, with room for a jump of each."""
-_ENDS = frozenset({"crashed", "stopped", "halted"})
+_REFILL_S = 5.0
+"""A new acceptor has its registers within this time after its node's state transfer."""
+_During = Callable[[float, float], bool]
 
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return the violations of a run."""
     history = evidence.consensus
     found = [Violation("I6", None, text) for verdict, text in _findings(evidence) if verdict is Verdict.VIOLATED]
-    if history.unavailable and _losses(evidence) < 2:
+    if history.unavailable and not exempt("I6", Exemption.MEMORY_LOST, _losses_overlap(evidence)):
         found.append(Violation("I6", None, f"without the loss of two acceptors, {history.unavailable}"))
     return found
 
@@ -40,19 +44,26 @@ def inconclusive(evidence: Evidence) -> str:
     return next((text for verdict, text in _findings(evidence) if verdict is Verdict.INCONCLUSIVE), "")
 
 
-def _losses(evidence: Evidence) -> int:
-    """Count the processes that ended and the members that were removed."""
-    ended = sum(each.kind in _ENDS and each.at_s >= evidence.start_s for each in evidence.machines)
-    return ended + len({fields["node"] for _, _, event, fields in evidence.notes if event == "ring.removed"})
+def _losses_overlap(evidence: Evidence) -> bool:
+    """Return whether a process exited, or a member was removed, before another had fully recovered."""
+    recovered_s = Case.of(evidence).losses.recovered_s
+    exits = [each for each in evidence.machines if each.kind in EXITS and each.at_s >= evidence.start_s]
+    spans = [(each.at_s, recovered_s(each.node_id, each.at_s) + _REFILL_S) for each in exits]
+    removals_s = {fields["node"]: at_s for at_s, _, event, fields in evidence.notes if event == "ring.removed"}
+    spans += [(at_s, math.inf) for at_s in removals_s.values()]
+    return any(second[0] <= first[1] for first, second in combinations(sorted(spans), 2))
 
 
 def _findings(evidence: Evidence) -> list[tuple[Verdict, str]]:
     if not _last or _last[0][0] is not evidence:
-        slack_s = math.inf if any(fault.kind == "clock_wrong" for fault in evidence.faults) else _SLACK_S
-        found = list(findings(evidence.consensus, slack_s))
+        found = list(findings(evidence.consensus, _SLACK_S))
+        wrong_clock = Case.of(evidence).conditions.wrong_clock
+        if found and wrong_clock(0.0, None):
+            found = list(findings(evidence.consensus, _SLACK_S, wrong_clock))
+            exempt("I6", Exemption.WRONG_CLOCK, not found)
         if found and (ended_s := _namespace_lost_s(evidence)) is not None:
-            found = list(findings(until(evidence.consensus, ended_s), slack_s))
-            exempt("I6", "most nodes lost the namespace's settings", not found)
+            found = list(findings(until(evidence.consensus, ended_s), _SLACK_S, wrong_clock))
+            exempt("I6", Exemption.SETTINGS_LOST, not found)
         _last[:] = [(evidence, found)]
     return _last[0][1]
 
@@ -60,7 +71,7 @@ def _findings(evidence: Evidence) -> list[tuple[Verdict, str]]:
 def _namespace_lost_s(evidence: Evidence) -> float | None:
     """Return when a new cluster was first founded, or a node went on without the namespace settings."""
     times_s = [each.at_s for each in evidence.machines if each.kind == "serving" and each.detail["complete"]]
-    if _losses(evidence) >= 2:
+    if _losses_overlap(evidence):
         times_s += [at_s for at_s, _, event, _ in evidence.notes if event == "namespace.settings_lost"]
     return min((at_s for at_s in times_s if at_s > evidence.start_s), default=None)
 
@@ -75,15 +86,25 @@ def until(history: ConsensusHistory, end_s: float) -> ConsensusHistory:
     return ConsensusHistory(actions, [each for each in history.tenures if each.granted_s < end_s])
 
 
-def findings(history: ConsensusHistory, slack_s: float) -> Iterator[tuple[Verdict, str]]:
-    """Yield what is wrong or undecided in a history. ``slack_s`` bounds the error of the nodes' clocks."""
+def findings(
+    history: ConsensusHistory, slack_s: float, wrong_clock: _During = lambda begin_s, end_s: False
+) -> Iterator[tuple[Verdict, str]]:
+    """Yield what is wrong or undecided in a history. ``slack_s`` bounds the error of the clocks that are not wrong."""
+
+    def slack_of(action: Action) -> float:
+        return math.inf if action.ttl_s and wrong_clock(action.call_s, action.returned_s + action.ttl_s) else slack_s
+
     for name in sorted({each.name for each in history.actions}):
         actions = [each for each in history.actions if each.name == name]
-        verdict = search([step for each in actions for step in _steps(each, slack_s)])
+        verdict = search([step for each in actions for step in _steps(each, slack_of(each))])
         if verdict is not Verdict.HELD:
             yield verdict, f"no order was found for the {len(actions)} operations on the strong key {name}"
-        yield from ((Verdict.VIOLATED, text) for text in _outlived(actions, slack_s))
-    yield from ((Verdict.VIOLATED, text) for text in _lock_faults(history.tenures, slack_s < math.inf))
+        ends_s = {each.value: each.returned_s + each.ttl_s + slack_of(each) for each in actions if each.ttl_s}
+        for each in actions:
+            is_late = each.action.startswith("get") and each.call_s > ends_s.get(each.result, math.inf)
+            if is_late and not wrong_clock(each.call_s, each.returned_s):
+                yield Verdict.VIOLATED, f"the value {each.result} of the strong key {name} was read after its TTL"
+    yield from ((Verdict.VIOLATED, text) for text in _lock_faults(history.tenures, wrong_clock))
 
 
 def _steps(action: Action, slack_s: float) -> Iterator[Step]:
@@ -110,14 +131,7 @@ def _steps(action: Action, slack_s: float) -> Iterator[Step]:
         yield Step(action.call_s + max(0.0, action.ttl_s - slack_s), math.inf, "compare", None, value, known=False)
 
 
-def _outlived(actions: Sequence[Action], slack_s: float) -> Iterator[str]:
-    ends_s = {each.value: each.returned_s + each.ttl_s + slack_s for each in actions if each.ttl_s}
-    for each in actions:
-        if each.action.startswith("get") and each.call_s > ends_s.get(each.result, math.inf):
-            yield f"the value {each.result} of the strong key {each.name} was read after its TTL"
-
-
-def _lock_faults(tenures: Sequence[Tenure], checks_leases: bool) -> Iterator[str]:
+def _lock_faults(tenures: Sequence[Tenure], wrong_clock: _During) -> Iterator[str]:
     for first, second in combinations(sorted(tenures, key=lambda each: each.token), 2):
         if first.name != second.name:
             continue
@@ -125,7 +139,9 @@ def _lock_faults(tenures: Sequence[Tenure], checks_leases: bool) -> Iterator[str
             yield f"the fencing token {first.token} of lock {first.name} was issued twice"
         elif second.granted_s < first.call_s:
             yield f"lock {first.name} gave the fencing token {first.token} after {second.token}"
-        elif checks_leases and max(first.granted_s, second.granted_s) < min(first.ends_s, second.ends_s):
+        elif max(first.granted_s, second.granted_s) < min(first.ends_s, second.ends_s) and not wrong_clock(
+            first.call_s, second.granted_s
+        ):
             yield f"lock {first.name} was held under the tokens {first.token} and {second.token} at once"
 
 

@@ -1,15 +1,8 @@
 """I6: operations at level ``strong`` on one key are linearizable.
 
-What: a search for an order of the operations that respects real time and explains every answer, per key (keys are
-independent), after Wing and Gong, with Lowe's memory of (operations done, value) so that no state is explored twice.
-An operation of unknown outcome may take effect at any time after its call, or never.
-
-Invariant: ``search`` answers HELD only with an order in hand, VIOLATED only when there is none, and INCONCLUSIVE when
-it met its limit of states; a run with an inconclusive search has not held, its verdict is unknown. Intervals are closed
-and in global sequence numbers, because many events share a virtual moment.
-
-Why two passes: unknown operations double the states each. Those whose value nobody ever saw can be left out at first:
-an order without them is an order; only if there is none are all of them admitted.
+The search is Wing and Gong's, with Lowe's memoization of (operations done, value). An operation of unknown outcome may
+take effect at any time after its call, or never. Each of those doubles the states, so a first pass leaves out the ones
+whose value nobody saw. A search that reaches its limit of states makes the run's verdict unknown.
 """
 
 import enum
@@ -24,9 +17,10 @@ from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, Outcome
-from .conditions import Conditions
-from .exemptions import exempt
-from .invalidations import INVALIDATORS, concerns, namespace_of
+from .absences import Absences
+from .case import Case
+from .exemptions import Exemption, exempt
+from .ordering import is_earlier, may_be_late
 
 __all__ = ["ANY", "NEXT", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
 
@@ -76,7 +70,7 @@ NEXT = _Mark.NEXT
 
 
 def check(evidence: Evidence) -> list[Violation]:
-    """Return a violation for each key whose strong operations have no order. Inconclusive searches accuse nobody."""
+    """Return a violation for each key whose strong operations have no order."""
     found = []
     operations = _strong(evidence)
     for key, verdict in _verdicts(evidence).items():
@@ -102,10 +96,9 @@ def _verdicts(evidence: Evidence) -> dict[bytes, Verdict]:
 
 def _verdict(evidence: Evidence, operations: Sequence[OperationRecord]) -> Verdict:
     """Search one key's history, without the reads that the guarantee does not cover."""
-    conditions = Conditions.of(evidence)
-    wide = [each for each in evidence.history if not each.key and _may_remove(each, operations[0].key)]
-    first = min(operations, key=lambda each: each.call_sequence)
-    reasons = {each.number: _uncovered(each, first, wide, conditions) for each in operations}
+    case = Case.of(evidence)
+    writes = [each for each in operations if each.writes and each.outcome is not Outcome.FAILED]
+    reasons = {each.number: _uncovered(case, each, writes) for each in operations}
     verdict = search(steps_of([each for each in operations if not reasons[each.number]]))
     used = sorted(set(filter(None, reasons.values())))
     if used and verdict is Verdict.HELD and search(steps_of(operations), limit=_GLANCE_LIMIT) is not Verdict.HELD:
@@ -113,25 +106,16 @@ def _verdict(evidence: Evidence, operations: Sequence[OperationRecord]) -> Verdi
     return verdict
 
 
-def _may_remove(operation: OperationRecord, key: bytes) -> bool:
-    """Return whether an operation without a key may invalidate this one, or give its values a TTL."""
-    if operation.kind is OperationKind.CONFIGURE:
-        names_ttl = any(operation.arguments["settings"].get(name) for name in ("default_ttl_ms", "maximum_ttl_ms"))
-        return names_ttl and operation.arguments.get("namespace", b"") == namespace_of(key)[0]
-    return operation.kind in INVALIDATORS and concerns(operation, key, ())
-
-
-def _uncovered(
-    read: OperationRecord, first: OperationRecord, wide: Sequence[OperationRecord], conditions: Conditions
-) -> str:
-    """Return why a read may deviate, or an empty string. Only a fault outside the model excuses an older value."""
+def _uncovered(case: Case, read: OperationRecord, writes: Sequence[OperationRecord]) -> Exemption | None:
+    """Return why a read may deviate. Only a write that was lost beyond the fault model excuses an older value."""
     if read.kind is not OperationKind.GET or read.outcome is not Outcome.OK:
-        return ""
-    if read.result is None and conditions.may_evict(read):
-        return "miss after eviction"
-    if read.result is None and any(each.call_sequence < (read.return_sequence or 0) for each in wide):
-        return "miss after expiry or invalidation"
-    return conditions.outside_fault_model(first, read)
+        return None
+    last = max((each.call_sequence for each in writes if case.order.precedes(each, read)), default=0)
+    begun = (each for each in writes if not is_earlier(read, each))
+    current = [each for each in begun if may_be_late(each) or (each.return_sequence or 0) > last]
+    if read.result is None:
+        return next(filter(None, map(Absences(case, read, current).reason, current)), None)
+    return next(filter(None, (case.forgotten(each, read) for each in current)), None)
 
 
 def search(steps: Sequence[Step], initial: Any = None, limit: int | None = None) -> Verdict:

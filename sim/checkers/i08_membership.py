@@ -1,13 +1,7 @@
-"""I8: no live healthy member is removed, every dead one is noticed in bounded time, and the views converge.
+"""I8: no healthy member is declared dead or removed, every dead one is detected in time, and the views converge.
 
-What: from the life of the machines and the faults as applied, what must have been noticed is computed; the membership
-events say what was. At the end everyone who runs is alive to everyone who runs.
-
-Invariant kept by: ``cluster.swim.core``, ``cluster.swim.suspicion``, ``cluster.swim.evidence``.
-
-``DETECTION_S`` is a bound, not an estimate: one round of probes, the longest suspicion, and the spread of the rumour. A
-verdict is called false only if nothing at all had been wrong for ``QUIET_S`` before it: a network that loses datagrams
-may bury a healthy node for a while, and be contradicted.
+``DETECTION_S`` is an upper bound: a round of probes, the longest suspicion, and the spread of the news. A verdict is
+false only after ``QUIET_S`` without any fault, because a lossy network can get a healthy node declared dead.
 """
 
 import attrs
@@ -17,6 +11,7 @@ from dynacache.cluster.swim.state import NodeState
 from dynacache.config import MembershipConfig
 
 from ..recording.evidence import Evidence, MembershipEvent, Violation
+from .conditions import EXITS
 
 __all__ = ["DETECTION_S", "QUIET_S", "check"]
 
@@ -39,7 +34,7 @@ def _detection_s() -> float:
 
 
 DETECTION_S = _detection_s()
-"""A dead member is noticed by everyone who is well within this."""
+"""Every healthy node detects a dead member within this time."""
 
 
 @attrs.frozen
@@ -69,7 +64,7 @@ def _spans_up(evidence: Evidence) -> dict[str, list[_Span]]:
     for event in evidence.machines:
         if event.kind == "serving":
             since[event.node_id] = event.at_s
-        elif event.kind in ("crashed", "stopping", "stopped", "halted") and event.node_id in since:
+        elif event.kind in ("stopping", *EXITS) and event.node_id in since:
             found.setdefault(event.node_id, []).append(_Span(since.pop(event.node_id), event.at_s))
     for node_id, at_s in since.items():
         found.setdefault(node_id, []).append(_Span(at_s, evidence.end_s))
@@ -150,7 +145,7 @@ def _unnoticed(evidence: Evidence, up: dict[str, list[_Span]], trouble: list[_Sp
 
 
 def _held_alive(events: list[MembershipEvent], at_s: float) -> bool:
-    """Return whether the last word about a member up to a moment was that it lives (its first word is)."""
+    """Return whether a member still counted as alive or suspect at a moment."""
     states = [event.state for event in events if event.at_s <= at_s]
     return not states or states[-1] in ("alive", "suspect")
 

@@ -1,29 +1,13 @@
-"""I9: owners are a pure function of the table, few of them change at a time, changes end, and strict reads are regular.
+"""I9: owners are a pure function of the member table, few of them change at a time, and ring changes finish.
 
-What: the owners that any node used under a table are those that ``placement`` computes from it afresh. Between two
-tables that differ by one owning member, at most one owner of a partition is another. At the end no node is in between
-two states, and all have one table. A read at ``strict_quorum`` that began after a write at that level had been
-acknowledged returns neither a version that this write superseded, nor (if nothing else can explain it) a miss.
-
-Invariant kept by: ``cluster.placement.placement``, ``coordinator.read.operation``, ``coordinator.replica`` (warming).
-
-``misses`` decides what explains a miss. Eviction never excuses a superseded value.
+Between two tables that differ by one member, at most one owner of a partition differs. At the end all nodes have the
+same table, and no member is joining or leaving. I21 checks that strict reads stay fresh throughout.
 """
-
-import attrs
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.types import Level
-from dynacache.versioning.actors import Dot
-from dynacache.versioning.kernel import TOMBSTONE
 
 from ..recording.evidence import Evidence, TableEvent, Violation
-from ..recording.history import OperationKind, OperationRecord, Outcome
-from ..recording.ledger import Mint
-from .case import Case
-from .exemptions import exempt
-from .misses import miss_reason
 
 __all__ = ["check"]
 
@@ -36,8 +20,8 @@ _Members = tuple[tuple[str, int, str, int], ...]
 
 
 def check(evidence: Evidence) -> list[Violation]:
-    """Return a violation for each breach of placement, and each strict read that went back."""
-    return [*_not_a_function(evidence), *_moved_too_much(evidence), *_unended(evidence), *_reads(Case.of(evidence))]
+    """Return a violation for each breach of placement."""
+    return [*_not_a_function(evidence), *_moved_too_much(evidence), *_unended(evidence)]
 
 
 def _not_a_function(evidence: Evidence) -> list[Violation]:
@@ -103,71 +87,3 @@ def _unended(evidence: Evidence) -> list[Violation]:
     if len(digests) > 1:
         found.append(Violation("I9", None, f"at the end there are {len(digests)} different member tables", ()))
     return found
-
-
-@attrs.frozen
-class _Write:
-    """A write at strict level, acknowledged."""
-
-    operation: OperationRecord
-    mint: Mint
-    superseded: frozenset[Dot]
-
-
-def _reads(case: Case) -> list[Violation]:
-    writes = _strict_writes(case)
-    found = []
-    for read in case.evidence.history:
-        strict = read.level in (Level.STRICT_QUORUM, Level.ALL) and read.kind is OperationKind.GET
-        if not strict or read.outcome is not Outcome.OK:
-            continue
-        before = [
-            write for write in writes.get(read.key, []) if (write.operation.return_sequence or 0) < read.call_sequence
-        ]
-        if isinstance(read.result, bytes):
-            found.extend(_went_back(case, read, before))
-        elif read.result is None:
-            found.extend(_missed(case, read, before))
-    return found
-
-
-def _strict_writes(case: Case) -> dict[bytes, list[_Write]]:
-    found: dict[bytes, list[_Write]] = {}
-    for operation, mints in case.acknowledged(Level.STRICT_QUORUM):
-        if len(mints) == 1:
-            mint = mints[0]
-            superseded = frozenset(case.ledger.ancestors(operation.key, mint.dot))
-            found.setdefault(operation.key, []).append(_Write(operation, mint, superseded))
-    return found
-
-
-def _went_back(case: Case, read: OperationRecord, before: list[_Write]) -> list[Violation]:
-    dots = {mint.dot for mint in case.minted_value(read.key, read.result)}
-    for write in before:
-        if dots and dots <= write.superseded and not _may_return(case, read.key, dots, write.mint.dot):
-            text = (
-                f"operation {read.number} (get at {Level(read.level).name.lower()}) returned what operation "
-                f"{write.operation.number}, acknowledged before it began, had superseded"
-            )
-            return [Violation("I9", read.key, text, (write.mint.event.sequence, read.call_sequence))]
-    return []
-
-
-def _may_return(case: Case, key: bytes, dots: set[Dot], successor: Dot) -> bool:
-    crossed = any(case.crossed_by_touch(key, dot, successor) for dot in dots)
-    return exempt("I9", "successor outside the fault model", case.unprotected(key, successor)) or exempt(
-        "I9", "touch concurrent with a write", crossed
-    )
-
-
-def _missed(case: Case, read: OperationRecord, before: list[_Write]) -> list[Violation]:
-    if not before or before[-1].mint.version.kind == TOMBSTONE:
-        return []
-    last = before[-1]
-    if exempt("I9", miss_reason(case, read, last.superseded)):
-        return []
-    text = (
-        f"operation {read.number} (get at {Level(read.level).name.lower()}) found nothing, although operation "
-        f"{last.operation.number} had been acknowledged and nothing removed its value"
-    )
-    return [Violation("I9", read.key, text, (last.mint.event.sequence, read.call_sequence))]

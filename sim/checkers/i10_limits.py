@@ -1,14 +1,7 @@
-"""I10: memory and every queue stay within their limits, always.
+"""I10: memory and every queue stay within their limits.
 
-What: each gauge has its limit beside it. The store may pass its limit by one entry, as it says itself.
-
-Invariant kept by: ``storage.store``, ``repair.hints.store``, ``coordinator.in_flight``,
-``coordinator.write.operation_ids``, ``coordinator.key_events``, ``coordinator.invalidate``.
-
-A namespace with a share of the memory has no more than that for longer than a moment, in which clean-up brings it down
-to a share or a limit that has become smaller; a process that stands still cleans up nothing.
-
-While a fault has lowered a store's limit the clean-up has to evict down to it first, so the options' own limit counts.
+The store may exceed its limit by one entry. A namespace may exceed its share until the cleanup has run, which a paused
+process cannot do. While a fault lowers a store's limit, the configured limit counts.
 """
 
 from collections.abc import Iterator

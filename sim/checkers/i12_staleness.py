@@ -4,7 +4,7 @@ Each such read must return what the host's latest quorum read of the key returne
 
 Once a write or invalidation has been acknowledged for longer than the bound, no read may be answered from a quorum
 read that it outdates. A write outdates a read that returned before it was called, and an overlapping read that returned
-an older value. What a read returns that is called after the write is for the checkers of quorum reads to judge.
+an older value. What a read returns that is called after the write is for the checkers of quorum reads.
 
 The write must have been acknowledged by a majority of the owners, and the invalidation by all nodes.
 

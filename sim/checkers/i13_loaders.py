@@ -11,10 +11,12 @@ from collections.abc import Iterator
 
 from ..faults.schedule import Fault
 from ..recording.evidence import Evidence, Violation
+from ..recording.history import StoreCause
 from ..recording.loads import LoadCall, LoaderRun
 from ..workload.loads import LEASE_S, loader_names
-from .conditions import Conditions
-from .exemptions import exempt
+from .case import Case
+from .conditions import EXITS
+from .exemptions import Exemption, exempt
 
 __all__ = ["SETTLED_S", "check"]
 
@@ -26,47 +28,37 @@ def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each needless run of a loader and each outdated result."""
     if not evidence.loader_runs:
         return []
-    conditions = Conditions.of(evidence)
+    case = Case.of(evidence)
     runs = sorted(evidence.loader_runs, key=lambda run: run.begin_s)
-    found = [
-        (run.key, text)
-        for index, run in enumerate(runs)
-        for text in _judge_run(evidence, conditions, runs[:index], run)
-    ]
-    found += [(call.key, text) for call in evidence.load_calls for text in _judge_call(evidence, conditions, call)]
+    found = [(run.key, text) for index, run in enumerate(runs) for text in _check_run(case, runs[:index], run)]
+    found += [(call.key, text) for call in evidence.load_calls for text in _check_call(case, call)]
     return [Violation("I13", key, text) for key, text in found]
 
 
-def _judge_run(evidence: Evidence, conditions: Conditions, earlier: list[LoaderRun], run: LoaderRun) -> Iterator[str]:
+def _check_run(case: Case, earlier: list[LoaderRun], run: LoaderRun) -> Iterator[str]:
     if run.lease is None:
-        exempt("I13", "a shared lease")
+        exempt("I13", Exemption.SHARED_LEASE)
     elif not run.lease:
-        has_fault = _faults(evidence, conditions, run.asked_s, run.begin_s)
-        if not exempt("I13", "no lease during a fault" if has_fault else _lossy(evidence)):
+        is_unanswered = case.conditions.active(run.asked_s, run.begin_s) or case.conditions.is_lossy
+        if not exempt("I13", Exemption.SECOND_LOADER, is_unanswered):
             yield f"the loader of operation {run.number} ran without the lease, with no fault active"
     else:
         for first in earlier:
             overlaps = first.key == run.key and first.lease and run.begin_s < first.end_s
-            if overlaps and not exempt("I13", _why_both(evidence, conditions, first, run)):
+            if overlaps and not exempt("I13", Exemption.SECOND_LOADER, _may_overlap(case, first, run)):
                 yield f"operations {first.number} and {run.number} both held the lease ({first.node}, {run.node})"
 
 
-def _why_both(evidence: Evidence, conditions: Conditions, first: LoaderRun, second: LoaderRun) -> str:
-    begin_s, end_s = min(first.asked_s, second.asked_s), second.begin_s
-    has_restarted = any(each.node_id == first.node and begin_s <= each.at_s <= end_s for each in conditions.exits)
-    if first.node == second.node and end_s < begin_s + LEASE_S and not has_restarted:
-        return ""
-    faults = _faults(evidence, conditions, begin_s, end_s)
+def _may_overlap(case: Case, first: LoaderRun, second: LoaderRun) -> bool:
+    evidence, begin_s, end_s = case.evidence, min(first.asked_s, second.asked_s), second.begin_s
+    exits = (each for each in evidence.machines if each.kind in EXITS and each.node_id == first.node)
+    if first.node == second.node and end_s < begin_s + LEASE_S and not any(begin_s <= e.at_s <= end_s for e in exits):
+        return False
+    faults = case.conditions.active(begin_s, end_s)
     if not all(_is_settled(evidence, fault, begin_s, end_s) for fault in faults):
-        return "two leases during a fault"
+        return True
     sides = [fault.arguments["side"] for fault in faults if fault.kind == "split"]
-    is_apart = any((first.node in side) != (second.node in side) for side in sides)
-    return "a lease on each side" if is_apart else _lossy(evidence)
-
-
-def _lossy(evidence: Evidence) -> str:
-    """Return the exemption for a run whose streams stall or break at any time, or an empty string."""
-    return "a lossy network" if evidence.options.loss_rate or evidence.options.corrupt_rate else ""
+    return any((first.node in side) != (second.node in side) for side in sides) or case.conditions.is_lossy
 
 
 def _is_settled(evidence: Evidence, fault: Fault, begin_s: float, end_s: float) -> bool:
@@ -79,20 +71,26 @@ def _is_settled(evidence: Evidence, fault: Fault, begin_s: float, end_s: float) 
     return bool(at_s + SETTLED_S <= begin_s and end_s <= until_s)
 
 
-def _judge_call(evidence: Evidence, conditions: Conditions, call: LoadCall) -> Iterator[str]:
+def _check_call(case: Case, call: LoadCall) -> Iterator[str]:
     if call.result is None:
         return
+    evidence = case.evidence
     run = next((run for run in evidence.loader_runs if (run.number, run.key) == (call.result, call.key)), None)
     if run is None:
         yield f"a call returned {call.result!r}, which no loader of this key did"
         return
     deletes = (each for each in evidence.load_calls if each.result is None and each.key == call.key)
-    if any(run.begin_s < delete.begin_s and delete.end_s < call.begin_s for delete in deletes) and not exempt(
-        "I13", "an old result during a fault", _faults(evidence, conditions, run.asked_s, call.end_s)
-    ):
+    delete = next((each for each in deletes if run.begin_s < each.begin_s and each.end_s < call.begin_s), None)
+    if delete is not None and not exempt("I13", _why_stored(case, delete, call)):
         yield f"a call returned the result of operation {run.number}, whose loader began before an earlier delete"
 
 
-def _faults(evidence: Evidence, conditions: Conditions, begin_s: float, end_s: float) -> list[Fault]:
-    pairs = zip(evidence.faults, conditions.faults, strict=True)
-    return [fault for fault, (from_s, until_s, _) in pairs if from_s <= end_s and begin_s <= until_s]
+def _why_stored(case: Case, delete: LoadCall, call: LoadCall) -> Exemption | None:
+    """Every owner had the delete. Only a node without it can have accepted or served the older result."""
+    events = [each for each in case.events_of(call.key) if each.at_s <= call.end_s]
+    for each in events:
+        is_lost = each.cause in (StoreCause.LOST, StoreCause.CLEANSE) and each.at_s >= delete.begin_s
+        is_at_fallback = each.place and each.cause is StoreCause.PUT and each.at_s >= delete.begin_s
+        if (is_lost or is_at_fallback) and case.conditions.active(call.begin_s, call.end_s):
+            return Exemption.HIDDEN_DELETE
+    return None

@@ -1,14 +1,8 @@
-"""I14: no dot is minted twice, and a dot leaves the cluster only for a reason that is on record.
+"""I14: no dot is minted twice, and none disappears without a recorded reason.
 
-What: the ledger's breaches (a dot that is another version than it was, one that nobody minted, a clock that forgot),
-and every departure by a write or a merge: what is stored instead must cover the dot, and some version must have
-superseded it.
-
-Invariant kept by: ``versioning.actors``, ``versioning.packed.mint``, ``versioning.kernel.merge``.
-
-What an epoch has ended may be dropped by whatever comes next: it is over everywhere, and so is all that it superseded.
-
-Why both conditions: a clock that covers a dot nobody superseded loses that write for good, everywhere it is merged.
+The ledger reports dots that changed, dots that nobody minted, and clocks that forgot. When a write or merge drops a
+dot, the new record must cover it, and some version must have superseded it. A clock that covers a dot which nobody
+superseded loses that write wherever it is merged.
 """
 
 from dynacache.types import Level
@@ -18,7 +12,7 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationKind, OperationRecord, StoreCause
 from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
 from .case import Case
-from .exemptions import exempt
+from .exemptions import Exemption, exempt
 
 __all__ = ["check"]
 
@@ -29,16 +23,16 @@ def check(evidence: Evidence) -> list[Violation]:
     found = [
         Violation("I14", breach.key, breach.text, (breach.sequence,))
         for breach in case.ledger.breaches
-        if breach.invariant == "I14" and not exempt("I14", "invalidated record replaced", _was_over(case, breach))
+        if breach.invariant == "I14" and not exempt("I14", Exemption.INVALIDATION, _was_over(case, breach))
     ]
     return [*found, *_departures(case), *_overreaching(case)]
 
 
 def _was_over(case: Case, breach: Breach) -> bool:
-    """Return whether epochs had ended all that was held in the place that something was forgotten of."""
+    """Return whether everything in the record whose clock was forgotten had been invalidated."""
     if not case.invalidations.epochs:
         return False
-    event = next((event for event in case.evidence.store_events if event.sequence == breach.sequence), None)
+    event = next((event for event in case.events_of(breach.key) if event.sequence == breach.sequence), None)
     dots = () if event is None else dots_of(event.before)
     return bool(dots) and all(case.invalidated(breach.key, dot) for dot in dots)
 
@@ -51,9 +45,7 @@ def _departures(case: Case) -> list[Violation]:
             event = change.event
             if event.cause not in (StoreCause.PUT, StoreCause.MERGE):
                 continue
-            if (change.lawful and superseded) or exempt(
-                "I14", "invalidated record replaced", case.invalidated(key, dot)
-            ):
+            if (change.lawful and superseded) or exempt("I14", Exemption.INVALIDATION, case.invalidated(key, dot)):
                 continue
             if change.lawful and (case.last_writes.taken_by(event, dot) or case.last_writes.winners(key, dot)):
                 continue
@@ -90,8 +82,7 @@ def _may_read_first(operation: OperationRecord) -> bool:
 
 
 def _by_a_touch(case: Case, operation: OperationRecord, mint: Mint) -> bool:
-    """Return whether a touch may have minted the version: one that shortens a life writes the value again, over what it
-    has read, after the set that wrote it first has returned (seed 50099)."""
+    """A touch that shortens a TTL writes the value again, above what it has read, after the set has returned."""
     return mint.event.sequence > (operation.return_sequence or mint.event.sequence) and any(
         each.kind is OperationKind.TOUCH and each.key == operation.key and each.call_sequence < mint.event.sequence
         for each in case.evidence.history
@@ -99,17 +90,15 @@ def _by_a_touch(case: Case, operation: OperationRecord, mint: Mint) -> bool:
 
 
 def _clock_gone_before(case: Case, operation: OperationRecord, mint: Mint) -> Seen:
-    """Return what a record had seen that was held when a mint was made, and gone when it was stored.
+    """Return the clock of a record that a mint followed, and that was gone when the mint was stored.
 
-    What has expired stays until its second, and the mint follows its clock. That may cover more than expired with it,
-    as what an epoch ended on coming in (seed 833). A batch mints all its versions first and then makes room for them
-    together, which may take the very record that one of them follows (seeds 366 and 411).
+    It had expired, or a batch evicted it: a batch mints all its versions before it makes room for them.
     """
     minted = mint.event
     place = (minted.node_id, minted.key, minted.place)
     earlier = (
         event
-        for event in reversed(case.evidence.store_events)
+        for event in reversed(case.events_of(minted.key))
         if event.sequence < minted.sequence and (event.node_id, event.key, event.place) == place
     )
     last = next(earlier, None)

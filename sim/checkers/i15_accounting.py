@@ -1,13 +1,4 @@
-"""I15: accounting equals a recount, and a tree equals one rebuilt from what is stored and witnessed.
-
-What: wherever a gauge or a snapshot carries both figures they are equal: bytes of the store, bytes of hints; and
-every tree equals one that is built afresh (``Engine.check_trees``).
-
-Invariant kept by: ``storage.store`` (``usage() == recount()``), ``repair.hints.store`` (``recount_bytes``),
-``storage.merkle.trees``.
-
-Why at random moments: a figure that is right at the end may have been wrong while it mattered.
-"""
+"""I15: memory accounting matches a recount, and Merkle trees match a rebuild, at random moments and at the end."""
 
 from ..recording.evidence import Evidence, Violation
 

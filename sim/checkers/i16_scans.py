@@ -1,14 +1,8 @@
-"""I16: a scan returns every key that was there throughout.
+"""I16: a scan returns every key that existed throughout, once, and only keys that match and were written.
 
-What: for each scan that came to its end, the keys with its prefix and of its pattern that enough readers of their
-partition held, as one value without an end to its life, from before the scan was called until after it returned. Each
-of them must be among what it returned. Nothing may be there twice, that was not asked for, or that nobody ever wrote.
-
-Invariant kept by: ``coordinator.read.scan``, ``storage.key_orders``, ``client.scanning``, ``wire.cursors``.
-
-Enough are so many that one of them must have answered: all at level one, all but a minority at quorum, one at level
-all. No eviction elsewhere, change of owners or death of a node may hide what they have. Owners are those of every table
-that any node used meanwhile.
+A key existed throughout if enough owners held a value without a TTL from the call to the return. Enough means that one
+of them must have answered: all at ``one``, a majority at ``quorum``, one at ``all``. The owners are those of every
+member table in use during the scan.
 """
 
 from collections import Counter
@@ -37,10 +31,12 @@ def check(evidence: Evidence) -> list[Violation]:
     for event in evidence.store_events:
         if not event.place:
             changes.setdefault(event.key, {}).setdefault(event.node_id, []).append(event)
-    return [violation for scan in scans for violation in _judge(case, scan, changes)]
+    return [violation for scan in scans for violation in _check_scan(case, scan, changes)]
 
 
-def _judge(case: Case, scan: OperationRecord, changes: dict[bytes, dict[str, list[StoreEvent]]]) -> Iterator[Violation]:
+def _check_scan(
+    case: Case, scan: OperationRecord, changes: dict[bytes, dict[str, list[StoreEvent]]]
+) -> Iterator[Violation]:
     begin, end = scan.call_sequence, scan.return_sequence or 0
     returned = set(scan.result)
     tables = _tables(case.evidence, begin, end)
@@ -94,4 +90,4 @@ def _lasts(case: Case, key: bytes, record: bytes | None) -> bool:
     if record is None or record[1] != VALUE or HEADER.unpack_from(record)[6]:
         return False
     time = HEADER.unpack_from(record)[5]
-    return not any(case.invalidations.ends(key, time, tags) for tags in case.invalidations.all_tags())
+    return not case.invalidations.ends(key, time, case.invalidations.all_tags())

@@ -1,22 +1,13 @@
-"""I17: who subscribed is told what happened, once and in order, or told that something was lost.
+"""I17: a subscriber receives each event once and in order, or a notice of its loss.
 
-What: two things. *Truth*: each event that a node had for its subscribers is one of a version that this node minted at
-that moment (set, delete), or of an entry that went there then (expire, evict), one event for each; and while it has
-subscribers no mint passes without one, but for touches, and for deletes that may have found nothing. When all is calm,
-an expiry is told by one node. *Telling*: what a subscriber heard of a node is, in order, what happened there from its
-subscription on, but for as many as it was told to have lost, or any number where nobody could know. A question that was
-answered with nothing was told all that had happened before it was asked. At the end every running node was asked so.
-When the last subscriber has closed and a node knows, it has nobody to tell.
+Every event of a node stands for a version that it minted, or an entry that it dropped, at that moment. While the node
+has subscribers, every set and every delete of a value makes one. On a calm cluster only one node reports an expiry.
+
+What a subscriber receives from a node is what happened there since it subscribed, apart from the losses that it was
+told of. The check tracks the positions at which the subscriber may stand in the node's events. An event advances each
+position, a loss of n skips n, and a loss of unknown size skips any number. An empty set of positions is a violation.
 
 Published messages arrive at most once, in their publisher's order.
-
-Invariant kept by: ``coordinator.key_events``, ``client.watching``, ``client.channels``.
-
-Exempt (docs/guides/inspecting.md): events of one write that was tried again at another coordinator, and of one
-expiry while nodes disagree on who can be reached, are several; what happens to a copy that is being filled is not told.
-
-How the telling is judged: by the set of places in the list of what happened at which the subscriber may stand. An event
-moves each place over its like, a loss of n by n, an unknown loss to anywhere behind; an empty set is a breach.
 """
 
 from collections import Counter
@@ -42,7 +33,7 @@ _FOREVER = 1 << 62
 
 
 def check(evidence: Evidence) -> list[Violation]:
-    """Return a violation for each event that was made up, told twice or not at all."""
+    """Return a violation for each event that was invented, repeated or lost."""
     if not evidence.subscribers:
         return _out_of_order(evidence)
     case = Case.of(evidence)
@@ -66,11 +57,11 @@ def _out_of_order(evidence: Evidence) -> list[Violation]:
     ]
 
 
-# Truth
+# The events of a node
 
 
 def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
-    """Yield each event that nothing stands behind."""
+    """Yield each event without a cause."""
     causes: dict[int, Counter[_Moment]] = {change: Counter() for change in KeyChange}
     for mint in case.ledger.mints.values():
         change = KeyChange.DELETE if mint.version.kind == TOMBSTONE else KeyChange.SET
@@ -90,7 +81,7 @@ def _made_up(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
 
 
 def _replaces_expired(event: StoreEvent) -> bool:
-    """Tell whether all that a store held had expired when what takes its place was written."""
+    """Return whether a write replaced a record that had entirely expired."""
     if event.before is None or event.after is None:
         return False
     written_ms = max((version.time >> 16 for version in decode(event.after).dots.values()), default=0)
@@ -99,7 +90,7 @@ def _replaces_expired(event: StoreEvent) -> bool:
 
 
 def _untold(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
-    """Yield each version that was minted while its node had subscribers, and of which none was told."""
+    """Yield each version that was minted while its node had subscribers, and that made no event."""
     told = Counter((each.node_id, each.key, each.at_s, each.change) for each in happened)
     listening = _listening(case.evidence)
     for mint in case.ledger.mints.values():
@@ -132,9 +123,7 @@ def _listening(evidence: Evidence) -> dict[tuple[str, int], list[tuple[int, int]
 
 
 def _found(case: Case, mint: Mint) -> bool:
-    """Return whether a delete superseded a value that its node had shown since before the delete was called: a delete
-    looks before it writes, and what is written in between it has not found, nor what a blind delete hides (seed 153).
-    """
+    """Return whether a delete superseded a value that its node had served since before the delete was called."""
     event = mint.event
     called = [
         operation.call_sequence
@@ -159,7 +148,7 @@ def _found(case: Case, mint: Mint) -> bool:
 
 
 def _touched(case: Case, mint: Mint) -> bool:
-    """Return whether a touch may have minted a version: one that shortens a life writes over what it found."""
+    """Return whether a touch may have minted a version: one that shortens a TTL writes the value again."""
     return any(
         operation.kind is OperationKind.TOUCH
         and operation.key == mint.event.key
@@ -169,7 +158,7 @@ def _touched(case: Case, mint: Mint) -> bool:
 
 
 def _expiries(case: Case, happened: list[KeyHappening]) -> Iterator[Violation]:
-    """Yield each expiry that two nodes told when all was calm, or that the first owner did not tell."""
+    """Yield each expiry that two nodes reported on a calm cluster, or that the first owner did not."""
     calm = case.evidence.calm_sequence
     if not calm:
         return
@@ -197,7 +186,7 @@ def _is_all(event: StoreEvent) -> bool:
     return event.after is None or is_tombstone(event.after)
 
 
-# Telling
+# What subscribers receive
 
 
 def _wanted(subscriber: Subscriber, event: KeyHappening) -> bool:
@@ -275,7 +264,7 @@ def _in_the_end(evidence: Evidence, subscriber: Subscriber) -> Iterator[Violatio
 
 
 def _kept(evidence: Evidence) -> Iterator[Violation]:
-    """Yield each node that went on listening for nobody: all who had subscribed until then had closed, as it knew."""
+    """Yield each node that kept collecting events after it knew that all its subscribers had closed."""
     listening = _listening(evidence)
     ended = {one.name: one.ended_sequence for one in evidence.subscribers if one.ended_sequence}
     closed: dict[str, set[str]] = {}

@@ -1,15 +1,8 @@
-"""I18: a batch is stored whole or not at all, where it is decided and wherever a replica takes it.
+"""I18: a batch is stored entirely or not at all, on its coordinator and on each replica that it is sent to.
 
-What: three things are demanded of each batch. Its versions are minted by one node in one moment, all or none. A batch
-that was refused has minted none, one that was acknowledged all. And when a node takes the message that brings a batch,
-it holds, or has seen superseded, every version of it from then on, or it took none of them.
-
-Invariant kept by: ``coordinator.update.updater``, ``coordinator.write.batch_group``, ``coordinator.replica``,
-``storage.memory.admission``.
-
-Why by the message and not by the state of a store at any time: what repair, a hint or a transfer brings to a copy that
-missed a batch comes key by key, and nobody promises more. Versions are found by their values, which no other operation
-writes; deletes and increments of a batch are left to the judges of single writes.
+One node mints all its versions at one moment, or none if it was refused. A replica that takes any of them from the
+batch's message takes all. Repair, hints and state transfer work key by key, and are not checked. Versions are found by
+their values, so deletes and increments are left to I1 and I21.
 """
 
 from collections.abc import Iterator
@@ -24,7 +17,7 @@ from .case import SETTERS, Case
 
 __all__ = ["check"]
 
-_LAWFULLY_GONE = (StoreCause.EVICT, StoreCause.EXPIRE, StoreCause.INVALIDATE)
+_REMOVALS = (StoreCause.EVICT, StoreCause.EXPIRE, StoreCause.INVALIDATE)
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -55,7 +48,7 @@ def check(evidence: Evidence) -> list[Violation]:
 
 
 def _decided(case: Case, number: int, mints: list[tuple[OperationRecord, list[Mint]]]) -> Iterator[Violation]:
-    """Judge a batch at its coordinator."""
+    """Check a batch at its coordinator."""
     stored = [mint for _, each in mints for mint in each]
     missing = [record for record, each in mints if not each and not case.invalidations.may_cover(record, ())]
     outcome = mints[0][0].outcome
@@ -76,7 +69,7 @@ def _taken(
     taken: BatchTaken,
     events: dict[tuple[str, str, bytes], list[StoreEvent]],
 ) -> Iterator[Violation]:
-    """Judge a batch at one node that was sent it."""
+    """Check a batch at one node that was sent it."""
     place = HINT + taken.hint_for if taken.hint_for else ""
     lacking, came = [], False
     for mint in mints:
@@ -95,11 +88,11 @@ def _taken(
 
 
 def _has_seen(told: list[StoreEvent], dot: Dot) -> bool:
-    """Return whether a place holds a version, or what superseded it, or has let its key go lawfully."""
+    """Return whether a place holds a version, or what superseded it, or has evicted, expired or invalidated its key."""
     if not told:
         return False
     last = told[-1]
     if last.after is None:
-        return last.cause in _LAWFULLY_GONE
+        return last.cause in _REMOVALS
     state = decode(last.after)
     return covered(Seen(state.context, state.cloud), dot)

@@ -1,21 +1,17 @@
-"""I19: a request that names no level is served at that of its namespace.
+"""I19: a request that names no level is served at its namespace's default.
 
-What: the receipt of each such read and write names a level that its coordinator's settings said at some moment between
-call and return; where they said none, that of the node's configuration. A node that may have missed writes raises
-reads from ``one`` to ``quorum``.
-
-Invariant kept by: ``coordinator.dispatch.gate``, ``namespaces.settings``. That a level is what it promises is for the
-judges of reads and writes to say, who take the receipt at its word.
+Its receipt must name a level that the coordinator's settings had between the call and the return. A node that may have
+missed writes raises a read from ``one`` to ``quorum``.
 """
 
-from math import inf
 from typing import Final
 
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import OperationKind, Outcome
-from .exemptions import exempt
+from ..recording.history import HINT, OperationKind, OperationRecord, Outcome
+from .case import Case
+from .exemptions import Exemption, exempt
 from .held_settings import held_between, settings_of
 from .invalidations import namespace_of
 
@@ -24,13 +20,13 @@ __all__ = ["check"]
 _LEVELS: Final = {"one": Level.ONE, "quorum": Level.QUORUM, "strict_quorum": Level.STRICT_QUORUM, "all": Level.ALL}
 _UNCONFIGURED: Final = {True: Level.ONE, False: Level.QUORUM}
 """Of reads, and of writes."""
+_CATCH_UP_S = 10.0
 
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each request that was served at a level which nobody had asked for."""
     unnamed = [each for each in evidence.history if each.metadata.get("unnamed") and each.outcome is Outcome.OK]
     spans = settings_of(evidence) if unnamed else {}
-    first_hint_s = next((event.at_s for event in evidence.store_events if event.place), inf)
     found = []
     for operation in unnamed:
         receipt = operation.metadata.get("receipt")
@@ -43,9 +39,9 @@ def check(evidence: Evidence) -> list[Violation]:
         said = [settings.get(option) for settings in held_between(about, coordinator, operation.call_s, end_s)]
         expected = {_LEVELS[name] if name else _UNCONFIGURED[reads] for name in said}
         is_raised = reads and Level.ONE in expected and receipt["level"] == Level.QUORUM
-        may_lag = evidence.options.loss_rate or any(evidence.start_s + each.at_s <= end_s for each in evidence.faults)
-        may_lag = may_lag or first_hint_s <= end_s  # a slow network alone can make a replica miss a write
-        if receipt["level"] not in expected and not exempt("I19", "lagging node read a quorum", is_raised and may_lag):
+        if receipt["level"] in expected:
+            continue
+        if not exempt("I19", Exemption.LAGGING_NODE, is_raised and _may_lag(evidence, coordinator, operation)):
             names = " or ".join(sorted(level.name.lower() for level in expected))
             text = (
                 f"operation {operation.number} ({operation.kind.value}) named no level and was served by {coordinator} "
@@ -53,3 +49,11 @@ def check(evidence: Evidence) -> list[Violation]:
             )
             found.append(Violation("I19", operation.key, text, (operation.call_sequence,)))
     return found
+
+
+def _may_lag(evidence: Evidence, node_id: str, read: OperationRecord) -> bool:
+    """Return whether there was a fault shortly before a read, or a hint for its coordinator, as on a slow network."""
+    begin_s, end_s = read.call_s - _CATCH_UP_S, read.return_s or evidence.end_s
+    return not Case.of(evidence).conditions.is_healthy(begin_s, end_s) or any(
+        each.place == HINT + node_id and begin_s <= each.at_s <= end_s for each in evidence.store_events
+    )

@@ -1,17 +1,8 @@
-"""I20: what nodes report of misses and hot keys is what happened, within the errors that they state.
+"""I20: the miss and hot-key reports of each process are accurate within the errors that they state.
 
-What: for every process, its last reports beside what was really asked of it (``world.counts``).
-
-- Misses are exact by reason, and clients have heard of each: no more are counted than they were told of, but for reads
-  whose answer never came. By prefix there are no more rows than the limit; a row counts none that its prefix did not
-  have, and lacks at most its error; what no row has is under *other*.
-- Of hot keys there are no more than the limit. What a node is sure of was really read. Where it looks at every request,
-  no key was read more often than it says, no error is above the total by the number of counters (Space-Saving's bound),
-  and every key with more reads than that is there.
-
-Invariant kept by: ``observability``, ``node.observed``, ``coordinator.read.misses``.
-
-Why the last of every process: a node that crashes takes its counts with it, and the simulator asks it just before.
+Misses are exact by reason, and clients received each, unless the answer was lost. A prefix's row counts no miss that
+the prefix did not have, and lacks at most its error. A hot key's guaranteed count was really read. Where a node samples
+every request, the bounds of the Space-Saving algorithm hold. ``world.counts`` records what really happened.
 """
 
 from collections import Counter

@@ -3,9 +3,6 @@
 Every record and hint that a restarted node holds, and every absence of one, was its state at some moment since its
 promise. That is the last turn whose messages left under ``always``, two seconds before it under ``everysec``, and the
 end of the process after a graceful stop. A process that never synced its disk is bound by its predecessor's promise.
-
-Exemptions: the disk was damaged or replaced, the entry expired or was evicted while the node loaded, or the node no
-longer owns the key. In that case I1 checks that the new owners have it.
 """
 
 from collections.abc import Iterator, Sequence
@@ -16,11 +13,16 @@ from dynacache.versioning.newest import keep_newest
 
 from ..recording.evidence import Evidence, MachineEvent, Violation
 from ..recording.history import StoreCause, StoreEvent
-from .exemptions import exempt
+from .exemptions import Exemption, exempt
 
 __all__ = ["check"]
 
 _WINDOWS_S = {"always": 0.0, "everysec": 2.0, "no": inf}
+_DROPPED_WHILE_LOADING = {
+    StoreCause.EXPIRE: Exemption.EXPIRY,
+    StoreCause.INVALIDATE: Exemption.INVALIDATION,
+    StoreCause.EVICT: Exemption.EVICTION,
+}
 
 
 def check(evidence: Evidence) -> list[Violation]:
@@ -33,7 +35,7 @@ def check(evidence: Evidence) -> list[Violation]:
             exits[event.node_id] = event
             if event.detail["promised"][0] or event.node_id not in promisers:
                 promisers[event.node_id] = event
-        elif event.kind == "restored" and not exempt("I22", "disk damaged or replaced", event.detail["is_tampered"]):
+        elif event.kind == "restored" and event.node_id in exits:
             found += _restart(evidence, promisers[event.node_id], exits[event.node_id], event)
     return found
 
@@ -51,7 +53,7 @@ def _restart(
             events.setdefault((event.place, event.key), []).append(event)
     for (place, key), changes in events.items():
         last = changes[-1]
-        if last.sequence < ended.sequence or last.cause in (StoreCause.EXPIRE, StoreCause.EVICT):
+        if last.sequence < ended.sequence:
             continue
         earlier = [each for each in changes if each.sequence < ended.sequence]
         due = [
@@ -65,7 +67,11 @@ def _restart(
         if _is_among(last.after, allowed, restored.detail["hybrid_ms"]):
             continue
         is_given_up = key in evidence.partitions and evidence.partitions[key] not in restored.detail["owned"]
-        if not exempt("I22", "no longer an owner", is_given_up and not place and last.after is None):
+        if not (
+            exempt("I22", _DROPPED_WHILE_LOADING.get(last.cause))
+            or exempt("I22", Exemption.DISK_DAMAGED, restored.detail["is_tampered"])
+            or exempt("I22", Exemption.FORMER_OWNER, is_given_up and not place and last.after is None)
+        ):
             text = f"{ended.node_id} restarted without a change that it had to keep under {evidence.options.fsync}"
             yield Violation("I22", key, text, (*(each.sequence for each in due[-1:]), ended.sequence, last.sequence))
 

@@ -14,6 +14,7 @@ from ..faults.schedule import Fault
 from ..options import write_quorum
 from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome
+from .conditions import EXITS
 
 __all__ = [
     "INVALIDATORS",
@@ -29,10 +30,10 @@ __all__ = [
 ]
 
 INVALIDATORS = frozenset({OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH})
-"""Operations that end whatever they concern."""
+"""Operations that invalidate by an epoch."""
 
 _SPREAD_S = 15.0
-"""Within this a change of the catalogue has reached every node that somebody reaches."""
+"""A change of the catalogue reaches every reachable node within this time."""
 _RECONNECT_S = 10.0
 """A member may stay unreachable for this long after a fault has ended."""
 _SKEW_S = 1.0
@@ -40,8 +41,6 @@ _SKEW_S = 1.0
 _CLOCK_FAULTS = frozenset({"clock_offset", "clock_drift", "clock_wrong"})
 _RESTARTS = frozenset({"crash", "stop", "join", "wipe", "blackout", "leave", "remove", "power", "disk_damage"})
 """Faults after which a process has not measured the clocks of unreachable members."""
-_LOSSES = frozenset({"crashed", "stopped", "halted"})
-"""What ends a process, and with it all that it knows."""
 _KINDS = {TAG: OperationKind.INVALIDATE_TAG, PATTERN: OperationKind.INVALIDATE_PATTERN, FLUSH: OperationKind.FLUSH}
 
 
@@ -52,9 +51,7 @@ class Invalidations:
     epochs: dict[tuple[int, bytes, bytes], int]
     """(kind, namespace, tag or pattern) -> the latest epoch that any node knew."""
     kept: dict[tuple[int, bytes, bytes], int]
-    """The latest that reached a process which ran to the end; what only others had heard of is gone with them."""
-    seen_s: dict[tuple[int, bytes, bytes], list[tuple[float, int]]]
-    """When which epoch was first known."""
+    """The latest epoch that reached a process which ran to the end."""
     operations: tuple[OperationRecord, ...]
     """Those that may have had an effect, in order of their call."""
     tags: dict[bytes, tuple[bytes, ...]]
@@ -65,16 +62,13 @@ class Invalidations:
     @classmethod
     def of(cls, evidence: Evidence) -> "Invalidations":
         """Read a run."""
-        ended = {(event.node_id, event.incarnation) for event in evidence.machines if event.kind in _LOSSES}
+        ended = {(event.node_id, event.incarnation) for event in evidence.machines if event.kind in EXITS}
         epochs: dict[tuple[int, bytes, bytes], int] = {}
         kept: dict[tuple[int, bytes, bytes], int] = {}
-        seen_s: dict[tuple[int, bytes, bytes], list[tuple[float, int]]] = {}
         for event in evidence.catalogue:
             if event.name[:1] == EPOCH_PREFIX:
                 name = parse_epoch_name(event.name)
-                if event.stamp > epochs.get(name, 0):
-                    epochs[name] = event.stamp
-                    seen_s.setdefault(name, []).append((event.at_s, event.stamp))
+                epochs[name] = max(event.stamp, epochs.get(name, 0))
                 if (event.node_id, event.incarnation) not in ended:
                     kept[name] = max(event.stamp, kept.get(name, 0))
         operations = tuple(record for record in evidence.history if record.kind in INVALIDATORS)
@@ -83,30 +77,20 @@ class Invalidations:
             for record in evidence.history
             if record.arguments.get("tags") and "value" in record.arguments
         }
-        return cls(epochs, kept, seen_s, operations, tags, settled_at_s(evidence))
+        return cls(epochs, kept, operations, tags, settled_at_s(evidence))
 
     def tags_of(self, value: bytes | None) -> tuple[bytes, ...]:
         """Return the tags that a value was written with."""
         return () if value is None else self.tags.get(value, ())
 
-    def all_tags(self) -> tuple[tuple[bytes, ...]]:
-        """Return, as of one value, every tag that was invalidated: what these do not end nothing does."""
-        return (tuple(sorted({argument for kind, _, argument in self.epochs if kind == TAG})),)
+    def all_tags(self) -> tuple[bytes, ...]:
+        """Return every tag that was invalidated."""
+        return tuple(sorted({argument for kind, _, argument in self.epochs if kind == TAG}))
 
     def ends(self, key: bytes, time: int, tags: tuple[bytes, ...], *, kept: bool = False) -> bool:
-        """Return whether a version of this time, of a qualified key and with these tags, ends by an epoch; ``kept``: by
-        one that was not lost with all who knew it."""
+        """Return whether an epoch covers a version of this time with these tags. ``kept`` ignores lost epochs."""
         epochs = self.kept if kept else self.epochs
         return any(stamp >= time and applies(name, key, tags) for name, stamp in epochs.items())
-
-    def ended_by(self, key: bytes, time: int, tags: tuple[bytes, ...], at_s: float) -> bool:
-        """Return whether an epoch that was known anywhere at this moment ends a version, as ``ends``."""
-        return any(
-            seen_s <= at_s and stamp >= time
-            for name, seen in self.seen_s.items()
-            if applies(name, key, tags)
-            for seen_s, stamp in seen
-        )
 
     def may_cover(self, write: OperationRecord, tags: tuple[bytes, ...]) -> bool:
         """Return whether a client asked for an invalidation that may cover a write with these tags."""
@@ -138,8 +122,9 @@ def clock_doubt_s(evidence: Evidence, invalidation: OperationRecord) -> float:
     at_s = (invalidation.return_s or evidence.end_s) - evidence.start_s
     begun = [fault for fault in evidence.faults if fault.at_s <= at_s]
     clocks = [fault for fault in begun if fault.kind in _CLOCK_FAULTS]
-    if any(fault.kind == "clock_wrong" for fault in clocks):
-        return inf
+    wrong = [fault for fault in clocks if fault.kind == "clock_wrong"]
+    if any(invalidation.call_s - evidence.start_s <= _end_s(fault) + _RECONNECT_S for fault in wrong):
+        return _SKEW_S + max(abs(float(fault.arguments["offset_ms"])) for fault in wrong) / 1000
     others = [fault for fault in begun if fault.kind not in _CLOCK_FAULTS]
     active = [fault for fault in others if fault.kind in _RESTARTS or _end_s(fault) + _RECONNECT_S >= at_s]
     if not active:
@@ -166,26 +151,24 @@ def concerns(invalidation: OperationRecord, key: bytes, tags: tuple[bytes, ...])
 
 
 def lost_while_spreading(evidence: Evidence, operation: OperationRecord) -> bool:
-    """Return whether as many nodes as make a quorum lost their memory while a change of the catalogue was made, or
-    before it had spread: what they alone knew of is gone, and that is beyond the fault model."""
+    """Return whether a quorum of nodes lost their memory before a change of the catalogue could spread."""
     begin_s, end_s = operation.call_s, operation.return_s or operation.call_s
     lost = {
         (event.node_id, event.incarnation)
         for event in evidence.machines
-        if event.kind in _LOSSES and not event.detail.get("is_durable") and begin_s <= event.at_s <= end_s + _SPREAD_S
+        if event.kind in EXITS and not event.detail.get("is_durable") and begin_s <= event.at_s <= end_s + _SPREAD_S
     }
     return len(lost) >= write_quorum(evidence.options, operation.arguments.get("namespace", b"").decode())
 
 
 def all_down_since(evidence: Evidence, sequence: int) -> bool:
-    """Return whether there was a moment after this one at which no node served: whatever was in memory alone is gone
-    then, however far it had spread. Nodes that go one after the other have to tell each other, and are no such case."""
+    """Return whether at some time after this moment no node was running."""
     serving: set[tuple[str, int]] = set()
     for event in evidence.machines:
         process = (event.node_id, event.incarnation)
         if event.kind == "serving":
             serving.add(process)
-        elif event.kind in _LOSSES and process in serving:
+        elif event.kind in EXITS and process in serving:
             serving.remove(process)
             if not serving and event.sequence > sequence:
                 return True

@@ -1,15 +1,7 @@
-"""Where the last write wins: which versions a concurrent one took the place of, and whether that was lawful.
+"""Which versions lost to a concurrent one in a last-write-wins namespace.
 
-What: ``LastWrites`` knows when some node held that a namespace keeps the newest value alone, and which version of a key
-is later than which: by time and dot, and any write before a fill. ``winners`` returns those to which a version has lost
-its place, in a store that had it or on its way into one.
-
-Invariant: a version that nobody superseded may end so only by a later one, in a namespace of this mode, and only if it
-is a value or a delete: counters and collections merge there as anywhere. What an ended collection leaves competes like
-a delete if it hides older versions in any mode.
-
-Why any node's mode: settings spread, and who met both versions first may have told the result to one that had not heard
-of them yet.
+The later timestamp wins, then the higher dot, and any write wins over a fill. Only values and tombstones compete.
+Settings take time to spread, so it is enough that any node held the mode.
 """
 
 from functools import cache
@@ -57,7 +49,7 @@ class LastWrites:
         return any(span.node_id == node_id and span.begin < sequence < span.end for span in self._spans_of(key))
 
     def winners(self, key: bytes, dot: Dot) -> tuple[Dot, ...]:
-        """Return the later versions to which one has lost its place; empty for none."""
+        """Return the later versions to which one lost."""
         if not self._spans_of(key):
             return ()
         if key not in self._winners:
@@ -86,8 +78,7 @@ class LastWrites:
         return {dot: tuple(sorted(winners)) for dot, winners in found.items()}
 
     def successors(self, key: bytes, dot: Dot) -> set[Dot]:
-        """Return all that took the place of a version, first hand or through others: by having seen it, or by winning
-        over it (seed 819)."""
+        """Return all versions that replaced one, directly or not, by superseding it or by winning over it."""
         found: set[Dot] = set()
         left = [dot]
         while left:
@@ -98,8 +89,7 @@ class LastWrites:
         return found
 
     def taken_by(self, event: StoreEvent, dot: Dot) -> tuple[Dot, ...]:
-        """Return the later versions that were known to a record which a store kept without this one, although it had
-        seen it; empty where it may not lose its place so."""
+        """Return the later versions for which this event may have dropped one that its record has seen."""
         key, mint = event.key, self.ledger.mints.get((event.key, dot))
         if mint is None or not is_rival(mint.version) or not self._ruled(key, mint.event.sequence, event.sequence):
             return ()

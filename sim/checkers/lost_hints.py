@@ -1,13 +1,7 @@
-"""Which versions went with hints that were given up aloud.
+"""Which versions were in hints whose loss a node logged.
 
-What: ``lost_hints`` reads the notes of the nodes and the changes of their hint stores. A node that says ``hint.lost``
-had removed the hint to offer it to the owners shortly before; one that says ``hints.left`` ends with what it still
-keeps. What those hints held is returned, by key.
-
-Invariant: only what a note speaks of is returned. A hint that vanishes without a note is nobody's excuse; nor is a loss
-of hints for one target, or of one node, an excuse for what others kept.
-
-Why the events and not the note: a note names the target and not the key, which may be private.
+A node logs ``hint.lost`` shortly after it removes a hint to offer it to the owners, and ``hints.left`` when it exits
+with hints. Neither names a key, so the keys come from the changes of that node's hints at that time.
 """
 
 from collections.abc import Mapping
@@ -25,18 +19,18 @@ _STANDSTILLS = frozenset({"pause", "slow"})
 
 
 def lost_hints(evidence: Evidence) -> Mapping[bytes, frozenset[Dot]]:
-    """Return, by key, the dots of every hint whose loss was told."""
-    told = [
+    """Return, by key, the dots of every hint whose loss was logged."""
+    logged = [
         note for note in evidence.notes if note[2] == "hint.lost" or (note[2] == "hints.left" and note[3]["counted"])
     ]
-    if not told:
+    if not logged:
         return {}
     ended: dict[str, list[StoreEvent]] = {}
     for event in evidence.store_events:
         if event.place and event.after is None:
             ended.setdefault(event.node_id, []).append(event)
     found: dict[bytes, set[Dot]] = {}
-    for at_s, node_id, name, fields in told:
+    for at_s, node_id, name, fields in logged:
         events = ended.get(node_id, [])
         if name == "hint.lost":
             lost = _offered(events, at_s, HINT + fields["target"], _offer_s(evidence, node_id))
@@ -63,7 +57,7 @@ def _left(events: list[StoreEvent], at_s: float) -> list[StoreEvent]:
 
 
 def _offer_s(evidence: Evidence, node_id: str) -> float:
-    """Return how long a node may wait before it says that an offer failed; one that stands still says it later."""
+    """Return how long a node may wait before it logs that an offer failed, including its pauses."""
     standstills = [
         float(fault.arguments["duration_s"])
         for fault in evidence.faults

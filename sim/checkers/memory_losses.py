@@ -1,204 +1,149 @@
-"""Which versions lost more memories than the fault model of I1 allows.
+"""Which versions lost more replicas than the fault model allows.
 
-What: ``MemoryLosses`` follows who holds a version, or one that superseded it, through the events of its key. A version
-is *exceeded* at the moment when the W-th process that held it lost its memory without W stores having held it again in
-between; ``exceeded_by`` returns the events of those losses. Where fewer than W owners are left, since the others have
-lawfully gone, so many losses suffice as there are owners.
+A version is *exceeded* when W processes that held it, or a successor, have lost their memory and it was not copied
+again in between. It counts as copied again when W stores hold it, or when the node that lost it has completed its state
+transfer from owners that held it. A rolling restart therefore excuses nothing. With fewer than W owners left, as many
+losses suffice as there are owners.
 
-Invariant: a version that fewer than W processes lost since W stores held it is never exceeded, however many memories
-the run lost. So the excuse is for single writes, never for a run.
-
-A node whose clock had run ahead with nobody to contradict it removes what it wrote then, and with it what that had
-superseded there: it counts as a process that lost that key (seed 904).
-
-Why successors count: a process that holds what superseded a version has what was remembered of it.
-
-A loss beyond the fault model is excused, and it has to be told: who fills its memory again cannot find enough complete
-owners then, and notes ``memory.lost``. ``was_told`` looks for that note. It lets pass what no process can know of: a
-copy that was lost with a hint, or by who was no owner by its own table when it died; and what was lost before the
-founders, all of them down at once, founded a new cluster, in which nobody has heard of the old one (seed 50190).
+What a node discards after its clock ran ahead, or after it left the ring, counts as lost there.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from itertools import islice
+from math import inf
 
 import attrs
 
 from dynacache.versioning.actors import Dot
+from dynacache.versioning.kernel import COLLECTION
+from dynacache.versioning.layout import decode
 
-from ..recording.evidence import Evidence, TableEvent
+from ..options import write_quorum
+from ..recording.evidence import Evidence
 from ..recording.history import StoreCause, StoreEvent
-from ..recording.ledger import Ledger, dots_of
+from ..recording.ledger import Ledger, Seen, covered
+from .invalidations import namespace_of
 
-__all__ = ["MemoryLosses", "founded_since", "was_told", "with_removals_as_losses"]
-
-_LOSSES = (StoreCause.LOST, StoreCause.CLEANSE)
-
-_Step = tuple[StoreEvent, Collection[Dot], Collection[Dot]]
-"""An event with the dots that were lost and those held after it."""
+__all__ = ["MemoryLosses", "founded_since"]
 
 
 @attrs.define(eq=False)
 class MemoryLosses:
     """The losses of memory in one run, by key and version."""
 
+    evidence: Evidence
     ledger: Ledger
-    needed: Callable[[bytes], int]
-    """W, of the replication factor of a key."""
-    partitions: Mapping[bytes, int] = attrs.field(factory=dict)
-    tables: dict[str, list[TableEvent]] = attrs.field(factory=dict)
-    """Of each node, in order."""
+    _losses: set[int] = attrs.field(factory=set)
+    """The sequence numbers of the events that are losses."""
     _events: dict[bytes, list[StoreEvent]] = attrs.field(factory=dict)
-    """Of keys that were lost at all."""
-    _steps: dict[bytes, list[_Step]] = attrs.field(factory=dict)
-    """What matters of them, decoded once for all versions of a key."""
-    _first: dict[bytes, dict[Dot, int]] = attrs.field(factory=dict)
-    """The first of these steps that a dot is in."""
-    _loss_sequences: set[int] = attrs.field(factory=set)
+    """Of the keys that were lost at all, up to their last loss."""
+    _states: dict[bytes | None, tuple[Collection[Dot], Seen]] = attrs.field(factory=lambda: {None: ((), Seen({}))})
     _known: dict[tuple[bytes, Dot], tuple[StoreEvent, ...]] = attrs.field(factory=dict)
 
     @classmethod
-    def of(
-        cls,
-        ledger: Ledger,
-        events: Sequence[StoreEvent],
-        needed: Callable[[bytes], int],
-        tables: Sequence[TableEvent] = (),
-        partitions: Mapping[bytes, int] | None = None,
-    ) -> "MemoryLosses":
-        """Prepare for a run's events; ``partitions`` are those of keys."""
-        losses = cls(ledger, needed, partitions or {})
-        for table in tables:
-            losses.tables.setdefault(table.node_id, []).append(table)
-        losses._loss_sequences = {event.sequence for event in events if event.cause in _LOSSES}
-        lost = {event.key for event in events if event.cause in _LOSSES}
-        for event in events:
-            if event.key in lost:
+    def of(cls, evidence: Evidence, ledger: Ledger) -> "MemoryLosses":
+        """Find the losses among a run's store events."""
+        losses = cls(evidence, ledger)
+        removals = {(node_id, at_s) for at_s, node_id, name, _ in evidence.notes if name == "ring.own_place_removed"}
+        last: dict[bytes, int] = {}
+        for event in evidence.store_events:
+            is_given_up = event.cause is StoreCause.DISCARD and (
+                (event.node_id, event.at_s) in removals or losses._is_former_owner(event)
+            )
+            if is_given_up or event.cause in (StoreCause.LOST, StoreCause.CLEANSE):
+                losses._losses.add(event.sequence)
+                last[event.key] = event.sequence
+        for event in evidence.store_events:
+            if event.sequence <= last.get(event.key, 0):
                 losses._events.setdefault(event.key, []).append(event)
         return losses
 
+    def concern(self, key: bytes) -> bool:
+        """Return whether any node lost a replica of a key."""
+        return key in self._events
+
     def exceeded_by(self, key: bytes, dot: Dot) -> tuple[StoreEvent, ...]:
-        """Return the losses by which a version was lost beyond the fault model; empty if it was not."""
-        if key not in self._events:
-            return ()
-        name = (key, dot)
-        if name not in self._known:
-            self._known[name] = self._follow(key, dot)
-        return self._known[name]
+        """Return the losses that took a version beyond the fault model, or nothing."""
+        if key in self._events and (key, dot) not in self._known:
+            self._known[key, dot] = self._follow(key, dot)
+        return self._known.get((key, dot), ())
 
     def _follow(self, key: bytes, dot: Dot) -> tuple[StoreEvent, ...]:
-        if key not in self._steps:
-            self._steps[key] = _that_matter(self._events[key])
-            self._first[key] = _first_steps(self._steps[key])
-        steps, first = self._steps[key], self._first[key]
-        covering = {dot, *self.ledger.successors(key, dot)}
-        begin = min((first[each] for each in covering if each in first), default=len(steps))
-        return self.exceeded(
-            key,
-            (
-                (event, not covering.isdisjoint(before), not covering.isdisjoint(after))
-                for event, before, after in islice(steps, begin, None)
-            ),
-        )
+        mint = self.ledger.mints[key, dot]
+        if mint.event.sequence > self._events[key][-1].sequence:
+            return ()
+        # The successors of a collection's delta do not carry its members.
+        is_delta = mint.version.kind == COLLECTION
+        line = {dot} if is_delta else {dot, *self.ledger.successors(key, dot)}
 
-    def exceeded(self, key: bytes, steps: Iterable[tuple[StoreEvent, bool, bool]]) -> tuple[StoreEvent, ...]:
-        """Return the losses by which something of a key was lost beyond the fault model; empty if it was not. A step is
-        an event of the key with whether its place held that thing before, and after."""
+        def holds(record: bytes | None) -> bool:
+            dots, seen = self._state(record)
+            return not line.isdisjoint(dots) or (is_delta and covered(seen, dot))
+
         stores: set[str] = set()
-        losses: dict[tuple[str, int], StoreEvent] = {}
-        needed = self.needed(key)
-        for event, held, holds in steps:
-            if held and (event.cause in _LOSSES or event.sequence in self._loss_sequences):
-                losses.setdefault((event.node_id, event.incarnation), event)
-                if len(losses) >= self._allowed(event, key):
-                    return tuple(losses.values())
+        losses: dict[tuple[str, int], tuple[StoreEvent, float]] = {}
+        needed = write_quorum(self.evidence.options, namespace_of(key)[0].decode())
+        for event in self._events[key]:
+            if event.sequence < mint.event.sequence:
+                continue
             if not event.place:
-                (stores.add if holds else stores.discard)(event.node_id)
-                if holds and len(stores) >= needed:
-                    losses.clear()
+                (stores.add if holds(event.after) else stores.discard)(event.node_id)
+            if event.sequence in self._losses and holds(event.before):
+                losses = {process: loss for process, loss in losses.items() if loss[1] > event.at_s}
+                has_sources = event.cause is StoreCause.LOST and not event.place and len(stores) >= max(1, needed - 1)
+                loss = (event, self.recovered_s(event.node_id, event.at_s) if has_sources else inf)
+                losses.setdefault((event.node_id, event.incarnation), loss)
+                if len(losses) >= (min(needed, len(self._owners(event))) or needed):
+                    return tuple(each for each, _ in losses.values())
+            elif not event.place and event.node_id in stores and len(stores) >= needed:
+                losses.clear()
         return ()
 
-    def _allowed(self, loss: StoreEvent, key: bytes) -> int:
-        """Return how many losses are too many, by the table of the process that lost its memory."""
-        known = (table for table in reversed(self.tables.get(loss.node_id, ())) if table.sequence < loss.sequence)
-        table = next(known, None)
-        owners, needed = max(map(len, self._owners(table, key)), default=0), self.needed(key)
-        return min(needed, owners) or needed
+    def _state(self, record: bytes | None) -> tuple[Collection[Dot], Seen]:
+        if record is not None and record not in self._states:
+            state = decode(record)
+            self._states[record] = state.dots, Seen(state.context, state.cloud)
+        return self._states[record]
 
-    def _owners(self, table: TableEvent | None, key: bytes) -> Sequence[tuple[str, ...]]:
-        """Return the owners of the partition of a key; of all partitions where that is not known."""
-        if table is None:
-            return ()
-        partition = self.partitions.get(key)
-        return table.owners if partition is None else table.owners[partition : partition + 1]
+    def recovered_s(self, node_id: str, exit_s: float) -> float:
+        """Return when a node that restarted reported that it had all its data again."""
+        for at_s, node, name, fields in self.evidence.notes:
+            if name == "memory.complete" and node == node_id and at_s > exit_s:
+                return inf if fields["memory_lost"] else at_s
+        return inf
 
+    def _owners(self, event: StoreEvent) -> Sequence[str]:
+        """Return the owners of an event's key by its node's member table, or nothing if they are unknown."""
+        partition = self.evidence.partitions.get(event.key)
+        for table in reversed(self.evidence.tables) if partition is not None else ():
+            if table.node_id == event.node_id and table.sequence < event.sequence:
+                return next(islice(table.owners, partition, None), ())
+        return ()
 
-def with_removals_as_losses(evidence: Evidence) -> Sequence[StoreEvent]:
-    """Return the store events. What a node discards after it left or was removed is lost, as in a restart."""
-    removals = {(node_id, at_s) for at_s, node_id, name, _ in evidence.notes if name == "ring.own_place_removed"}
+    def _is_former_owner(self, event: StoreEvent) -> bool:
+        is_known = bool(self.evidence.tables) and event.key in self.evidence.partitions
+        return is_known and event.node_id not in self._owners(event)
 
-    def is_loss(event: StoreEvent) -> bool:
-        partition = evidence.partitions.get(event.key)
-        is_former_owner = partition is not None and bool(evidence.tables) and not _owned(evidence, event, partition)
-        return is_former_owner or (event.node_id, event.at_s) in removals
+    def were_logged(self, losses: Sequence[StoreEvent]) -> bool:
+        """Return whether a node logged ``memory.lost`` for these losses, or none could know of them.
 
-    return [
-        attrs.evolve(event, cause=StoreCause.LOST) if event.cause is StoreCause.DISCARD and is_loss(event) else event
-        for event in evidence.store_events
-    ]
-
-
-def _that_matter(events: Sequence[StoreEvent]) -> list[_Step]:
-    """Return the events of a key that can change what ``exceeded`` finds of any version: all losses; and up to the last
-    of them, what stores held otherwise than before, or for the first time since a loss."""
-    steps: list[_Step] = []
-    holding: dict[str, Collection[Dot]] = {}
-    for event in events:
-        after = dots_of(event.after)
-        if event.cause in _LOSSES:
-            holding.clear()
-            steps.append((event, dots_of(event.before), after))
-        elif not event.place and holding.get(event.node_id) != after:
-            holding[event.node_id] = after
-            steps.append((event, (), after))
-    while steps and steps[-1][0].cause not in _LOSSES:
-        steps.pop()
-    return steps
-
-
-def _first_steps(steps: Sequence[_Step]) -> dict[Dot, int]:
-    """Return the number of the first step that each dot is in."""
-    first: dict[Dot, int] = {}
-    for number, (_, before, after) in enumerate(steps):
-        for dot in (*before, *after):
-            first.setdefault(dot, number)
-    return first
-
-
-def was_told(evidence: Evidence, key: bytes, losses: Sequence[StoreEvent]) -> bool:
-    """Return whether some node said that the memory of a key's partition was lost, after the first of these losses; or
-    nobody had to know, or nobody has had the time to find out."""
-    partition = evidence.partitions.get(key)
-    if partition is None or not evidence.converged or any(event.place for event in losses):
-        return True
-    if not all(_owned(evidence, event, partition) for event in losses) or founded_since(evidence, losses[-1].sequence):
-        return True
-    return any(
-        name == "memory.lost"
-        and at_s >= losses[0].at_s
-        and (partition in fields["among_them"] or fields["partitions"] > len(fields["among_them"]))
-        for at_s, _, name, fields in evidence.notes
-    )
+        No node knows what a hint or a former owner held, or what there was before the cluster was founded again.
+        """
+        evidence = self.evidence
+        partition = evidence.partitions.get(losses[0].key)
+        if partition is None or not evidence.converged:
+            return True
+        if any(each.place or each.node_id not in self._owners(each) for each in losses):
+            return True
+        return founded_since(evidence, losses[-1].sequence) or any(
+            name == "memory.lost"
+            and at_s >= losses[0].at_s
+            and (partition in fields["among_them"] or fields["partitions"] > len(fields["among_them"]))
+            for at_s, _, name, fields in evidence.notes
+        )
 
 
 def founded_since(evidence: Evidence, sequence: int) -> bool:
-    """Return whether a cluster was founded after a moment: only founders serve with a complete memory at once. Nobody
-    in it knows of one that was before, and who spoke with that one is refused."""
+    """Return whether a cluster was founded after a moment. Only founders are complete as soon as they serve."""
     serving = (each for each in evidence.machines if each.kind == "serving" and each.sequence > sequence)
     return any(each.detail.get("complete") for each in serving)
-
-
-def _owned(evidence: Evidence, event: StoreEvent, partition: int) -> bool:
-    """Return whether a node was an owner by the last table that it used before an event."""
-    used = [each for each in evidence.tables if each.node_id == event.node_id and each.sequence < event.sequence]
-    return bool(used) and any(event.node_id in owners for owners in used[-1].owners[partition : partition + 1])

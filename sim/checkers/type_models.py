@@ -1,37 +1,23 @@
-"""What calls on collections do to their items, one small model for each type.
+"""What calls on collections do to their items, independently of the product's code.
 
-What: an *item* is what a call names: a member, a field, an element of a list, the offset of a bit, a register of a
-HyperLogLog. ``written`` returns what a call gives to which items, ``taken`` what it may take away, ``shown`` what a
-reading says, ``kept`` what a record has of an item. A value is a score, a field's (flags, payload), the rank of a
-register; None where there is only the item.
-
-Invariant: none of it merges anything or carries out an operation of the product. Only ``kept`` looks into records, to
-find in which stores an item was.
-
-Why items and not states: concurrent calls have no one order, so that there is no one state to compare with; but each
-item is there or not for a reason of its own.
+An *item* is a member, a field, a list element, the offset of a bit or a HyperLogLog register. Its value is a score, a
+field's flags and payload, a register's rank, or None. Concurrent calls have no single order, so items are checked one
+by one.
 """
 
 from collections.abc import Mapping
 from itertools import compress
 from typing import Any
 
-import msgpack
-
-from dynacache.datatypes.bit_chunks import CHUNK_BITS, unpack_bits
-from dynacache.datatypes.operations import TYPE_NAMES
 from dynacache.datatypes.registers import register_of, unpack_registers
-from dynacache.versioning.cells import cell_payload, listed
-from dynacache.versioning.collected import Collection
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 
-__all__ = ["Item", "added", "cells_of", "kept", "shown", "taken", "type_of", "written"]
+__all__ = ["Item", "added", "shown", "taken", "type_of", "written"]
 
 Item = Any
 """Bytes, an offset, or (block, place)."""
 
-_CODES = {name: bytes((code,)) for code, name in TYPE_NAMES.items()}
 _NOTHING_KNOWN = object()
 
 
@@ -41,7 +27,7 @@ def type_of(record: OperationRecord) -> str:
 
 
 def written(record: OperationRecord) -> Mapping[Item, Any]:
-    """Return what a call wrote, or may have written where nobody knows its outcome."""
+    """Return what a call wrote, or may have written if its outcome is unknown."""
     if record.kind is not OperationKind.CALL or record.outcome is Outcome.FAILED:
         return {}
     given, result = record.arguments["given"], _result(record)
@@ -56,7 +42,7 @@ def written(record: OperationRecord) -> Mapping[Item, Any]:
             return dict(zip(given[0][1::2], given[0][::2], strict=True))
         case "list.insert" if result is not None:
             return {given[1]: None}
-        case "bitmap.set" if given[1] and result is not True:  # who finds the bit set writes nothing
+        case "bitmap.set" if given[1] and result is not True:  # setting a set bit writes nothing
             return {given[0]: None}
         case "hyperloglog.add" if result is not False:
             ranks: dict[Item, int] = {}
@@ -77,7 +63,7 @@ def added(record: OperationRecord) -> tuple[Item, int] | None:
 
 
 def taken(record: OperationRecord) -> frozenset[Item] | None:
-    """Return what a call took away, or may have; None where that may be anything."""
+    """Return the items that a call removed or may have removed, or None if it may have removed any."""
     if record.kind is not OperationKind.CALL or record.outcome is Outcome.FAILED:
         return frozenset()
     given, result = record.arguments["given"], _result(record)
@@ -99,7 +85,7 @@ def taken(record: OperationRecord) -> frozenset[Item] | None:
 
 
 def shown(record: OperationRecord) -> list[tuple[Item, Any]] | None:
-    """Return the items that a reading of everything found, in its order; None for any other call."""
+    """Return the items that a read of the whole collection found, in order, or None for any other call."""
     if record.kind is not OperationKind.CALL or record.outcome is not Outcome.OK:
         return None
     result = record.result
@@ -116,37 +102,6 @@ def shown(record: OperationRecord) -> list[tuple[Item, Any]] | None:
                 ((number, place), rank) for number, ranks in blocks for place, rank in compress(enumerate(ranks), ranks)
             ]
     return None
-
-
-def kept(type_name: str, collection: Collection, item: Item) -> list[Any]:
-    """Return the values that a record has of an item, several where writers were concurrent."""
-    payloads = [cell_payload(cell) for cell in cells_of(type_name, collection, item)]
-    if type_name == "hash":
-        return [(payload[0], payload[1:]) for payload in payloads]
-    if type_name == "sorted_set":
-        return [float(msgpack.unpackb(payload)) for payload in payloads if payload[0] != 0xC1]
-    if type_name == "bitmap":
-        return [None for payload in payloads if item % CHUNK_BITS in unpack_bits(payload)]
-    if type_name == "hyperloglog":
-        return [rank for payload in payloads if (rank := unpack_registers(payload)[item[1]])]
-    return [None] * len(payloads)
-
-
-def cells_of(type_name: str, collection: Collection, item: Item) -> list[bytes]:
-    """Return the cells of the member in which a record has an item, or would have it."""
-    code, pages = _CODES[type_name], collection.pages
-    if not pages.count:
-        return []
-    if type_name == "list":
-        cells = [cell for name, each in pages.items() if name[:1] == code for cell in listed(each)]
-        return [cell for cell in cells if cell_payload(cell) == item]
-    return listed(pages.find(code + _member(type_name, item)))
-
-
-def _member(type_name: str, item: Item) -> bytes:
-    if type_name == "bitmap":
-        return int(item // CHUNK_BITS).to_bytes(8, "big")
-    return bytes(item[:1]) if type_name == "hyperloglog" else bytes(item)
 
 
 def _result(record: OperationRecord) -> Any:

@@ -20,6 +20,7 @@ from . import (
     collections,
     datatypes,
     factors,
+    forgetting,
     healing,
     invalidation,
     loads,
@@ -69,6 +70,7 @@ BUGS: Final[Mapping[str, Bug]] = {
         *strong.BUGS,
         *pushing.BUGS,
         *persistence.BUGS,
+        *forgetting.BUGS,
     )
 }
 """Every planted bug, by name."""

@@ -60,7 +60,7 @@ def _two_join() -> Scenario:
 
 BUGS = (
     Bug(
-        "what is gained counts as filled", "I9",
+        "what is gained counts as filled", "I21",
         "a node that gains partitions takes itself for complete at once",
         (Patch(transfer, "gained", _nothing_gained),), _one_joins,
     ),

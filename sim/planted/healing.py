@@ -159,7 +159,7 @@ BUGS = (
         (Patch(HintReplay, "_is_wanted", _true), Patch(HintReplay, "_end_unheld", _nothing)), _late_hint,
     ),
     Bug(
-        "a copy that is filled answers absent", "I9",
+        "a copy that is filled answers absent", "I21",
         "a replica that is being filled takes what it lacks for deleted",
         (Patch(Replica, "_answer", _absent),), _reads_while_filled,
     ),

@@ -198,7 +198,7 @@ BUGS = (
         (Patch(Tally, "at_level", _one_is_enough),), _before_it_left, _loses_memory,
     ),
     Bug(
-        "quorum counts a fallback as home", "I9",
+        "quorum counts a fallback as home", "I21",
         "at strict_quorum the answer of a fallback counts like that of the owner it stands in for",
         (Patch(routes._Reachable, "needed", _sloppy_needed), Patch(WriteGroup, "start", _sloppy_start), WITHOUT_READ),
         _two_sides, _has_fallbacks,
@@ -219,7 +219,7 @@ BUGS = (
         (Patch(ReadOperation, "_repair_targets", _no_targets),), _no_room_for_hints,
     ),
     Bug(
-        "a miss by a node that does not know", "I9",
+        "a miss by a node that does not know", "I21",
         "a node that lost its memory takes itself for complete, and answers absent instead of unknown",
         (Patch(Node, "__init__", _complete),), _reads_after_loss,
         _is_strict_and_loses_memory,

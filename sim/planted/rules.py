@@ -203,22 +203,22 @@ def _removed_while_cut_off() -> Scenario:
 
 BUGS = (
     Bug(
-        "what comes under another table is served", "I9",
+        "what comes under another table is served", "I21",
         "a replica takes writes whatever member table their sender has: no fence",
         (Patch(PeerMessages, "_write", _serve_all), WITHOUT_READ), _writer_behind,
     ),
     Bug(
-        "writes need one quorum alone", "I9",
+        "writes need one quorum alone", "I21",
         "a write during a change counts its answers among those who are read, and not in each set of owners",
         (Patch(Placement, "write_sets", _readers_alone),), _writer_apart,
     ),
     Bug(
-        "no SETTLING", "I9",
+        "no SETTLING", "I21",
         "a joiner that is filled becomes NORMAL at once",
         (Patch(RingChange, "_write", _normal_at_once),), _reader_behind,
     ),
     Bug(
-        "one source is enough", "I9",
+        "one source is enough", "I21",
         "a memory that was lost counts as filled after one complete owner, not N-W+1",
         (Patch(warming, "witnesses", _one_witness),), _filled_from_one,
     ),

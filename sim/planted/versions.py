@@ -193,7 +193,7 @@ BUGS = (
         (Patch(packed, "touch", _touch_newer),), _touched,
     ),
     Bug(
-        "read repair picks the older version", "I9",
+        "read repair picks the older version", "I21",
         "a read that meets two versions goes on with the older one",
         (Patch(ReadOperation, "_take", _pick_older),), _stale_replica,
     ),

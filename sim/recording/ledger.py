@@ -246,7 +246,7 @@ class Ledger:
 
         A stand-in goes on from any hint that it keeps of the key, so also from one for another owner. And what is
         stored may first have made the record go that it follows, in the same moment: it had expired, or a batch, which
-        mints all its versions before it makes room for them, evicted it (seed 879).
+        mints all its versions before it makes room for them, evicted it.
         """
         made_way_s = self._made_way_s.get((event.node_id, event.place, event.key))
         return bool(event.place) or (event.before is None and made_way_s == event.at_s)

@@ -170,6 +170,9 @@ def report_restored(former: Observer, observer: Observer) -> None:
         elif after is None and not place and packed.clean(before, node.turn.now_ms) is None:
             observer.held[place, key] = before
             observer.changed(place, key, None, StoreCause.EXPIRE)
+        elif not place and (left := node.engine.left(key, before)) is not before and packed.same(left, after):
+            observer.held[place, key] = before
+            observer.changed(place, key, after, StoreCause.INVALIDATE)
         else:
             is_evicted = after is None and not place and has_evicted
             former.changed(place, key, None, StoreCause.EVICT if is_evicted else StoreCause.LOST)

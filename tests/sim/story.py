@@ -19,6 +19,7 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.context import make_context, parse_context
+from sim.faults.schedule import Fault
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot
 from sim.recording.history import HINT, OperationKind, OperationRecord, Outcome, StoreCause, StoreEvent
@@ -26,6 +27,8 @@ from sim.recording.history import HINT, OperationKind, OperationRecord, Outcome,
 START_MS = 1_700_000_000_000
 KEY = b"k0"
 FINGERPRINT = 7
+PARTITION = (Fault(0.0, "split", {"side": ["c"], "duration_s": 1_000.0}),)
+"""Faults under which only the strict levels guarantee fresh reads."""
 
 
 @attrs.define
@@ -219,9 +222,9 @@ class Story:
         return performed.result, performed.replica
 
     def look(self, call: str, node: str = "a") -> Evidence:
-        """Freeze it after a reading of everything that one node holds."""
+        """Freeze it after a final read of everything that one node holds, in a run with a partition."""
         final = self.perform(node, call, level=Level.ALL)
-        return self.evidence(final_reads=(final,))
+        return self.evidence(final_reads=(final,), faults=PARTITION)
 
     # The end
 

@@ -6,6 +6,7 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.kernel import EXPIRED, RAW, REGISTER, TOMBSTONE, Version
 from sim.checkers.case import Case, value_of
+from sim.checkers.i01_acknowledged import fates
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
 
@@ -41,15 +42,15 @@ def test_a_long_chain_is_accounted_for() -> None:
     for number in range(1_500):
         story.mint("a", b"%d:" % number)
     case = Case.of(story.evidence())
-    assert all(case.accounted(KEY, dot) for dot in case.ledger.dots(KEY))
+    assert len(fates(case, KEY)) == 1_500
     story.drop("a", StoreCause.REMOVE)
     case = Case.of(story.evidence())
-    assert not any(case.accounted(KEY, dot) for dot in case.ledger.dots(KEY))
+    assert not fates(case, KEY)
 
 
 @pytest.mark.parametrize("cause", [StoreCause.REMOVE, StoreCause.DISCARD])
 def test_what_was_dropped_for_a_full_store_that_only_remembers_it_counts_as_evicted_there(cause: StoreCause) -> None:
-    """Seeds 3266 and 932: an owner handed its place over, or a stale copy met a complete one."""
+    """An owner handed its place over, or a stale copy met a complete one."""
     story = Story()
     story.mint("a", b"1:")
     evidence = story.evidence()
@@ -58,7 +59,7 @@ def test_what_was_dropped_for_a_full_store_that_only_remembers_it_counts_as_evic
     assert not Case.of(attrs.evolve(evidence, witnessed={KEY: frozenset({time})})).evicted(KEY, dot), "it is held"
     story.drop("a", cause)
     evidence = story.evidence()
-    for key, remembered, evicted in ((KEY, time, True), (KEY, time + 1, False), (b"another", time, False)):
+    for key, remembered, evicted in ((KEY, time, True), (KEY, time + (1 << 16), False), (b"another", time, False)):
         told = attrs.evolve(evidence, witnessed={key: frozenset({remembered})})
         assert Case.of(told).evicted(KEY, dot) is evicted
     refusing = {name: attrs.evolve(each, refused=frozenset({KEY})) for name, each in evidence.snapshots.items()}
@@ -66,7 +67,7 @@ def test_what_was_dropped_for_a_full_store_that_only_remembers_it_counts_as_evic
 
 
 def test_a_full_store_may_know_what_it_left_out_by_the_millisecond_alone() -> None:
-    """Seed 2100: owners that compare tell each other no more of a version's time."""
+    """Owners that compare tell each other no more of a version's time."""
     story = Story()
     story.mint("a", b"1:")
     time = packed.HEADER.unpack_from(story.held["a", KEY])[5]

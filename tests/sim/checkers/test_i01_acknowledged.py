@@ -1,7 +1,3 @@
-import msgpack
-import pytest
-
-from dynacache.datatypes.counter import increment
 from dynacache.types import Level
 from dynacache.versioning import packed
 from sim.checkers.i01_acknowledged import check
@@ -90,32 +86,8 @@ def test_a_lost_hint_is_not_silent_when_it_was_noted_and_excuses_no_other() -> N
     assert [violation.key for violation in check(story.evidence(notes=()))] == [KEY, b"k9"]
 
 
-def test_a_counter_is_excused_by_its_own_hints_only() -> None:
-    story = Story()
-    _count(story, "a", 5)
-    story.merge("a", "b")
-    short = story.held["a", KEY]
-    _count(story, "a", 2)
-    story.mint("a", b"1:", key=b"k9")
-    for key in (KEY, b"k9"):
-        story.keep_hint("a", "b", "c", key)
-    for name in ("a", "b"):
-        story.put(name, short, cause=StoreCause.MERGE)
-    story.now_s += 60
-    story.end_hint("b", "c", key=b"k9")
-    story.note("b", "hint.lost", target="c")
-    story.hints.clear()
-    assert KEY in [violation.key for violation in check(story.evidence())]
-    story.end_hint("b", "c")
-    assert KEY in [violation.key for violation in check(story.evidence())], "a hint that held nothing excuses nothing"
-    story.keep_hint("a", "b", "c")
-    story.end_hint("b", "c")
-    story.note("b", "hint.lost", target="c")
-    assert KEY not in [violation.key for violation in check(story.evidence())]
-
-
 def test_what_a_stale_copy_drops_is_lost_unless_a_full_store_was_brought_it() -> None:
-    """Seed 932: of two owners one lost its memory; who joined remembers of the other's siblings that it had no room."""
+    """Of two owners one lost its memory; who joined remembers of the other's siblings that it had no room."""
     story = Story()
     story.set("a", b"1:")
     story.set("b", b"2:")
@@ -151,44 +123,10 @@ def test_a_refused_condition_writes_nothing() -> None:
     assert check(story.evidence()) == []
 
 
-def _count(story: Story, node: str, delta: int, expire_ms: int = 0) -> None:
-    begun = story.step()
-    story.ticks += 1
-    time = (story.now_ms() << 16) + story.ticks
-    held = story.held.get((node, KEY))
-    local, _, total = increment(held, story.issuers[node], delta, time, expire_ms, story.now_ms())
-    story.put(node, local)
-    story.call(OperationKind.INCREMENT, begun=begun, result=total, delta=delta)
-
-
-def test_a_counter_shows_all_that_was_added() -> None:
+def test_a_value_may_expire_although_a_lost_replica_had_a_longer_ttl():
     story = Story()
-    _count(story, "a", 5)
-    story.merge("a", "b")
-    _count(story, "b", 2)
-    _count(story, "a", -1)
-    story.merge("b", "a")
-    story.merge("a", "b")
+    story.set("a", b"1:", "b", ttl_ms=50)
+    story.put("a", packed.touch(story.held["a", KEY], story.now_ms() + 600_000))
+    story.restart("a")
+    story.drop("b", StoreCause.EXPIRE)
     assert check(story.evidence()) == []
-
-
-def test_a_counter_that_forgot_an_increment_is_found() -> None:
-    story = Story()
-    _count(story, "a", 5)
-    cell = story.held["a", KEY]
-    _count(story, "a", 2)
-    story.put("a", cell, cause=StoreCause.MERGE)
-    assert [violation.invariant for violation in check(story.evidence())] == ["I1"]
-    assert msgpack.unpackb(cell[-1:]) is not None
-    assert packed.is_well_formed(packed.strip_local(cell))
-
-
-@pytest.mark.parametrize(("stored", "holds"), [(2, True), (1, False), (8, False)])
-def test_expiry_excuses_neither_the_loss_of_a_later_increment_nor_an_overcount(stored, holds):
-    story = Story()
-    _count(story, "a", 5, story.now_ms() + 1_000)
-    story.now_s += 10
-    story.drop("a", StoreCause.EXPIRE)
-    _count(story, "a", stored)
-    story.history[-1].arguments["delta"] = 2
-    assert (check(story.evidence()) == []) == holds

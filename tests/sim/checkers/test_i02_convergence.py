@@ -108,7 +108,7 @@ def test_a_run_that_ended_early_is_not_judged() -> None:
 
 
 def test_who_was_filled_by_a_former_owner_that_had_evicted_a_version_has_taken_over_what_it_remembers() -> None:
-    """Seed 491: d evicted the key, and c, which has been given its place, was filled by it."""
+    """D evicted the key, and c, which has been given its place, was filled by it."""
     story = Story(names=("a", "b", "c", "d"))
     story.set("a", b"1:", "b", "d")
     (time,) = {packed.HEADER.unpack_from(record)[5] for record in story.held.values()}
@@ -138,7 +138,7 @@ def test_what_is_remembered_of_an_older_version_excuses_nobody() -> None:
 
 
 def test_an_older_version_behind_an_evicted_one_is_not_repaired() -> None:
-    """Seed 561: the newest was evicted, one owner had an older one, one had lost its memory; no read may return it."""
+    """The newest was evicted, one owner had an older one, one had lost its memory; no read may return it."""
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.set("a", b"2:")

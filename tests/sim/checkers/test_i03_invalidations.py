@@ -10,7 +10,7 @@ from sim.checkers.i03_invalidations import check
 from sim.faults.schedule import Fault
 from sim.recording.evidence import CatalogueEvent, MachineEvent
 from sim.recording.history import OperationKind, OperationRecord, Outcome, StoreCause
-from tests.sim.story import Story
+from tests.sim.story import PARTITION, Story
 
 
 def tagged(story: Story, value: bytes = b"1:") -> None:
@@ -56,12 +56,22 @@ def test_only_reads_that_asked_a_quorum_of_owners_are_judged(level: Level) -> No
     tagged(story)
     invalidate(story)
     read = story.read(b"1:", level)
-    assert check(story.evidence()) == []
+    assert check(story.evidence()) != [], "on a healthy cluster every level must see it"
+    assert check(story.evidence(faults=PARTITION)) == []
     read.metadata["receipt"] = {"stood_in": ["d"]}
-    assert check(story.evidence()) == []
+    assert check(story.evidence(faults=PARTITION)) == []
     read.metadata["receipt"] = {"stood_in": []}
-    assert bool(check(story.evidence())) is (level == Level.QUORUM)
-    assert check(story.evidence(final_reads=(read,))) != []
+    assert bool(check(story.evidence(faults=PARTITION))) is (level == Level.QUORUM)
+
+
+@pytest.mark.parametrize(("at_s", "holds"), [(99.0, True), (1.0, False)])
+def test_a_wrong_clock_excuses_only_its_own_time(at_s, holds):
+    story = Story(now_s=100.0)
+    tagged(story)
+    invalidate(story)
+    strict(story)
+    wrong = Fault(at_s, "clock_wrong", {"node": "a", "offset_ms": 30_000, "duration_s": 5.0})
+    assert (check(story.evidence(faults=(wrong,))) == []) is holds
 
 
 def test_what_was_not_acknowledged_or_is_beyond_the_fault_model_binds_nobody() -> None:
@@ -108,7 +118,7 @@ def crash(story: Story, node: str) -> MachineEvent:
 
 
 def test_an_epoch_that_died_with_all_who_knew_it_binds_no_store() -> None:
-    """Seed 16: a node that was cut off took an invalidation, and crashed before anybody else had heard of it."""
+    """A node that was cut off took an invalidation, and crashed before anybody else had heard of it."""
     story = Story()
     tagged(story)
     invalidate(story, outcome=Outcome.UNKNOWN)

@@ -6,7 +6,7 @@ from sim.checkers.case import Case
 from sim.checkers.i03_members import check
 from sim.recording.evidence import CatalogueEvent, Evidence
 from sim.recording.history import OperationKind
-from tests.sim.story import Story
+from tests.sim.story import PARTITION, Story
 
 
 def texts(evidence: Evidence) -> list[str]:
@@ -30,8 +30,8 @@ def test_a_member_that_is_read_after_its_tag_was_invalidated_is_found() -> None:
     assert texts(story.evidence()) == []
     invalidate(story)
     story.perform("a", "set.members", level=Level.ONE)
-    assert texts(story.evidence()) == [], "who asked one copy may not have heard of it"
-    assert texts(story.look("set.members")) == ["operation 5 shows b'u1', which was invalidated"]
+    assert texts(story.evidence(faults=PARTITION)) == [], "one replica may not have heard of it"
+    assert texts(story.evidence()) == ["operation 4 shows b'u1', which was invalidated"]
 
 
 def test_what_is_written_again_or_has_another_tag_or_was_ended_at_one_alone_may_be_there() -> None:

@@ -1,6 +1,5 @@
 import attrs
 
-from dynacache.types import Level
 from dynacache.versioning import packed
 from sim.checkers.i03_resurrection import check
 from sim.faults.schedule import Fault
@@ -39,7 +38,7 @@ def test_a_deleted_value_that_lives_at_the_end_is_found() -> None:
     for name in ("a", "b"):
         story.drop(name, StoreCause.REMOVE)
         story.put(name, old, cause=StoreCause.MERGE)
-    assert any("lives at the end" in text for text in texts(story))
+    assert any("held at the end" in text for text in texts(story))
 
 
 def test_a_superseder_that_was_evicted_or_lost_binds_nobody() -> None:
@@ -74,11 +73,11 @@ def test_a_store_that_refused_the_superseder_may_hold_what_was_before_it() -> No
     evidence = story.evidence()
     refusing = attrs.evolve(evidence.snapshots["c"], refused=frozenset({KEY}))
     found_at_a = check(attrs.evolve(evidence, snapshots=evidence.snapshots | {"c": refusing}))
-    assert any("lives at the end" in violation.text for violation in found_at_a)
+    assert any("held at the end" in violation.text for violation in found_at_a)
 
 
 def test_a_tombstone_that_outlived_its_successors_is_no_value() -> None:
-    """Seed 2101: the write after the delete was superseded by one that was evicted, and one owner missed both."""
+    """The write after the delete was superseded by one that was evicted, and one owner missed both."""
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.delete("a", "b", "c")
@@ -106,13 +105,13 @@ def test_a_read_after_the_end_of_a_life_is_found() -> None:
     assert texts(story) == []
     story.now_s += 1.0
     story.read(b"1:")
-    assert ["after the end of its life" in text for text in texts(story)] == [True]
+    assert ["after its TTL" in text for text in texts(story)] == [True]
     jump = Fault(0.0, "clock_offset", {"node": "a", "offset_ms": 60_000, "duration_s": 1.0})
     assert texts(story, faults=(jump,)) == []
 
 
 def test_a_value_expires_early_only_by_a_clock_that_jumped_ahead_unanswered() -> None:
-    """Seed 2092: a peer's answers were stuck, so the jump was believed after a second."""
+    """A peer's answers were stuck, so the jump was believed after a second."""
     story = Story()
     story.set("a", b"1:", "b", "c", ttl_ms=8_000)
     story.now_s = 4.0
@@ -131,13 +130,6 @@ def test_a_value_expires_early_only_by_a_clock_that_jumped_ahead_unanswered() ->
         *(texts(story, machines=(attrs.evolve(jumped, **other),)) for other in others),
     ):
         assert ["before its time" in text for text in breach] == [True]
-
-
-def test_bytes_that_nobody_wrote_are_found() -> None:
-    story = Story()
-    story.set("a", b"1:", "b", "c")
-    story.read(b"99:")
-    assert ["nobody wrote" in text for text in texts(story)] == [True]
 
 
 def test_a_touch_that_makes_a_version_newer_is_found() -> None:
@@ -166,18 +158,10 @@ def test_a_replica_that_lengthens_a_life_is_found() -> None:
     assert any("another life" in text for text in texts(story))
 
 
-def test_a_strict_read_is_named_by_its_level() -> None:
-    story = Story()
-    story.set("a", b"1:", "b", "c")
-    story.read(b"nothing", level=Level.STRICT_QUORUM)
-    assert "strict_quorum" in texts(story)[0]
-    assert attrs.asdict(check(story.evidence())[0])["key"] == KEY
-
-
 def test_an_earlier_touch_does_not_excuse_a_resurrected_value():
     story = Story()
     story.set("c", b"1:", ttl_ms=60_000)
     story.put("c", packed.touch(story.held["c", KEY], story.now_ms() + 90_000))
     story.merge("c", "a")
     story.delete("a", "b")
-    assert any("lives at the end" in text for text in texts(story))
+    assert any("held at the end" in text for text in texts(story))

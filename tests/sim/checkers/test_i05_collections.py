@@ -7,7 +7,7 @@ from dynacache.datatypes.operations import OPERATIONS
 from dynacache.datatypes.orders import Orders
 from dynacache.types import Level
 from dynacache.versioning import packed
-from sim.checkers.i05_types import check
+from sim.checkers.i05_collections import check
 from sim.recording.evidence import Evidence
 from sim.recording.history import OperationKind, StoreCause
 from tests.sim.story import KEY, Story
@@ -38,11 +38,11 @@ def test_a_change_is_stored_where_the_rest_is_held() -> None:
     story.take("b", change)
     assert told(story.look("set.members")) == ""
     story.put("c", change, cause=StoreCause.MERGE)
-    assert "c holds what a call changed, and not the collection" in told(story.look("set.members"))
+    assert "c holds a delta without its collection" in told(story.look("set.members"))
 
 
 def test_what_a_stale_copy_keeps_is_whole() -> None:
-    """Seed 1948: it hands over what is young, to one that has nothing yet."""
+    """It hands over what is young, to one that has nothing yet."""
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b",))
     story.now_s += 10.0
@@ -52,7 +52,7 @@ def test_what_a_stale_copy_keeps_is_whole() -> None:
     story.merge("b", "c")
     assert told(story.look("set.members")) == ""
     story.put("b", story.change("a", "set.add", [b"u2"]), cause=StoreCause.DISCARD)
-    assert "b holds what a call changed, and not the collection" in told(story.look("set.members"))
+    assert "b holds a delta without its collection" in told(story.look("set.members"))
 
 
 def test_a_call_leaves_a_collection_its_life_and_a_touch_does_not() -> None:
@@ -64,7 +64,7 @@ def test_a_call_leaves_a_collection_its_life_and_a_touch_does_not() -> None:
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
     assert told(story.look("set.members")) == ""
     story.history.remove(touched)
-    assert "and nobody asked for it" in told(story.look("set.members"))
+    assert "without a touch" in told(story.look("set.members"))
 
 
 def test_of_lives_from_concurrent_writers_the_longest_is_kept() -> None:
@@ -79,7 +79,7 @@ def test_of_lives_from_concurrent_writers_the_longest_is_kept() -> None:
     story.perform("b", "set.add", [b"u1"], others=("a", "c"))
     assert told(story.look("set.members")) == ""
     give_life(story, "b", short_ms)
-    assert f"ends at {short_ms}, but what it replaced at {long_ms}" in told(story.look("set.members"))
+    assert f"expires at {short_ms} instead of {long_ms}" in told(story.look("set.members"))
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
@@ -93,7 +93,7 @@ def test_a_delete_ends_what_was_written_before_it_wherever_that_was(level: Level
         "b", "a"
     )  # this delete does not compete by time, as that of a node does, and leaves what it had not seen
     text = told(story.look("set.members"))
-    assert ("delete) was to end b'u2', which is there" in text) == (level >= Level.QUORUM)
+    assert ("shows b'u2', which operation 2 had removed" in text) == (level >= Level.QUORUM)
 
 
 def test_what_is_written_about_the_time_of_a_delete_may_stay() -> None:
@@ -102,14 +102,4 @@ def test_what_is_written_about_the_time_of_a_delete_may_stay() -> None:
     story.perform("a", "set.add", [b"u2"], level=Level.ONE)
     story.delete("b", "c")
     story.merge("b", "a")
-    assert told(story.look("set.members")) == ""
-
-
-def test_a_delete_that_was_forgotten_ends_nothing() -> None:
-    story = Story()
-    story.perform("a", "set.add", [b"u1"])
-    story.now_s += 5.0
-    story.delete("b", "c")
-    for node in ("b", "c"):
-        story.drop(node, StoreCause.REAP)
     assert told(story.look("set.members")) == ""

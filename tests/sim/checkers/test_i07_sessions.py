@@ -1,15 +1,15 @@
-"""The judge of sessions: what it accuses, and what it lets pass."""
+"""Sessions keep their guarantees during a partition, when no consistency level gives them."""
 
 from typing import Any
 
 import attrs
 import pytest
 
-from dynacache.types import MissReason
+from dynacache.types import Level, MissReason
 from dynacache.versioning.context import make_context
 from sim.checkers.i07_sessions import check
 from sim.recording.history import OperationKind, OperationRecord, StoreCause
-from tests.sim.story import FINGERPRINT, KEY, Story
+from tests.sim.story import FINGERPRINT, KEY, PARTITION, Story
 
 
 def of(story: Story, record: OperationRecord, session: int = 0, **metadata: Any) -> OperationRecord:
@@ -28,7 +28,7 @@ def written() -> Story:
 
 def accused(story: Story) -> list[str]:
     """What the judge says."""
-    found = check(story.evidence())
+    found = check(story.evidence(faults=PARTITION))
     assert {violation.invariant for violation in found} <= {"I7"}
     return [violation.text for violation in found]
 
@@ -45,7 +45,7 @@ def test_a_session_that_finds_what_it_wrote_or_something_newer() -> None:
 def test_an_older_value_than_the_session_wrote_is_found() -> None:
     story = written()
     of(story, story.read(b"1:"))
-    assert accused(story) == ["session 0: operation 2 (client 0) found b'1:', after what operation 1 (set) had told it"]
+    assert ["older value of operation 0, after operation 1" in text for text in accused(story)] == [True]
 
 
 def test_others_and_other_sessions_may_be_behind() -> None:
@@ -57,8 +57,8 @@ def test_others_and_other_sessions_may_be_behind() -> None:
 
 def test_what_the_session_never_saw_is_judged_by_what_it_had_been_superseded_by() -> None:
     story = Story()
-    story.set("a", b"1:", "b", "c")
-    story.set("a", b"2:", "b")
+    story.set("a", b"1:", "b", "c", level=Level.STRICT_QUORUM)
+    story.set("a", b"2:", "b", level=Level.STRICT_QUORUM)
     of(story, story.read(b"2:"))
     of(story, story.read(b"1:"))
     assert len(accused(story)) == 1
@@ -80,7 +80,8 @@ def test_a_writer_that_was_still_trying_explains_that_its_value_comes_back() -> 
     story.set("b", b"2:")
     for value in (b"1:", b"2:", b"1:"):
         of(story, story.read(value))
-    story.call(OperationKind.SET, begun=begun, value=b"1:")
+    story.mint("b", b"1:")
+    story.call(OperationKind.SET, begun=begun, value=b"1:").metadata["uncertain"] = True
     assert accused(story) == []
 
 

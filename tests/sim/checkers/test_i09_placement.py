@@ -2,15 +2,11 @@ import attrs
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
-from dynacache.types import Level
 from sim.checkers.i09_placement import check
 from sim.options import Options
 from sim.recording.evidence import Evidence, NodeSnapshot, TableEvent
-from sim.recording.history import OperationKind, StoreCause
-from tests.sim.story import Story
 
 NORMAL = MemberState.NORMAL
-STRICT = Level.STRICT_QUORUM
 
 
 def event(sequence: int, states: dict[str, MemberState], node_id: str = "a") -> TableEvent:
@@ -54,68 +50,3 @@ def test_tables_that_differ_at_the_end_are_found() -> None:
     other = NodeSnapshot("b", 1, 0, {}, table_digest=2)
     found = check(attrs.evolve(case, snapshots=case.snapshots | {"b": other}))
     assert ["2 different member tables" in violation.text for violation in found] == [True]
-
-
-def written() -> Story:
-    story = Story()
-    story.set("a", b"1:", "b", "c", level=STRICT)
-    story.set("a", b"2:", "b", level=STRICT)
-    return story
-
-
-def test_strict_reads_that_see_the_last_strict_write() -> None:
-    story = written()
-    story.read(b"2:", level=STRICT)
-    story.delete("b", "a", "c", level=STRICT)
-    story.read(None, level=STRICT)
-    assert check(story.evidence()) == []
-
-
-def test_a_strict_read_that_goes_back_is_found() -> None:
-    story = written()
-    story.read(b"1:", level=STRICT)
-    assert ["had superseded" in violation.text for violation in check(story.evidence())] == [True]
-
-
-def test_weaker_reads_and_reads_that_began_earlier_may_be_stale() -> None:
-    story = written()
-    story.read(b"1:", level=Level.ONE)
-    early = story.read(b"1:", level=STRICT)
-    story.history[-1] = attrs.evolve(early, call_sequence=2)
-    assert check(story.evidence()) == []
-
-
-def test_a_strict_miss_of_what_was_written_is_found() -> None:
-    story = written()
-    story.read(None, level=STRICT)
-    assert ["found nothing" in violation.text for violation in check(story.evidence())] == [True]
-
-
-def test_expiry_eviction_and_a_delete_explain_a_miss() -> None:
-    expiring = Story()
-    expiring.set("a", b"1:", "b", level=STRICT, ttl_ms=10)
-    expiring.read(None, level=STRICT)
-    evicting = written()
-    for name in ("a", "b"):
-        evicting.drop(name, StoreCause.EVICT)
-    evicting.read(None, level=STRICT)
-    deleting = written()
-    deleting.delete("c", level=Level.ONE)
-    deleting.read(None, level=STRICT)
-    assert [check(story.evidence()) for story in (expiring, evicting, deleting)] == [[], [], []]
-
-
-def test_an_invalidation_explains_a_miss_only_on_the_keys_it_concerns():
-    for tag, violations in (b"own", 0), (b"other", 1):
-        story = written()
-        story.history[-1].arguments["tags"] = [b"own"]
-        story.call(OperationKind.INVALIDATE_TAG, b"", tag=tag)
-        story.read(None, level=STRICT)
-        assert len(check(story.evidence())) == violations
-
-
-def test_eviction_does_not_excuse_a_superseded_value():
-    story = written()
-    story.drop("a", StoreCause.EVICT)
-    story.read(b"1:", level=STRICT)
-    assert len(check(story.evidence())) == 1

@@ -192,7 +192,7 @@ def test_a_delete_that_found_nothing_need_not_be_told() -> None:
 
 
 def test_a_delete_need_not_have_found_what_a_blind_delete_hides() -> None:
-    """Seed 153: the value of one side of a cut, older than the delete of the other, which had not seen it."""
+    """The value of one side of a cut, older than the delete of the other, which had not seen it."""
     followed = Followed()
     followed.sets(1)
     story = followed.story

@@ -10,10 +10,18 @@ from sim.checkers.exemptions import counting
 from sim.checkers.i21_history import check
 from sim.faults.schedule import Fault
 from sim.options import Options
-from sim.recording.evidence import Evidence, MachineEvent
-from sim.recording.history import OperationKind, OperationRecord, Outcome
+from sim.recording.evidence import Evidence
+from sim.recording.history import OperationKind, OperationRecord, Outcome, StoreCause
+from tests.sim.story import PARTITION, Story
 
-SMALL = Options(storage_limit_bytes=160_000)
+
+def evicted(at, key=b"k"):
+    """Return the evidence of one eviction, as arguments of ``findings``."""
+    story = Story()
+    story.mint("a", b"x", key)
+    story.drop("a", StoreCause.EVICT, key)
+    events = tuple(attrs.evolve(each, sequence=at + n, at_s=at) for n, each in enumerate(story.events))
+    return {"store_events": events}
 
 
 def op(kind, result=True, *, key=b"k", level=Level.STRICT_QUORUM, outcome=Outcome.OK, metadata=None, **arguments):
@@ -45,13 +53,13 @@ ADD = op("increment", 1, delta=1)
     [[NEW], [op("delete", False)], [op("touch", ttl_s=99), op("set", value=b"new", ttl_s=1)], [TAGGED, INVALIDATE]],
 )
 def test_eviction_expiry_and_invalidation_excuse_a_miss_but_no_older_value(between):
-    assert not findings(OLD, *between, MISS, options=SMALL)
-    assert "older value" in findings(OLD, *between, op("get", b"old"), options=SMALL)
+    assert not findings(OLD, *between, MISS, **evicted(25))
+    assert "older value" in findings(OLD, *between, op("get", b"old"), **evicted(25))
 
 
 @pytest.mark.parametrize("changes", [{"level": Level.ONE}, {"outcome": Outcome.UNKNOWN}, {"outcome": Outcome.FAILED}])
 def test_only_an_acknowledged_strict_write_must_be_observed(changes):
-    assert not findings(OLD, attrs.evolve(NEW, **changes), op("get", b"old"))
+    assert not findings(OLD, attrs.evolve(NEW, **changes), op("get", b"old"), faults=PARTITION)
 
 
 @pytest.mark.parametrize(
@@ -73,20 +81,66 @@ def test_exemptions_are_counted_when_they_excuse_something():
     counts = Counter()
     with counting(counts):
         assert not findings(TAGGED, op("get", b"new"), INVALIDATE, MISS, MISS)
-    assert counts == {"exemption I21: miss after invalidation": 2}
+    assert counts == {"exemption I21: invalidation": 2}
 
 
-def test_one_restart_excuses_nothing():
-    crashes = tuple(MachineEvent(25, 25.0, name, "crashed") for name in "ab")
-    assert findings(OLD, NEW, op("get", b"old"), machines=crashes[:1])
-    assert not findings(OLD, NEW, op("get", b"old"), machines=crashes)
+def test_an_eviction_must_be_of_that_key_and_between_the_write_and_the_read():
+    assert not findings(NEW, MISS, **evicted(15))
+    for other in evicted(5), evicted(25), evicted(15, b"other"), {"options": Options(storage_limit_bytes=160_000)}:
+        assert "found nothing" in findings(NEW, MISS, **other)
+
+
+def test_a_watermark_excuses_a_miss_in_its_partition_while_an_owner_lacks_the_key():
+    given = evicted(15, b"other") | {"owners": {b"k": ("a", "b", "c")}}
+    assert not findings(NEW, MISS, partitions={b"k": 1, b"other": 1}, **given)
+    assert "found nothing" in findings(NEW, MISS, partitions={b"k": 1, b"other": 2}, **given)
+
+
+@pytest.mark.parametrize(
+    ("restarts", "is_rolling", "holds"), [("a", False, False), ("ab", False, True), ("ab", True, False)]
+)
+def test_only_overlapping_restarts_of_a_quorum_excuse_an_older_value(restarts, is_rolling, holds):
+    story = Story()
+    story.set("a", b"old", "b", "c", level=Level.STRICT_QUORUM)
+    story.set("a", b"new", "b", level=Level.STRICT_QUORUM)
+    for node in restarts:
+        story.restart(node)
+        story.now_s += 6
+        if is_rolling:
+            story.note(node, "memory.complete", memory_lost=0)
+    story.read(b"old", Level.STRICT_QUORUM)
+    assert (check(story.evidence()) == []) is holds
+
+
+def test_the_default_levels_are_checked_while_the_cluster_is_healthy():
+    history = [attrs.evolve(each, level=Level.QUORUM) for each in (OLD, NEW)] + [op("get", b"old", level=Level.ONE)]
+    assert "older value" in findings(*history)
+    for at_s, holds in (29.0, True), (-30.0, False), (50.0, False):
+        faults = (Fault(at_s, "reset", {"first": "a", "second": "b"}),)
+        assert (not findings(op("get", None), *history, faults=faults)) is holds
+
+
+def test_strict_reads_are_monotonic():
+    unsure = attrs.evolve(NEW, outcome=Outcome.UNKNOWN)
+    assert not findings(OLD, unsure, op("get", b"old"), op("get", b"new"), faults=PARTITION)
+    assert "older value" in findings(OLD, unsure, op("get", b"new"), op("get", b"old"), faults=PARTITION)
+    assert "found nothing" in findings(unsure, op("get", b"new"), MISS, faults=PARTITION)
+
+
+def test_a_final_read_sees_every_increment_acknowledged_at_quorum():
+    add = attrs.evolve(ADD, level=Level.QUORUM)
+    assert not findings(add, op("get", 0), faults=PARTITION)
+    assert "lost increments" in findings(
+        add, op("get", 0), faults=PARTITION, final_reads=(attrs.evolve(MISS, number=20),)
+    )
 
 
 def test_a_counter_may_fall_short_after_eviction_but_never_overcount():
     assert "lost increments" in findings(ADD, ADD)
-    assert not findings(ADD, ADD, options=SMALL)
+    assert not findings(ADD, ADD, **evicted(15))
+    assert "lost increments" in findings(ADD, ADD, ADD, **evicted(15)), "the second came after the eviction"
     for between, total in ([], 2), ([op("delete")], 1), ([op("touch", ttl_s=1)], 1):
-        assert "overcounts" in findings(ADD, *between, op("get", total), options=SMALL)
+        assert "overcounts" in findings(ADD, *between, op("get", total), **evicted(15))
         assert not findings(ADD, *between, op("get", total - 1))
 
 
@@ -104,9 +158,12 @@ def test_a_pipeline_runs_in_order_at_any_level():
     assert "no earlier operation" in findings(*pipeline(op("get", b"new"), NEW))
 
 
-def test_an_evicting_cluster_refuses_nothing_for_room_unless_a_fault_is_active():
+def test_an_evicting_cluster_refuses_nothing_for_room_even_while_a_node_is_down():
     refused = op("delete", None, outcome=Outcome.FAILED, metadata={"error": ["OutOfMemory", "full"]})
-    fault = Fault(9.0, "crash", {"node": "a", "down_s": 2.0})
+    crash = Fault(9.0, "crash", {"node": "a", "down_s": 2.0})
+    shrunk = Fault(9.0, "memory", {"node": "a", "limit_bytes": 1, "duration_s": 2.0})
     assert not findings(refused, options=Options(eviction="noeviction"))
-    assert not findings(refused, faults=(fault,))
-    assert "lack of room" in findings(OLD, NEW, refused, faults=(fault,))
+    assert "lack of room" in findings(refused, faults=(crash,))
+    assert not findings(refused, faults=(shrunk,), owners={b"k": ("a",)})
+    assert "lack of room" in findings(refused, faults=(shrunk,), owners={b"k": ("b",)})
+    assert "lack of room" in findings(OLD, NEW, refused, faults=(shrunk,), owners={b"k": ("a",)})

@@ -74,6 +74,6 @@ def test_a_version_is_excused_with_the_one_that_took_its_place() -> None:
     story.end_hint("b", "c")
     story.note("b", "hint.lost", target="c")
     case = Case.of(story.evidence())
-    assert [case.unprotected(KEY, dot) for dot in case.ledger.dots(KEY)] == [True, True]
+    assert [case.unprotected(KEY, dot) for dot in case.ledger.dots(KEY)] == ["hint lost"] * 2
     assert not case.unprotected(b"k1", case.ledger.dots(b"k1")[0])
     assert StoreCause.LOST not in {event.cause for event in story.events}

@@ -8,6 +8,7 @@ import attrs
 from sim.checkers.case import Case
 from sim.checkers.i01_acknowledged import check
 from sim.checkers.memory_losses import MemoryLosses
+from sim.options import Options
 from sim.recording.evidence import Evidence, MachineEvent, TableEvent
 from sim.recording.history import StoreCause
 from sim.recording.ledger import Ledger
@@ -16,9 +17,10 @@ from tests.sim.story import KEY, Story
 
 def exceeded(story: Story, needed: int = 2, tables: Sequence[TableEvent] = ()) -> list[list[str]]:
     """Return, for each version in order, the nodes whose losses exceeded the fault model."""
-    events = story.evidence().store_events
-    ledger = Ledger.of(events)
-    losses = MemoryLosses.of(ledger, events, lambda _: needed, tables)
+    story.options = Options(replication_factor=2 * needed - 1)
+    evidence = story.evidence(tables=tuple(tables), partitions={KEY: 0} if tables else {})
+    ledger = Ledger.of(evidence.store_events)
+    losses = MemoryLosses.of(evidence, ledger)
     return [[event.node_id for event in losses.exceeded_by(KEY, dot)] for dot in ledger.dots(KEY)]
 
 
@@ -32,7 +34,7 @@ def test_two_losses_without_a_copy_in_between_exceed_the_fault_model() -> None:
 
 
 def test_the_last_owner_left_needs_to_lose_its_memory_but_once() -> None:
-    """Seed 2326: two of three had left."""
+    """Two of three had left."""
     story = Story()
     story.set("a", b"1", "b")
     story.restart("a")
@@ -45,7 +47,6 @@ def test_the_last_owner_left_needs_to_lose_its_memory_but_once() -> None:
 
 
 def test_what_a_node_with_a_wrong_clock_removes_is_lost_there() -> None:
-    """Seed 904."""
     story = Story()
     story.set("a", b"1", "b")
     story.restart("a")
@@ -107,7 +108,7 @@ def lost_twice(*owners: str, notes: bool = False, **told: Any) -> Evidence:
 def test_a_loss_beyond_the_fault_model_must_be_told_by_somebody() -> None:
     silent = lost_twice("a", "b", "c")
     assert [violation.text.rpartition(": ")[2] for violation in check(silent)] == [
-        "lost with the memories of a, b, and no node said so"
+        "operation 0 (set at quorum) was lost with the memory of a, b, and no node logged that"
     ]
     assert check(lost_twice("a", "b", "c", notes=True, partitions=1, among_them=[0])) == []
     assert check(lost_twice("a", "b", "c", notes=True, partitions=11, among_them=[5])) == []
@@ -123,14 +124,24 @@ def test_what_nobody_could_know_of_need_not_be_told() -> None:
     story.restart("a")
     tables = tuple(TableEvent(0, 0.0, name, 1, (), (("a", "b", "c"),)) for name in story.names)
     evidence = story.evidence(tables=tables, partitions={KEY: 0}, converged=True)
-    case = Case.of(evidence)
-    assert [case.untold(KEY, dot) for dot in case.ledger.dots(KEY)] == [()]
+    assert Case.of(evidence).losses.were_logged([each for each in story.events if each.cause is StoreCause.LOST])
 
 
 def test_who_was_lost_before_a_cluster_was_founded_again_is_known_to_nobody() -> None:
-    """Seed 50190: all founders were down at once."""
+    """All founders were down at once."""
     silent = lost_twice("a", "b", "c")
     last = max(event.sequence for event in silent.store_events)
     for sequence, complete, known in ((last + 1, True, True), (last + 1, False, False), (0, True, False)):
         serving = MachineEvent(sequence, 9.0, "a", "serving", 2, {"complete": complete})
         assert (check(attrs.evolve(silent, machines=(serving,))) == []) is known
+
+
+def test_a_rolling_restart_exceeds_nothing_even_if_the_transfer_skips_the_key():
+    for memory_lost, expected in (0, []), (1, ["a", "b"]):
+        story = Story()
+        story.set("a", b"1", "b", "c")
+        story.restart("a")
+        story.now_s += 6
+        story.note("a", "memory.complete", memory_lost=memory_lost)
+        story.restart("b")
+        assert exceeded(story) == [expected]

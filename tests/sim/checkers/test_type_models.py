@@ -3,10 +3,9 @@ from typing import Any
 import pytest
 
 from dynacache.datatypes.registers import pack_registers, register_of
-from dynacache.versioning.collected import opened
-from sim.checkers.type_models import added, cells_of, kept, shown, taken, type_of, written
+from sim.checkers.type_models import added, shown, taken, type_of, written
 from sim.recording.history import OperationKind, OperationRecord, Outcome
-from tests.sim.story import KEY, Story
+from tests.sim.story import Story
 
 
 def call(name: str, *given: Any, result: Any = None, outcome: Outcome = Outcome.OK) -> OperationRecord:
@@ -74,24 +73,3 @@ def test_what_a_reading_shows() -> None:
     assert shown(call("set.size", result=1)) is None
     assert type_of(call("set.size", result=1)) == "set"
     assert type_of(Story().call(OperationKind.DELETE)) == ""
-
-
-@pytest.mark.parametrize(
-    ("name", "given", "others"),
-    [
-        ("set.add", [[b"a"]], b"b"),
-        ("hash.set", [[b"a", 1, b"x"]], b"b"),
-        ("sorted_set.add", [[2.0, b"a"]], b"b"),
-        ("list.push_right", [[b"a"]], b"b"),
-        ("bitmap.set", [5_000, True], 5_001),
-        ("hyperloglog.add", [[b"a"]], (0, 0)),
-    ],
-)
-def test_what_a_record_has_of_an_item(name: str, given: list[Any], others: Any) -> None:
-    story = Story()
-    record = story.perform("a", name, *given)
-    ((item, value),) = written(record).items()
-    collection, type_name = opened(story.held["a", KEY]), type_of(record)
-    assert kept(type_name, collection, item) == [value]
-    assert len(cells_of(type_name, collection, item)) == 1
-    assert kept(type_name, collection, others) == []

@@ -4,7 +4,7 @@ from dynacache.versioning import packed
 from dynacache.versioning.layout import decode
 from sim.recording.history import StoreCause
 from sim.recording.ledger import Ledger, Seen, covered, dots_of, is_spent
-from tests.sim.checkers.test_i03_lives import Lived
+from tests.sim.checkers.test_i03_ttls import Lived
 from tests.sim.story import KEY, Story
 
 

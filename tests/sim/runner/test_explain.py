@@ -43,7 +43,7 @@ def test_what_is_left_is_told_and_stored_and_can_be_replayed(
     assert (regression.invariant, regression.fixed_by, path.name) == ("I1", "", "seed-1-i1.json")
     assert regression.found.startswith("operation ")
     assert isinstance(regression.scenario, Scenario)
-    assert {each.invariant for each in run_scenario(regression.scenario).violations} == {"I1"}
+    assert "I1" in {each.invariant for each in run_scenario(regression.scenario).violations}
 
 
 @pytest.mark.usefixtures("planted")

@@ -5,13 +5,13 @@ import attrs
 import pytest
 
 from dynacache.types import Level
-from dynacache.wire.epoch_names import TAG, epoch_name
-from sim.checkers.i05_types import check
-from sim.recording.evidence import CatalogueEvent, Evidence
+from sim.checkers.i05_collections import check
+from sim.recording.evidence import Evidence
 from sim.recording.history import OperationKind, Outcome, StoreCause
-from tests.sim.story import KEY, Story
+from tests.sim.story import KEY, PARTITION, Story
 
 ALL = ("a", "b", "c")
+LOST = ["misses b'u1', which operation 0 had written"]
 
 
 def told(evidence: Evidence) -> list[str]:
@@ -54,8 +54,8 @@ def test_what_a_register_stood_for_is_not_lost() -> None:
     story.perform("a", "hyperloglog.add", [b"u2"], others=("b",))
     evidence = story.look("hyperloglog.blocks", "b")
     short = attrs.evolve(evidence.final_reads[0], result=evidence.final_reads[0].result[:2])
-    (text,) = told(attrs.evolve(evidence, final_reads=(short,)))
-    assert "a, b still had, and the last reading does not show" in text
+    (text,) = told(attrs.evolve(evidence, history=(*evidence.history[:-1], short)))
+    assert "misses" in text
 
 
 def test_a_call_that_is_not_promised_to_last_may_be_lost() -> None:
@@ -71,7 +71,7 @@ def test_one_memory_may_be_lost_and_two_are_outside_the_fault_model() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b",))
     story.restart("a")
-    assert "b still had" in told(story.look("set.members"))[0], "the reading should have asked b"
+    assert "misses" in told(story.look("set.members"))[0], "the reading should have asked b"
     story.history.pop()
     story.restart("b")
     assert told(story.look("set.members")) == []
@@ -81,39 +81,38 @@ def test_a_write_that_only_its_coordinator_had_was_never_at_a_quorum() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"])
     story.restart("a")
-    assert told(story.look("set.members")) == ["wrote b'u1', which is gone for no lawful reason"]
+    assert told(story.look("set.members")) == LOST
 
 
-@pytest.mark.parametrize("cause", [StoreCause.EVICT, StoreCause.EXPIRE])
-def test_what_ended_with_its_key_is_not_lost(cause: StoreCause) -> None:
+def test_an_eviction_excuses_only_what_was_written_before_it():
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
     for name in ALL:
-        story.drop(name, cause)
+        story.drop(name, StoreCause.EVICT)
     assert told(story.look("set.members")) == []
+    story.perform("a", "set.add", [b"u2"], others=("b", "c"))
+    without(story, "set.remove", [b"u2"])
+    assert told(story.look("set.members")) == ["misses b'u2', which operation 2 had written"]
 
 
-@pytest.mark.parametrize("tag", [b"t", b"x"])
-def test_what_was_invalidated_is_not_lost_if_it_had_the_tag(tag: bytes) -> None:
+@pytest.mark.parametrize(("ttl_s", "expected"), [(1.0, []), (60.0, LOST)])
+def test_an_expiry_needs_a_ttl_that_has_run_out(ttl_s, expected):
     story = Story()
-    story.perform("a", "set.add", [b"u1"], others=("b", "c"), tags=(b"t",))
-    for name in ALL:
-        story.drop(name, StoreCause.INVALIDATE)
-    epoch = CatalogueEvent(story.step(), 9.0, "a", 1, epoch_name(TAG, b"", tag), story.now_ms() << 16, b"")
-    evidence = attrs.evolve(story.look("set.members"), catalogue=(epoch,))
-    assert told(evidence) == ([] if tag == b"t" else ["wrote b'u1', which is gone for no lawful reason"])
+    story.perform("a", "set.add", [b"u1"], others=("b", "c"))
+    story.call(OperationKind.TOUCH, ttl_s=ttl_s)
+    story.now_s += 5
+    story.drop("a", StoreCause.EXPIRE)
+    assert told(story.look("set.members")) == expected
 
 
-@pytest.mark.parametrize("tag", [b"first", b"second"])
-def test_what_was_written_over_ends_by_the_later_tag_and_not_by_the_earlier(tag: bytes) -> None:
+@pytest.mark.parametrize("tag", [b"first", b"second", b"other"])
+def test_an_invalidation_excuses_only_the_tag_of_the_last_write(tag):
     story = Story()
     for each in (b"first", b"second"):
-        story.perform("a", "hash.set", [b"u1", 1, each], others=("b", "c"), tags=(each,))
-    for name in ALL:
-        story.drop(name, StoreCause.INVALIDATE)
-    epoch = CatalogueEvent(story.step(), 9.0, "a", 1, epoch_name(TAG, b"", tag), story.now_ms() << 16, b"")
-    evidence = attrs.evolve(story.look("hash.get_all"), catalogue=(epoch,))
-    assert told(evidence) == ([] if tag == b"second" else ["wrote b'u1', which is gone for no lawful reason"])
+        story.perform("a", "hash.set", [b"u1", 1, each], others=("b", "c"), tags=(each,), level=Level.ALL)
+    story.call(OperationKind.INVALIDATE_TAG, b"", tag=tag)
+    story.drop("a", StoreCause.INVALIDATE)
+    assert len(told(story.look("hash.get_all"))) == (tag != b"second")
 
 
 def test_a_deleted_collection_has_nothing_left_but_what_came_after() -> None:
@@ -125,7 +124,7 @@ def test_a_deleted_collection_has_nothing_left_but_what_came_after() -> None:
     story.now_s += 5
     story.perform("a", "set.add", [b"u2"], others=("b", "c"))
     without(story, "set.remove", [b"u2"])
-    assert told(story.look("set.members")) == ["wrote b'u2', which is gone for no lawful reason"]
+    assert told(story.look("set.members")) == ["misses b'u2', which operation 2 had written"]
 
 
 def test_what_nobody_wrote_is_found_in_every_reading() -> None:
@@ -134,7 +133,7 @@ def test_what_nobody_wrote_is_found_in_every_reading() -> None:
     story.perform("a", "hash.get_all")
     assert told(story.look("hash.get_all")) == []
     story.history[1] = attrs.evolve(story.history[1], result=[b"u1", 1, b"2"])
-    assert told(story.evidence()) == ["shows b'u1' with (1, b'2'), which nobody wrote"]
+    assert told(story.evidence())[0] == "shows b'u1' with (1, b'2'), which nobody wrote"
     story.history[1] = attrs.evolve(story.history[1], result=[b"u1", 1, b"1"] * 2)
     assert told(story.evidence()) == ["shows an item twice"]
 
@@ -147,7 +146,7 @@ def test_an_item_that_was_found_and_taken_away_does_not_come_back() -> None:
     assert told(story.look("set.members")) == []
     for name in ALL:
         story.put(name, old, cause=StoreCause.MERGE)
-    assert told(story.look("set.members")) == ["took away b'u1', which came back"]
+    assert told(story.look("set.members")) == ["shows b'u1', which operation 1 had removed"]
 
 
 def test_an_item_may_come_back_if_its_removal_was_lost_or_found_nothing() -> None:
@@ -172,7 +171,7 @@ def test_the_newer_of_two_values_stands() -> None:
     assert told(story.look("hash.get_all")) == []
     for name in ALL:
         story.put(name, old, cause=StoreCause.MERGE)
-    assert told(story.look("hash.get_all")) == ["wrote b'c0', which is gone for no lawful reason"]
+    assert told(story.look("hash.get_all")) == ["misses b'c0', which operation 1 had written"]
 
 
 @pytest.mark.parametrize(
@@ -254,5 +253,14 @@ def test_a_strict_reading_shows_what_was_written_at_a_strict_level_before_it() -
     assert told(story.look("set.members")) == []
     story.perform("c", "set.members", level=Level.STRICT_QUORUM)
     assert told(story.look("set.members")) == ["misses b'u2', which operation 1 had written"]
-    story.perform("a", "set.remove", [b"u2"], others=("b", "c"))
-    assert told(story.look("set.members")) == [], "it might have been taken away already"
+
+
+@pytest.mark.parametrize("removed", [False, True])
+def test_on_a_healthy_cluster_a_read_at_one_sees_every_earlier_call(removed):
+    story = Story()
+    story.perform("a", "set.add", [b"u1"], others=("b", "c") if removed else ("b",))
+    if removed:
+        story.perform("a", "set.remove", [b"u1"], others=("b",))
+    story.perform("c", "set.members", level=Level.ONE)
+    assert len(told(story.evidence())) == 1
+    assert told(story.evidence(faults=PARTITION)) == []

@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.versioning import packed
 from dynacache.versioning.attachments import attach_life
-from sim.checkers.i03_lives import Settings, check, settings_held
+from sim.checkers.i03_ttls import check
 from sim.options import Options
 from sim.recording.evidence import CatalogueEvent
 from sim.recording.history import OperationKind
@@ -80,7 +80,7 @@ def test_a_write_has_the_life_that_it_and_its_namespace_say(
     other.configure("a", **settings)
     other.now_s += 10.0
     written(other, life_ms + 500, asked_ms)
-    assert "was given a life of" in other.texts()[0]
+    assert "was given a TTL of" in other.texts()[0]
 
 
 def test_settings_count_as_the_coordinator_held_them_of_late() -> None:
@@ -92,13 +92,9 @@ def test_settings_count_as_the_coordinator_held_them_of_late() -> None:
     written(story, 1_000, 3_000)
     written(story, 2_000, 3_000)
     assert story.texts() == []
-    evidence = story.evidence(catalogue=tuple(story.catalogue))
-    assert settings_held(evidence, story.events[-1], 5.0) == {
-        Settings(), Settings(maximum_ttl_ms=1_000), Settings(maximum_ttl_ms=2_000),
-    }  # fmt: skip
-    assert settings_held(evidence, story.events[-1], 0.5) == {
-        Settings(maximum_ttl_ms=1_000), Settings(maximum_ttl_ms=2_000),
-    }  # fmt: skip
+    story.now_s += 10.0
+    written(story, 1_000, 3_000)
+    assert "expected 2000 ms" in story.texts()[0]
 
 
 def test_a_read_renews_a_sliding_life_up_to_its_own() -> None:

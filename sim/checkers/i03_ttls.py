@@ -1,0 +1,94 @@
+"""I3 for TTLs: a value gets the TTL that its write and its namespace ask for, and nothing extends it further.
+
+A write without a TTL gets the namespace's default, and every TTL is capped at its maximum. Only a touch or a read of a
+sliding value may extend one. The settings are those that the coordinator held while the request ran.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from math import ceil
+from typing import Any
+
+from dynacache.versioning.attachments import sliding_ms_of
+from dynacache.versioning.kernel import REGISTER, SLIDING
+from dynacache.versioning.layout import decode
+
+from ..recording.evidence import Evidence, Violation
+from ..recording.history import OperationKind, OperationRecord, StoreCause, StoreEvent
+from ..recording.ledger import Mint
+from .case import SETTERS, Case
+from .held_settings import Span, held_between, settings_of
+from .invalidations import namespace_of
+from .ordering import named
+
+__all__ = ["check"]
+
+_SLACK_MS = 2
+"""Rounding."""
+_UNDER_WAY_S = 5.0
+"""The longest time between the arrival of a request, when the settings apply, and its write."""
+
+
+def check(evidence: Evidence) -> Iterator[Violation]:
+    """Yield a violation for each version that was given a TTL that nobody asked for."""
+    case, spans = Case.of(evidence), settings_of(evidence)
+    if not spans and not evidence.options.sliding_share:
+        return
+    for key, operations in case.operations.items():
+        touches = [each for each in operations if each.kind is OperationKind.TOUCH]
+        for operation in operations:
+            for mint in case.mints_of(operation) if operation.kind in SETTERS else ():
+                if not mint.is_rewrite:  # a rewrite keeps the expiry of the write that it repeats
+                    yield from _minted(operation, mint, touches, _settings(spans, mint.event))
+        for event in case.events_of(key):
+            if event.cause is StoreCause.PUT and not event.place:
+                yield from _extended(event, touches, spans)
+
+
+def _minted(
+    write: OperationRecord, mint: Mint, touches: Sequence[OperationRecord], held: Sequence[Mapping[str, Any]]
+) -> Iterator[Violation]:
+    event = mint.event
+    asked = [_asked_ms(write), *(_asked_ms(each) for each in touches if each.call_s <= event.at_s)]
+    allowed = sorted({_ttl_ms(settings, asked_ms) for settings in held for asked_ms in asked})
+    ttl_ms = mint.version.expire_ms and mint.version.expire_ms - event.hybrid_ms
+    if not any(abs(ttl_ms - each) <= _SLACK_MS for each in allowed if bool(each) == bool(ttl_ms)):
+        expected = ", ".join(f"{each} ms" if each else "none" for each in allowed)
+        text = f"{named(write)} was given a TTL of {ttl_ms} ms by {event.node_id}, expected {expected}"
+        yield Violation("I3", write.key, text, (write.call_sequence, event.sequence))
+
+
+def _extended(
+    event: StoreEvent, touches: Sequence[OperationRecord], spans: Mapping[bytes, Sequence[Span]]
+) -> Iterator[Violation]:
+    if event.before is None or event.after is None:
+        return
+    before = decode(event.before).dots
+    for dot, version in decode(event.after).dots.items():
+        if dot not in before or version.kind != REGISTER or before[dot].expire_ms == version.expire_ms:
+            continue
+        asked = [_asked_ms(each) for each in touches if each.call_s <= event.at_s]
+        if version.flags & SLIDING:
+            asked.append(sliding_ms_of(version.flags, version.payload))
+        most_ms = max((_ttl_ms(each, asked_ms) for each in _settings(spans, event) for asked_ms in asked), default=-1)
+        ttl_ms = version.expire_ms - event.hybrid_ms
+        if not (ttl_ms <= most_ms + _SLACK_MS if version.expire_ms else 0 in asked):
+            text = f"{event.node_id} extended the TTL of {dot} to {ttl_ms} ms, expected at most {most_ms} ms"
+            yield Violation("I3", event.key, text, (event.sequence,))
+
+
+def _asked_ms(operation: OperationRecord) -> int:
+    ttl_s = operation.arguments.get("ttl_s")
+    return 0 if ttl_s is None else max(1, ceil(ttl_s * 1000))
+
+
+def _settings(spans: Mapping[bytes, Sequence[Span]], event: StoreEvent) -> list[Mapping[str, Any]]:
+    """Return all settings of an event's namespace that its node held while the request may have been running."""
+    own = spans.get(namespace_of(event.key)[0], ())
+    return held_between(own, event.node_id, event.at_s - _UNDER_WAY_S, event.at_s)
+
+
+def _ttl_ms(settings: Mapping[str, Any], asked_ms: int) -> int:
+    """Return the TTL of a write that asked for one, or for none (0). A result of 0 means no expiry."""
+    ttl_ms: int = asked_ms or settings.get("default_ttl_ms", 0)
+    maximum_ms: int = settings.get("maximum_ttl_ms", 0)
+    return maximum_ms if maximum_ms and not 0 < ttl_ms <= maximum_ms else ttl_ms

@@ -1,0 +1,93 @@
+"""Which operations a client is guaranteed to observe, derived from the history and the fault schedule alone.
+
+One operation *precedes* another if it returned before the other began, and one of these holds:
+
+- Each ran at a strict level, or on a healthy cluster at any level. If the first ran at ``one``, the cluster must have
+  stayed healthy in between.
+- They belong to one session, or to one attempt of a pipeline while no fault is active.
+- The first ran at ``quorum`` or above, and the second is a final read.
+
+In a pipeline, the order given counts instead of the times.
+"""
+
+import attrs
+
+from dynacache.types import Level
+
+from ..recording.evidence import Evidence
+from ..recording.history import OperationRecord, Outcome
+from .conditions import Conditions
+
+__all__ = ["Ordering", "is_earlier", "may_be_late", "named"]
+
+_STRICT = (Level.STRICT_QUORUM, Level.ALL, Level.STRONG)
+
+
+@attrs.frozen
+class Ordering:
+    """The order of a run's operations."""
+
+    conditions: Conditions
+    fresh: frozenset[int]
+    """The numbers of the operations that ran at a strict level, or on a healthy cluster without a retry."""
+    final: frozenset[int]
+
+    @classmethod
+    def of(cls, evidence: Evidence, conditions: Conditions) -> "Ordering":
+        """Classify the operations of a run."""
+        fresh = frozenset(
+            each.number
+            for each in evidence.history
+            if each.level in _STRICT
+            or (_is_first_attempt(each) and conditions.is_healthy(each.call_s, each.return_s or each.call_s))
+        )
+        return cls(conditions, fresh, frozenset(each.number for each in evidence.final_reads))
+
+    def precedes(self, first: OperationRecord, second: OperationRecord) -> bool:
+        """Return whether the second operation is guaranteed to observe the first."""
+        if first.outcome is not Outcome.OK or not is_earlier(first, second):
+            return False
+        if _share("session", first, second) or (first.level >= Level.QUORUM and second.number in self.final):
+            return True
+        if first.number not in self.fresh or second.number not in self.fresh:
+            is_piped = _share("pipeline", first, second) and _is_first_attempt(second)
+            return is_piped and not self.conditions.active(second.call_s, second.return_s)
+        return first.level >= Level.QUORUM or self.conditions.is_healthy(first.call_s, second.return_s or second.call_s)
+
+    def finished_before(self, first: OperationRecord, second: OperationRecord) -> bool:
+        """Return whether one operation precedes another, and no attempt of it can take effect later."""
+        return not may_be_late(first) and self.precedes(first, second)
+
+    def long_before(self, first: OperationRecord, second: OperationRecord) -> bool:
+        """Return whether timestamps alone order two operations, whatever their consistency levels."""
+        if may_be_late(first) or (first.return_s or 0.0) + self.conditions.skew_s >= second.call_s:
+            return False
+        return not any(self.conditions.wrong_clock(each.call_s, each.return_s) for each in (first, second))
+
+
+def is_earlier(first: OperationRecord, second: OperationRecord) -> bool:
+    """Return whether one operation returned before another began, or stands before it in their pipeline."""
+    if _share("pipeline", first, second):
+        return first.number < second.number
+    return first.return_sequence is not None and first.return_sequence < second.call_sequence
+
+
+def may_be_late(operation: OperationRecord) -> bool:
+    """Return whether an attempt with an unknown outcome may take effect after the operation returned."""
+    return operation.outcome is not Outcome.OK or "uncertain" in operation.metadata
+
+
+def named(operation: OperationRecord) -> str:
+    """Describe an operation for the text of a violation."""
+    what = operation.arguments.get("call", operation.kind.value)
+    within = "".join(f", in a {each}" for each in ("pipeline", "session") if each in operation.metadata)
+    return f"operation {operation.number} ({what} at {Level(operation.level).name.lower()}{within})"
+
+
+def _is_first_attempt(operation: OperationRecord) -> bool:
+    """A retry may go to another coordinator, where only the consistency levels decide what is visible."""
+    return operation.outcome is Outcome.OK and operation.metadata.get("attempts", 1) == 1
+
+
+def _share(name: str, first: OperationRecord, second: OperationRecord) -> bool:
+    return name in first.metadata and first.metadata[name] == second.metadata.get(name)
