@@ -8,12 +8,13 @@ from collections.abc import Callable, Sequence
 
 import attrs
 
-from dynacache.coordinator.ports import HintPort, StorePort
+from dynacache.coordinator.ports import HintPort
 from dynacache.coordinator.quorum.routes import Route
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.orders import Orders
 from dynacache.datatypes.reading import read
 from dynacache.errors import JustInvalidated, NeedsWhole, OutOfMemory
+from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -29,7 +30,7 @@ class LocalStore:
     """Loads, stores and merges records. A route says whether a key is in the store or in the hints."""
 
     turn: Turn
-    store: StorePort
+    store: Engine
     hints: HintPort
     issuer: ActorIssuer
     stale_after_ms: int
@@ -46,11 +47,11 @@ class LocalStore:
         if route.is_owner:
             return self.store.get(partition, key, self.turn.now_ms)
         hinted = self.hints.find(key, self.turn.now_ms)
-        return None if hinted is None else self.store.left(key, hinted)
+        return None if hinted is None else self.store.invalidation.left(key, hinted)
 
     def require_valid(self, key: bytes, record: bytes) -> None:
         """Refuse a new version that is invalid already. Nodes of protocol version 1 date epochs in the future."""
-        if self.store.has_just_ended(key, record, self.turn.clock.last):
+        if self.store.invalidation.has_just_ended(key, record, self.turn.clock.last):
             raise JustInvalidated("the key has just been invalidated; retry within a second")
 
     def put(self, route: Route, partition: int, key: bytes, record: bytes) -> None:
@@ -63,7 +64,7 @@ class LocalStore:
     def put_all(self, route: Route, partition: int, records: Sequence[tuple[bytes, bytes]]) -> None:
         """Store all of some (key, record) pairs, or raise ``OutOfMemory`` and store none."""
         if route.is_owner:
-            with self.store.at_once(partition, records):
+            with self.store.admission.at_once(partition, records):
                 for key, record in records:
                     self.store.put(partition, key, record)
         elif self.hints.admits(route.self_stands_for, records, self.turn.now_ms):
@@ -122,9 +123,9 @@ class LocalStore:
         Returns False if this replica may have forgotten a write that the read did not see.
         """
         store, now_ms, seen_until = self.store, self.turn.now_ms, confirmed_at - (self.turn.clock.max_skew_ms << 16)
-        if store.doubts(partition, key, record) and store.watermark_of(partition, key) >= seen_until:
+        if store.absence.doubts(partition, key, record) and store.absence.watermark_of(partition, key) >= seen_until:
             return False
-        if store.peek(partition, key) is None and store.missing(partition, key) == packed.time_of(record):
+        if store.peek(partition, key) is None and store.absence.missing(partition, key) == packed.time_of(record):
             store.merge(partition, key, record, now_ms)  # the very version that was evicted, even a fill
         else:
             self.merge(partition, key, record)
@@ -135,7 +136,7 @@ class LocalStore:
         """Return a record without the versions that this replica remembers as overwritten, deleted or expired."""
         if self.store.peek(partition, key) is not None:
             return record
-        before = self.store.superseded_before(partition, key)
+        before = self.store.absence.superseded_before(partition, key)
         if not before:
             return record
         if record[1] == packed.VALUE and record[2] & packed.FILL:
@@ -185,13 +186,13 @@ class LocalStore:
     def gone_reason(self, partition: int, key: bytes, evicted: int) -> MissReason:
         """Return why no replica has a key. ``evicted`` is the timestamp of its newest evicted version, or 0."""
         if not evicted:
-            return self.store.why_gone(partition, key)
-        return MissReason.INVALIDATED if evicted <= self.store.ended_until(key, ()) else MissReason.EVICTED
+            return self.store.absence.why_gone(partition, key)
+        return MissReason.INVALIDATED if evicted <= self.store.invalidation.ended_until(key, ()) else MissReason.EVICTED
 
     def _valid(self, key: bytes, record: bytes | None) -> bytes | None:
         """Return a record without its expired and invalidated versions, which may stay stored for a while."""
         cleaned = record and packed.clean(record, self.turn.now_ms)
-        return cleaned and self.store.left(key, cleaned)
+        return cleaned and self.store.invalidation.left(key, cleaned)
 
 
 def _hints_full(route: Route) -> OutOfMemory:

@@ -118,7 +118,7 @@ class Replica:
                     raise InvalidRequest("malformed record")
                 if rivals is not None and (rival := find_rival(self.local, partition, key, record)):
                     rivals.append((index >> 1, rival))
-                if not local.store.doubts(partition, key, record):
+                if not local.store.absence.doubts(partition, key, record):
                     merge(partition, key, record)
                 elif (code := refusal(self.cluster.version, record)) is not None:
                     refused = [*(refused or ()), [index >> 1, code]]
@@ -159,7 +159,7 @@ class Replica:
                 (key, record if known is None else packed.merge(known, record))
                 for (key, record), known in zip(records, held, strict=True)
             ]
-            with store.at_once(partition, merged):
+            with store.admission.at_once(partition, merged):
                 # Making room may have evicted the collection that a delta applies to.
                 lacking = [place for place, each in enumerate(records) if self.local.lacks_base(partition, *each)]
                 if lacking:

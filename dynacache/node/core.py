@@ -143,7 +143,7 @@ class Node:
         turn.clock.tick(now.wall_ms)
         self.counters = turn.counters
         self.engine = _engine(config, table, random)
-        self.hints = HintStore(config.hints, self.engine.left)
+        self.hints = HintStore(config.hints, self.engine.invalidation.left)
         stale_after_ms = int(config.storage.gc_grace_max_ms * STALE_SHARE)
         self.local = LocalStore(turn, self.engine, self.hints, ActorIssuer(incarnation), stale_after_ms)
         self.links = Links(settings, now.monotonic_s)
@@ -239,7 +239,11 @@ class Node:
         touches = TouchDigests(turn, cluster, engine)
         cores: dict[str, Core] = {"transfer": self.transfer, "exchange": exchange, "ring": self.ring, "touch": touches}
         cores["in_use"] = KeysInUse(
-            turn, cluster, self.reader, engine.sampled_keys, lambda: bool(engine.evicted or engine.watermarks.highest)
+            turn,
+            cluster,
+            self.reader,
+            engine.sampled_keys,
+            lambda: bool(engine.evicted or engine.ghosts.watermarks.highest),
         )
         self.upkeep = Upkeep(turn, cluster, self.questions, self.members.refuse_stale, cores)
 
@@ -469,13 +473,13 @@ class Node:
             self.members.tick(now)
         if now_s >= self.turn.alarm_s:
             self.turn.run_alarms()
-        is_tick = now_s >= self._next_tick_s
-        if is_tick or now_s >= self.cleaning.due_s:
-            self.cleaning.act(is_tick, busy)
-        else:
-            self.engine.make_reserve()
-        if is_tick:
+        if now_s >= self._next_tick_s:
+            self.cleaning.act(True, busy)
             self._tick(now)
+        elif now_s >= self.cleaning.due_s:
+            self.cleaning.act(False, busy)
+        else:
+            self.engine.evictor.make_reserve()
 
     def _tick(self, now: Instant) -> None:
         self.links.tick(now.monotonic_s)
@@ -515,7 +519,7 @@ class Node:
 
     def _owners_changed(self, before: Placement, after: Placement) -> None:
         for factor, _ in after.table.factors:
-            self.engine.add_factor(factor)
+            self.engine.store.add_factor(factor)
         self.upkeep.table_changed(before, after)
         self.replay.table_changed()
 
@@ -532,11 +536,11 @@ class Node:
 def _engine(config: Config, table: MemberTable, random: Random) -> Engine:
     engine = Engine(config.storage, table.partition_count, random)
     for factor, _ in table.factors:
-        engine.add_factor(factor)
-    engine.set_hash_seed(int.from_bytes(table.cluster_id[:4], "big"))
+        engine.store.add_factor(factor)
+    engine.store.set_hash_seed(int.from_bytes(table.cluster_id[:4], "big"))
     settings = config.coordination
     in_flight_ms = max(settings.max_message_age_ms, 2 * settings.write_timeout_ms)
-    engine.watermarks.trace_ms = in_flight_ms + 2 * settings.max_clock_skew_ms
+    engine.ghosts.watermarks.trace_ms = in_flight_ms + 2 * settings.max_clock_skew_ms
     return engine
 
 

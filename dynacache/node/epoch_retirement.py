@@ -123,7 +123,7 @@ class Retirement:
 
     def is_swept(self, name: bytes) -> bool:
         """Return whether the store holds nothing that an epoch invalidates."""
-        return self.engine.has_swept(self._generation(name))
+        return self.engine.invalidation.has_swept(self._generation(name))
 
     def tick(self, drop: Callable[[bytes], None], finished: Callable[[], None]) -> None:
         """Do the next step of retiring. ``drop`` removes an epoch, and ``finished`` follows the last of a round."""
@@ -133,7 +133,7 @@ class Retirement:
             return
         for target, key in _take(current.hints):
             self.hints.revalidate(target, key)
-        if not self.engine.has_swept(current.epochs[0][1]):
+        if not self.engine.invalidation.has_swept(current.epochs[0][1]):
             self.engine.invalidation.hurry()
         elif not current.hints and self.turn.now_s >= current.not_before_s:
             self._retire([name for name, number in _take(current.epochs) if self._generation(name) == number], drop)

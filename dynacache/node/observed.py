@@ -112,7 +112,7 @@ class Observed:
             return False
 
     def _listen(self, tell: Callable[[int, bytes, int], None] | None) -> None:
-        self.engine.listen("key events", None if tell is None else departures(tell))
+        self.engine.store.listen("key events", None if tell is None else departures(tell))
 
     def _may_subscribe(self, prefix: bytes) -> bool:
         """Return whether key events are enabled by a prefix's namespace, or else by the node's configuration."""

@@ -76,7 +76,7 @@ class Rehoming:
             self._next_look_s = self.turn.now_s + INTERVAL_S
             if self._wanted or self._holds_misplaced():
                 self._wanted = False
-                self._left = [partition for numbers in self.engine.partitions for partition in numbers]
+                self._left = [partition for numbers in self.engine.store.partitions for partition in numbers]
         self._go_on()
         if self._untold:
             self.turn.note("namespace.entries_dropped", "warning", entries=self._untold)
@@ -91,7 +91,7 @@ class Rehoming:
 
     def _holds_misplaced(self) -> bool:
         is_placed = self.namespaces.is_placed
-        tenants = self.engine.census.tenants.values()
+        tenants = self.engine.store.census.tenants.values()
         return any(tenant.entries and not is_placed(tenant.prefix) for tenant in tenants)
 
     def _go_on(self) -> None:
@@ -114,7 +114,7 @@ class Rehoming:
 
     def _entries(self, partition: int) -> list[tuple[bytes, bytes]]:
         engine = self.engine
-        return [] if partition in engine.warming or partition in engine.stale else engine.items(partition)
+        return [] if partition in engine.warming or partition in engine.stale else engine.store.items(partition)
 
     def _move(self, partition: int, key: bytes, record: bytes) -> bool:
         """Move one record. Return False if there is no room for it now."""
@@ -123,7 +123,7 @@ class Rehoming:
         if self.turn.now_ms - since_ms > self.local.stale_after_ms:
             self.dropped += 1
             self._untold += 1
-            self.engine.remove(partition, key)
+            self.engine.store.remove(partition, key)
             return True
         placed, record = namespaces.placed(without_factor(key)), strip_local(record)
         number = partition_of_key(placed, self.cluster.partition_shift)
@@ -140,6 +140,6 @@ class Rehoming:
             return False
         if not owners:
             return False
-        self.engine.remove(partition, key)
+        self.engine.store.remove(partition, key)
         self.moved += 1
         return True

@@ -6,25 +6,23 @@ of a whole read.
 """
 
 import struct
-from array import array
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable
 from random import Random
 
 from pyroaring import BitMap
 
 from dynacache.config.storage import StorageSettings
+from dynacache.errors import OutOfMemory
 from dynacache.storage.absence import Absence
-from dynacache.storage.changes import Cause, Listener, combined
+from dynacache.storage.changes import Cause
 from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.eviction.evictor import Evictor
-from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.eviction.policy import READ_SAMPLE_SPAN
 from dynacache.storage.expiry.expirer import Expirer
 from dynacache.storage.expiry.tombstones import TombstoneCollector
 from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
-from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.merkle.contributions import key_hash
 from dynacache.storage.records import due_of, is_tombstone, leaves_nothing, read_expiry, read_times
 from dynacache.storage.replica import Replica
@@ -34,8 +32,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.newest import keep_newest
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 from dynacache.versioning.successors import successor
-
-__all__ = ["REFUSED", "TAKEN", "WITNESSED", "Engine"]
 
 TAKEN, WITNESSED, REFUSED = range(3)
 """Outcomes of ``Engine.merge_cold``."""
@@ -61,22 +57,9 @@ class Engine:
 
     A ``partition`` argument must be in ``partitions``. Repair updates the sets ``warming``, ``stale`` and ``dirty`` in
     place: tombstones are not reaped in the first two, and anti-entropy visits the third first.
-    """
 
-    # CPython stops caching method lookups on an object with more than 30 dictionary attributes, so all are slots. The
-    # empty ``__dict__`` lets the simulator wrap a method.
-    __slots__ = (
-        "__dict__", "_deleted", "_ghosts", "_groups", "_listeners", "_next_sample", "_tables", "absence", "add_factor",
-        "admission", "admits", "at_once", "census", "check_trees", "cleanup", "clear", "collect", "dirty",
-        "discard_entries", "discard_older", "discarded", "doubts", "doubts_ghost", "due_count", "ended_until", "epochs",
-        "epochs_dropped", "epochs_risen", "evict", "evict_one", "evict_unlisted", "evictor", "expirer",
-        "has_just_ended", "has_swept", "hits", "inherit_watermark", "invalidation", "items", "keeps_newest",
-        "leaf_digests", "leaf_entries", "make_reserve", "may_evict", "may_have_held_until", "misses",
-        "next_deadline_ms", "partition_count", "recount", "remembers", "remove", "replica", "room", "root",
-        "sampled_keys", "settings", "snapshot", "stale", "store", "superseded_before", "sweep", "take_changed",
-        "take_ghosts", "take_touched", "take_turnovers", "tombstones", "touch", "tree_level", "usage", "warming",
-        "watermark", "watermark_of", "watermarks", "why_gone", "witness_many",
-    )  # fmt: skip
+    Callers use the parts directly, such as ``engine.absence`` or ``engine.replica``.
+    """
 
     def __init__(self, settings: StorageSettings, partition_count: int, random: Random) -> None:
         self.store = store = Store(settings, partition_count, random)
@@ -86,57 +69,20 @@ class Engine:
         self.invalidation = invalidation = Invalidation(store, absence)
         self.evictor = evictor = Evictor(store, expirer, invalidation)
         self.admission = admission = Admission(store, store.budget, evictor)
-        self.cleanup = cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
-        self.replica = replica = Replica(store, absence, admission, cleanup)
+        self.cleanup = Cleanup(store, absence, tombstones, expirer, invalidation, evictor, admission)
+        self.replica = Replica(store, absence, admission, self.cleanup)
+        self.budget, self.groups, self.ghosts, self.trees = store.budget, store.groups, store.ghosts, store.trees
+        self.key_orders = store.key_orders
 
         self._tables, self._deleted = store.tables, store.tombstones.tables
-        self._groups, self._ghosts = store.groups, store.ghosts
-        self._listeners: dict[str, Listener] = {}
         self._next_sample = self.hits = self.misses = self.discarded = 0
         self.sampled_keys: deque[tuple[int, bytes]] = deque(maxlen=_SAMPLED_KEYS_LIMIT)
         """The partitions and keys of the latest sampled hits."""
         self.keeps_newest: Callable[[bytes], bool] | None = None
         """Returns whether a key's namespace is last-write-wins. None if no namespace is."""
 
-        self.settings, self.partition_count, self.census = settings, partition_count, store.census
-        self.epochs, self.watermarks = invalidation.epochs, store.ghosts.watermarks
+        self.settings = settings
         self.warming, self.stale, self.dirty = tombstones.warming, tombstones.stale, BitMap()
-
-        # Operations that one part serves alone. Binding them here saves a forwarding call.
-        self.add_factor, self.may_evict = store.add_factor, store.may_evict
-        self.items, self.remove = store.items, store.remove
-        self.usage, self.recount = store.usage, store.recount
-        self.due_count, self.tree_level = store.wheel.due_count, store.trees.level
-        self.remembers = store.ghosts.has_values
-        self.take_touched, self.take_turnovers = store.groups.take_reads, store.groups.take_turnovers
-        self.touch = store.groups.touch
-
-        self.why_gone = absence.why_gone
-        self.superseded_before, self.may_have_held_until = absence.superseded_before, absence.may_have_held_until
-        self.watermark, self.watermark_of = absence.watermark, absence.watermark_of
-        self.doubts, self.doubts_ghost = absence.doubts, absence.doubts_ghost
-        self.evict, self.inherit_watermark = absence.evict, absence.inherit_watermark
-
-        self.epochs_risen, self.epochs_dropped = invalidation.epochs_risen, invalidation.epochs_dropped
-        self.has_swept = invalidation.has_swept
-        self.has_just_ended, self.ended_until = invalidation.has_just_ended, invalidation.ended_until
-
-        self.make_reserve, self.evict_one = evictor.make_reserve, evictor.evict_one
-        self.at_once, self.admits, self.room = admission.at_once, admission.admits, admission.room
-        self.collect, self.sweep, self.next_deadline_ms = cleanup.collect, cleanup.sweep, cleanup.next_deadline_ms
-
-        self.root, self.take_changed, self.check_trees = replica.root, replica.take_changed, replica.check_trees
-        self.leaf_digests, self.leaf_entries = replica.leaf_digests, replica.leaf_entries
-        self.witness_many, self.take_ghosts = replica.witness_many, replica.take_ghosts
-        self.discard_older, self.discard_entries = replica.discard_older, replica.discard_entries
-        self.snapshot, self.evict_unlisted, self.clear = replica.snapshot, replica.evict_unlisted, replica.clear
-
-    def listen(self, name: str, listener: Listener | None) -> None:
-        """Set a listener for the change hook (see ``changes``) under a name, or remove it with None."""
-        self._listeners.pop(name, None)
-        if listener is not None:
-            self._listeners[name] = listener
-        self.store.on_change = combined(list(self._listeners.values()))
 
     # Reading.
 
@@ -155,7 +101,7 @@ class Engine:
             self.misses += 1
             return left
         self.hits = hits = self.hits + 1
-        policy = self._groups.default if not self._groups.routed or key[0] else self._groups.policy_of(partition, key)
+        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(partition, key)
         cells, hashed = policy.cells, key_hash(key)
         slot = hashed & policy.mask
         cell = cells[slot]
@@ -175,26 +121,6 @@ class Engine:
         record = self._tables[partition].entries.get(key)
         return self._deleted[partition].entries.get(key) if record is None else record
 
-    def missing(self, partition: int, key: bytes) -> int | None:
-        """As ``Absence.missing``. Every miss and every new key asks this."""
-        if self._ghosts.count:
-            return self.absence.missing(partition, key)
-        return 0 if partition in self.watermarks.highest else None
-
-    def left(self, key: bytes, record: bytes) -> bytes | None:
-        """As ``Invalidation.left``."""
-        return self.invalidation.left(key, record) if self.invalidation.active else record
-
-    def keys_behind(
-        self, partition: int, prefix: bytes, after: bytes, now_ms: int
-    ) -> tuple[Iterator[bytes], int] | None:
-        """Return a partition's keys in order, as ``KeyOrders.behind`` does. Some of them may no longer be held."""
-        return self.store.key_orders.behind(partition, self._tables[partition].entries, prefix, after, now_ms)
-
-    def fingerprint(self, partition: int, key: bytes) -> int:
-        """Return the number that identifies a key in listings and ghosts."""
-        return self.store.index.fingerprint(key)
-
     def _expire(self, shard: int, key: bytes, record: bytes, now_ms: int) -> bytes | None:
         """Return what is left of an expired record. One that leaves nothing stays until its second; see ``expirer``."""
         if leaves_nothing(record):
@@ -205,18 +131,24 @@ class Engine:
 
     # Writing.
 
-    def put(self, partition: int, key: bytes, record: bytes, cause: Cause = _WRITE) -> None:
+    def put(self, partition: int, key: bytes, record: bytes, cause: Cause = _WRITE, is_valid: bool = False) -> None:
         """Store a record in place of whatever is held.
 
         Raises ``OutOfMemory`` if no room can be made, or ``InvalidRequest`` if the value is too large. The key is then
-        unchanged.
+        unchanged. ``is_valid`` skips the check for invalidations.
         """
-        if self.invalidation.active and (left := self.invalidation.epochs.left(key, record)) is not record:
-            self.invalidation.count_arrival(key)
-            if left is None:
-                self.store.remove(partition, key, Cause.INVALIDATE)
-                return
-            record, cause = left, Cause.INVALIDATE
+        if (
+            self.invalidation.active
+            and not is_valid
+            and (left := self.invalidation.epochs.left(key, record)) is not record
+        ):
+            with self.store.hooks.invalid_write(partition, key, record, cause):
+                self.invalidation.count_arrival(key)
+                if left is None:
+                    self.store.remove(partition, key, Cause.INVALIDATE)
+                else:
+                    self.put(partition, key, left, Cause.INVALIDATE, True)
+            return
         if record[1] != _VALUE:
             if record[1] == _MANY:
                 record = packed.held(self.newest_alone(key, record))
@@ -241,7 +173,7 @@ class Engine:
         if (
             record[1] == _VALUE
             and old[1] == _VALUE
-            and not (self.invalidation.active and self.epochs.is_dead(key, record))
+            and not (self.invalidation.active and self.invalidation.epochs.is_dead(key, record))
         ):
             self.store.replace(partition, key, old, record, _WRITE, self.admission)
         else:
@@ -259,7 +191,9 @@ class Engine:
         if self.keeps_newest is None or not self.keeps_newest(key):
             return record
         record, lost = keep_newest(record)
-        self.discarded += lost
+        if lost:
+            self.discarded += lost
+            self.store.hooks.discarded(key, lost)
         return record
 
     # Merging.
@@ -270,38 +204,42 @@ class Engine:
         An expired record, on either side, counts as what is left of it.
         """
         self.store.now_ms = now_ms
-        if self.invalidation.active:
-            invalidation = self.invalidation
-            if invalidation.unswept and (held := self.peek(partition, key)) is not None:
-                invalidation.check(partition, key, held)
-            if invalidation.epochs.left(key, incoming) is not incoming:
-                return self._merge_invalidated(partition, key, incoming, now_ms)
-        held = self._tables[partition].entries.get(key)
-        if held is not None:
-            (expire_ms,) = read_expiry(held)
+        try:
+            if self.invalidation.active:
+                invalidation = self.invalidation
+                if invalidation.unswept and (held := self.peek(partition, key)) is not None:
+                    invalidation.check(partition, key, held)
+                if invalidation.epochs.left(key, incoming) is not incoming:
+                    return self._merge_invalidated(partition, key, incoming, now_ms)
+            held = self._tables[partition].entries.get(key)
+            if held is not None:
+                (expire_ms,) = read_expiry(held)
+                if expire_ms and expire_ms <= now_ms:
+                    held = self._expire(partition, key, held, now_ms)
+            if held is None:
+                held = self._deleted[partition].entries.get(key)
+            (expire_ms,) = read_expiry(incoming)
             if expire_ms and expire_ms <= now_ms:
-                held = self._expire(partition, key, held, now_ms)
-        if held is None:
-            held = self._deleted[partition].entries.get(key)
-        (expire_ms,) = read_expiry(incoming)
-        if expire_ms and expire_ms <= now_ms:
-            left = packed.clean(incoming, now_ms)
-            if left is None:
-                return None if held is None else self.expirer.merge_expired(partition, key, held, incoming, now_ms)
-            incoming = left
-        if held is None:
-            if incoming[1] == _MANY:
-                incoming = packed.held(self.newest_alone(key, incoming))
-            self.put(partition, key, incoming, _MERGE)
-            return incoming
-        merged = _merge(held, incoming)
-        if merged[1] == _MANY:
-            merged = self.newest_alone(key, merged)
-        if merged is not held:
-            if merged[1] == _VALUE and held[1] == _VALUE:
-                self.store.replace(partition, key, held, merged, _MERGE, self.admission)
-            else:
-                self.put(partition, key, merged, _MERGE)
+                left = packed.clean(incoming, now_ms)
+                if left is None:
+                    return None if held is None else self.expirer.merge_expired(partition, key, held, incoming, now_ms)
+                incoming = left
+            if held is None:
+                if incoming[1] == _MANY:
+                    incoming = packed.held(self.newest_alone(key, incoming))
+                self.put(partition, key, incoming, _MERGE)
+                return incoming
+            merged = _merge(held, incoming)
+            if merged[1] == _MANY:
+                merged = self.newest_alone(key, merged)
+            if merged is not held:
+                if merged[1] == _VALUE and held[1] == _VALUE:
+                    self.store.replace(partition, key, held, merged, _MERGE, self.admission)
+                else:
+                    self.put(partition, key, merged, _MERGE)
+        except OutOfMemory:
+            self.store.hooks.merge_refused(key)
+            raise
         return merged
 
     def _merge_invalidated(self, shard: int, key: bytes, incoming: bytes, now_ms: int) -> bytes | None:
@@ -343,7 +281,11 @@ class Engine:
             or (self.invalidation.active and self.invalidation.epochs.left(key, incoming) is not incoming)
         ):
             return False
-        self.store.replace(partition, key, held, incoming, _MERGE, self.admission)
+        try:
+            self.store.replace(partition, key, held, incoming, _MERGE, self.admission)
+        except OutOfMemory:
+            self.store.hooks.merge_refused(key)
+            raise
         return True
 
     def _merge_successor(self, shard: int, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bool:
@@ -354,12 +296,20 @@ class Engine:
         if merged is None:
             return False
         self.store.now_ms = now_ms
-        if not invalidation.active and self.keeps_newest is None:
-            self.store.replace(shard, key, held, merged, _MERGE, self.admission)
-        elif invalidation.unswept or self.left(key, held) is not held or self.left(key, incoming) is not incoming:
-            return False
-        else:
-            self.put(shard, key, merged, _MERGE)
+        try:
+            if not invalidation.active and self.keeps_newest is None:
+                self.store.replace(shard, key, held, merged, _MERGE, self.admission)
+            elif (
+                invalidation.unswept
+                or self.invalidation.left(key, held) is not held
+                or self.invalidation.left(key, incoming) is not incoming
+            ):
+                return False
+            else:
+                self.put(shard, key, merged, _MERGE)
+        except OutOfMemory:
+            self.store.hooks.merge_refused(key)
+            raise
         return True
 
     def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
@@ -370,7 +320,7 @@ class Engine:
         """
         self.store.now_ms = now_ms
         if (
-            self.left(key, record) is not record
+            self.invalidation.left(key, record) is not record
             or self.peek(partition, key) is not None
             or is_tombstone(record)
             or self.admission.admits_record(partition, key, record)
@@ -382,82 +332,11 @@ class Engine:
             return TAKEN
         index, second = self.store.index, due_of(record) if record[1] == _VALUE else 0
         ghost = index.fingerprint(key), time, index.contribution(key, record), second
-        return WITNESSED if self.replica.witness(partition, ghost) else REFUSED
+        is_kept = self.replica.witness(partition, ghost)
+        self.store.hooks.not_taken(partition, key, ghost, is_kept)
+        return WITNESSED if is_kept else REFUSED
 
-    # Settings.
-
-    def set_groups(self, groups: Iterable[GroupSettings], policy: str | None = None) -> None:
-        """Set the namespaces that have their own eviction policy or memory share, and optionally the default policy.
-
-        ``collect`` then moves the entries. Raises ``InvalidOption`` for an unknown policy.
-        """
-        name = policy or self._groups.policy_name
-        self.store.change_groups(lambda held: held.change(name, groups))
-
-    def set_limit(self, limit_bytes: int) -> None:
-        """Change the memory limit in force. ``collect`` then evicts down to it."""
-        self.store.budget.limit_bytes = limit_bytes
-
-    def set_hash_seed(self, seed: int) -> None:
-        """Set the cluster's 32-bit seed for Merkle hashes, before anything is stored."""
-        self.store.index.hash_seed = seed
-
-    def compaction(self) -> Compaction:
-        """Start a pass that closes the gaps between records in the heap."""
-        sets = self.store.live, self.store.tombstones
-        return Compaction([each.tables[shard] for each in sets for shard in each.occupied])
-
-    # State.
-
-    @property
-    def partitions(self) -> list[range]:
-        """The partition numbers in use: ``partition_count`` of them for each replication factor."""
-        return self.store.partitions()
-
-    @property
-    def shard_count(self) -> int:
-        """A number above every partition's."""
-        return len(self._tables)
-
-    @property
-    def roots(self) -> "array[int]":
-        """The Merkle roots of all partitions, to be compared after ``sweep`` has returned True."""
-        return self.replica.roots
-
-    @property
-    def is_swept(self) -> bool:
-        """Whether every invalidated record has been removed."""
-        return not self.invalidation.unswept
-
-    @property
-    def is_sweeping(self) -> bool:
-        """Whether an invalidation sweep is running."""
-        return self.invalidation.is_sweeping
-
-    @property
-    def limit_bytes(self) -> int:
-        """The memory limit in force."""
-        return self.store.budget.limit_bytes
-
-    @property
-    def used_bytes(self) -> int:
-        """The total of ``usage``."""
-        return self.store.budget.used_bytes
-
-    @property
-    def evictable_bytes(self) -> int:
-        """The bytes of all entries that may be evicted."""
-        return self._groups.evictable_bytes
-
-    @property
-    def promised_bytes(self) -> int:
-        """Memory kept free for deletes in ``noeviction`` namespaces."""
-        return self.admission.promised_bytes
-
-    @property
-    def reserve_bytes(self) -> int:
-        """Memory kept free for the next writes."""
-        return self.evictor.reserve_bytes
+    # Totals over several parts.
 
     @property
     def evicted(self) -> int:
@@ -468,10 +347,6 @@ class Engine:
     def expired(self) -> int:
         """The number of records expired so far."""
         return self.expirer.expired + self.evictor.expired
-
-    def held(self) -> tuple[int, int]:
-        """Return the number of live entries, and the bytes of their keys and records."""
-        return self.store.live.count, self.store.live_bytes
 
     def statistics(self) -> StorageStatistics:
         """Return the current counts and memory use."""
@@ -494,7 +369,7 @@ class Engine:
             witnessed=absence.witnessed,
             refused=self.admission.refused,
             discarded=self.discarded,
-            forgetful_partitions=len(self.watermarks.highest),
+            forgetful_partitions=len(store.ghosts.watermarks.highest),
             tombstones_evicted=absence.tombstones_evicted,
             unconfirmed_evicted=absence.unconfirmed_evicted,
         )

@@ -75,7 +75,7 @@ def _drop_what_is_lost(original: Callable[..., None]) -> Callable[..., None]:
     def table_changed(self: Exchange, before: Placement, after: Placement) -> None:
         original(self, before, after)
         for partition in self.ground.departing:
-            self.engine.clear(partition)
+            self.engine.replica.clear(partition)
         self.ground.departing = BitMap()
 
     return table_changed

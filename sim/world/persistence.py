@@ -159,7 +159,10 @@ def report_restored(former: Observer, observer: Observer) -> None:
     """Report how a restarted node differs from its earlier process. What it has loaded was never gone."""
     node = observer.node
     held = {
-        ("", key): record for numbers in node.engine.partitions for p in numbers for key, record in node.engine.items(p)
+        ("", key): record
+        for numbers in node.engine.store.partitions
+        for p in numbers
+        for key, record in node.engine.store.items(p)
     }
     held |= {(HINT + target, key): hint.record for target, key, hint in node.hints.items()}
     has_evicted = node.engine.evicted + node.engine.absence.tombstones_evicted > 0
@@ -170,7 +173,11 @@ def report_restored(former: Observer, observer: Observer) -> None:
         elif after is None and not place and packed.clean(before, node.turn.now_ms) is None:
             observer.held[place, key] = before
             observer.changed(place, key, None, StoreCause.EXPIRE)
-        elif not place and (left := node.engine.left(key, before)) is not before and packed.same(left, after):
+        elif (
+            not place
+            and (left := node.engine.invalidation.left(key, before)) is not before
+            and packed.same(left, after)
+        ):
             observer.held[place, key] = before
             observer.changed(place, key, after, StoreCause.INVALIDATE)
         else:

@@ -191,7 +191,7 @@ class ReadBatch(Pending):
                 reply = (VALUE, rid, record[2] & PAYLOAD_FLAGS, record[offset:])
             elif record is None and (answer is None or (type(answer) is int and answer < 0)):
                 counters.misses += 1
-                reason = self.local.store.why_gone(partition, key)
+                reason = self.local.store.absence.why_gone(partition, key)
                 turn.misses.fresh.append((key, turn.now_ms, level, reason, self.cluster.node_id, self.target.node_id))
                 reply = (MISS, rid, reason)
             else:

@@ -46,7 +46,7 @@ class Leases:
     def is_needed(self, request: Request, partition: int) -> bool:
         """Return whether a read is likely to need its lease, judging by the local record."""
         record = self.local.store.peek(partition, request.key)
-        record = record and self.local.store.left(request.key, record)
+        record = record and self.local.store.invalidation.left(request.key, record)
         return record is None or self._is_due(request, read(record, self.turn.now_ms))
 
     def begin_read(self, request: Request) -> Then:

@@ -475,22 +475,22 @@ class ReadOperation:
             self.absent.remove(node_id)  # it may have evicted the key, so it gets no read repair
             self.evicted[node_id] = 0
         if self.merged is not None:
-            found, self.merged = self.merged, self.local.store.left(self.key, self.merged)
+            found, self.merged = self.merged, self.local.store.invalidation.left(self.key, self.merged)
             self.ended = None if found is self.merged else found
 
     def _is_overtaken(self) -> bool:
         """Return whether this replica may have received and forgotten a newer version while the read was waiting."""
         store, merged = self.local.store, self.merged
-        if merged is None or not store.doubts(self.partition, self.key, merged):
+        if merged is None or not store.absence.doubts(self.partition, self.key, merged):
             return False
-        return store.watermark_of(self.partition, self.key) > self.began
+        return store.absence.watermark_of(self.partition, self.key) > self.began
 
     def _reject(self, time: int, *, evicts: bool) -> None:
         """Turn the read into a miss, and optionally evict this node's own value."""
         self.merged, self.rejected = None, True
         held = self.local.store.peek(self.partition, self.key)
         if evicts and held is not None and packed.time_of(held) <= time:
-            self.local.store.evict(self.partition, self.key)
+            self.local.store.absence.evict(self.partition, self.key)
 
     def _repair_self(self) -> None:
         """Update the local replica, unless it has evicted the key."""
@@ -500,7 +500,7 @@ class ReadOperation:
         is_owner = self.route.is_owner and self.cluster.routes.route(self.partition).is_owner
         if merged is None or not is_owner or own in self.evicted or packed.same(self.records.get(own), merged):
             return
-        if not self.route.complete and self.local.store.doubts(self.partition, self.key, merged):
+        if not self.route.complete and self.local.store.absence.doubts(self.partition, self.key, merged):
             return
         try:
             self.local.merge(self.partition, self.key, merged)

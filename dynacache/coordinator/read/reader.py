@@ -72,7 +72,7 @@ class Reader:
                 record is None
                 and level != _ALL
                 and self._one_more_is_enough(route, level)
-                and not store.missing(partition, key)
+                and not store.absence.missing(partition, key)
             ):
                 item = (connection, rid, key, None, 0, partition, level, timeout_ms)
                 self.asker.ask(self._peer(route), timeout_ms, key, None, item)
@@ -113,7 +113,7 @@ class Reader:
     def _miss(self, connection: ConnectionId, rid: int, key: bytes, partition: int, level: int) -> None:
         """Answer a miss on a node that is the key's only replica."""
         turn = self.turn
-        evicted = self.local.store.missing(partition, key) or 0
+        evicted = self.local.store.absence.missing(partition, key) or 0
         reason = self.local.gone_reason(partition, key, evicted)
         answers = {self.cluster.node_id: "evicted" if evicted else "absent"}
         turn.counters.misses += 1

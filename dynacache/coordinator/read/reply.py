@@ -82,8 +82,8 @@ def note_miss(operation: ReadOperation, outcome: Concluded, view: View | None) -
     """Record a miss and return its reason."""
     turn, store, reason = operation.turn, operation.local.store, _miss_reason(outcome, view)
     if reason == MissReason.EXPIRED and view is not None and view.tombstone:
-        gone = store.why_gone(operation.partition, operation.key)
-        if gone == MissReason.INVALIDATED or view.time <= store.ended_until(operation.key, ()):
+        gone = store.absence.why_gone(operation.partition, operation.key)
+        if gone == MissReason.INVALIDATED or view.time <= store.invalidation.ended_until(operation.key, ()):
             reason = MissReason.INVALIDATED  # its tombstone looks like that of an expiry
     turn.counters.misses += 1
     own, answers = operation.cluster.node_id, _answers(operation)

@@ -22,12 +22,12 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.dispatch.forward import Forwarder
 from dynacache.coordinator.in_flight import InFlight
-from dynacache.coordinator.ports import StorePort
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.reading import read
 from dynacache.errors import InvalidRequest, NotEnoughReplicas
 from dynacache.events import ConnectionId, Effects, Message
 from dynacache.namespaces.names import check_prefix, namespace_of, with_factor, without_factor
+from dynacache.storage.engine import Engine
 from dynacache.versioning.packed import HEADER, VALUE, wire
 from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_BYTES, SCANNED
@@ -63,7 +63,7 @@ class _Page:
     match: Callable[[bytes], object] | None
     count: int
     now_ms: int
-    store: StorePort
+    store: Engine
     keys: list[bytes] = attrs.field(factory=list)
     size_bytes: int = 0
     looked: float = 0
@@ -93,7 +93,7 @@ class _Page:
         return None
 
     def _ordered(self, partition: int, after: bytes) -> tuple[Iterator[bytes], int] | None:
-        return self.store.keys_behind(partition, self.prefix, after, self.now_ms)
+        return self.store.key_orders.behind(partition, self.prefix, after, self.now_ms)
 
     def _add(self, partition: int, key: bytes) -> None:
         self.keys.append(key)
@@ -103,7 +103,7 @@ class _Page:
         if self.match is not None and not self.match(key if key[0] else key[2 + key[1] :]):
             return False
         record = self.store.peek(partition, key)
-        left = None if record is None else self.store.left(key, record)
+        left = None if record is None else self.store.invalidation.left(key, record)
         if left is None or left[1] != VALUE:
             return left is not None and read(left, self.now_ms).found
         expire_ms: int = HEADER.unpack_from(left)[6]
@@ -121,15 +121,15 @@ class _ExportPage(_Page):
         return self.size_bytes >= EXPORT_LIMIT_BYTES or super().is_full
 
     def _ordered(self, partition: int, after: bytes) -> tuple[Iterator[bytes], int] | None:
-        qualified = self.store.keys_behind(partition, b"\0", after, self.now_ms)
-        plain = qualified and self.store.keys_behind(partition, b"", max(after, _LAST_QUALIFIED), self.now_ms)
+        qualified = self.store.key_orders.behind(partition, b"\0", after, self.now_ms)
+        plain = qualified and self.store.key_orders.behind(partition, b"", max(after, _LAST_QUALIFIED), self.now_ms)
         if qualified is None or plain is None:
             return None
         return chain(qualified[0], plain[0]), qualified[1] + plain[1]
 
     def _add(self, partition: int, key: bytes) -> None:
         held = self.store.peek(partition, key)
-        record = held and self.store.left(key, held)
+        record = held and self.store.invalidation.left(key, held)
         record = wire(record) if record and len(record) <= EXPORT_LIMIT_BYTES else None
         self.keys.append(key)
         self.records.append(record)
@@ -142,7 +142,7 @@ class Scanner:
 
     turn: Turn
     cluster: ClusterView
-    store: StorePort
+    store: Engine
     in_flight: InFlight
     settings: CoordinationConfig
     namespaces: Namespaces

@@ -10,9 +10,8 @@ would survive unused. Digests are sent in slices to keep turns short.
 
 import struct
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from math import exp, inf
-from typing import Protocol
 
 import attrs
 
@@ -20,6 +19,7 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.turn import Turn
 from dynacache.events import ConnectionId, Message
+from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.messages import TOUCHED
 
@@ -30,7 +30,6 @@ __all__ = [
     "INTERVAL_S",
     "LEAST_INTERVAL_S",
     "TouchDigests",
-    "TouchStore",
 ]
 
 INTERVAL_S = 10.0
@@ -52,29 +51,13 @@ HASH_BYTES = 4
 _HASH_MASK = (1 << 32) - 1
 
 
-class TouchStore(Protocol):
-    """What the digests need of the storage engine."""
-
-    def take_touched(self) -> "list[tuple[bytes, deque[int]]]":
-        """Return and reset the sampled reads, as ``partition << 32 | hash`` by group prefix."""
-        ...
-
-    def take_turnovers(self) -> float:
-        """Return how often the space for new entries has turned over since the last call."""
-        ...
-
-    def touch(self, prefix: bytes, hashes: Iterable[int]) -> None:
-        """Count a use of keys of a group, by their hashes."""
-        ...
-
-
 @attrs.define(eq=False)
 class TouchDigests:
     """The digests of one node; one of the cores that ``node.upkeep`` drives."""
 
     turn: Turn
     cluster: ClusterView
-    engine: TouchStore
+    engine: Engine
     handlers: Mapping[int, Callable[[ConnectionId, NodeId, Message], None]] = attrs.field(init=False)
     sent: int = attrs.field(init=False, default=0)
     sent_keys: int = attrs.field(init=False, default=0)
@@ -129,11 +112,13 @@ class TouchDigests:
 
     def _take_if_due(self) -> None:
         now_s = self.turn.now_s
-        self._pace = self._pace * exp((self._looked_s - now_s) / _PACE_S) + self.engine.take_turnovers() / _PACE_S
+        self._pace = (
+            self._pace * exp((self._looked_s - now_s) / _PACE_S) + self.engine.groups.take_turnovers() / _PACE_S
+        )
         self._looked_s = now_s
         if now_s >= self._taken_s + self._interval_s():
             self._taken_s = now_s
-            self._waiting.extend(self.engine.take_touched())
+            self._waiting.extend(self.engine.groups.take_reads())
 
     def _interval_s(self) -> float:
         return max(LEAST_INTERVAL_S, 1 / max(DIGESTS_A_TURNOVER * self._pace, 1 / INTERVAL_S))
@@ -174,7 +159,7 @@ class TouchDigests:
         if count > DIGEST_LIMIT_COUNT or any(len(packed) % HASH_BYTES for packed in fields[1::2]):
             raise ValueError(f"touch digest: got {count} hashes, expected at most {DIGEST_LIMIT_COUNT} whole ones")
         for prefix, packed in zip(fields[::2], fields[1::2], strict=True):
-            self.engine.touch(prefix, struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
+            self.engine.groups.touch(prefix, struct.unpack(f">{len(packed) // HASH_BYTES}I", packed))
         self.cluster.is_evicting |= len(message) > 5 and message[5] is True
         self.received += 1
         self.received_keys += count

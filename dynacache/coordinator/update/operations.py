@@ -239,7 +239,7 @@ class Operations:
             update.blind,
             persist=ttl_ms == 0,
             protocol=self.cluster.version,
-            invalidated_until=partial(self.local.store.ended_until, update.request.key),
+            invalidated_until=partial(self.local.store.invalidation.ended_until, update.request.key),
         )
         return Change(stored, replicated, (NUMBER, update.request.rid, value))
 
@@ -304,9 +304,11 @@ class Operations:
         time = now = update.time or turn.timestamp()
         if request.since is not None:
             time = min(max(request.since, entry.written), now)
-            ghost = store.superseded_before(partition, key) if store.missing(partition, key) is None else 0
-            forgotten = max(update.evicted, store.may_have_held_until(partition, key))
-            absence = Absence(update.view, ghost or 0, forgotten, partial(store.ended_until, key))
+            ghost = (
+                store.absence.superseded_before(partition, key) if store.absence.missing(partition, key) is None else 0
+            )
+            forgotten = max(update.evicted, store.absence.may_have_held_until(partition, key))
+            absence = Absence(update.view, ghost or 0, forgotten, partial(store.invalidation.ended_until, key))
             if reason := obstacle(entry, time, absence):
                 return Change(None, None, (RESULT, request.rid, reason))
         has_history = old is not None or update.evicted or self._history_unknown(update, route, old)
@@ -370,7 +372,7 @@ class Operations:
     def _current(self, update: Update) -> bytes | None:
         """Merge the local record with the result of the read, which may have been invalidated since."""
         key, held = update.request.key, update.held
-        record = update.record and self.local.store.left(key, update.record)
+        record = update.record and self.local.store.invalidation.left(key, update.record)
         if record is None:
             return held
         if held is not None:
@@ -382,7 +384,7 @@ class Operations:
     def _history_unknown(self, update: Update, route: Route, old: bytes | None) -> bool:
         if not route.complete:
             return True
-        return old is None and self.local.store.missing(update.partition, update.request.key) is not None
+        return old is None and self.local.store.absence.missing(update.partition, update.request.key) is not None
 
     def _expiry_ms(self, ttl_ms: int | None) -> int:
         return self.turn.now_ms + ttl_ms if ttl_ms else 0

@@ -171,7 +171,7 @@ class Updater:
             key, record = update.request.key, job.reads[update][1].record if update in job.reads else None
             if job.is_batch:  # the key may have been written or invalidated while the other reads ran
                 record = record and local.not_superseded(partition, key, record)
-                record = record and local.store.left(key, record)
+                record = record and local.store.invalidation.left(key, record)
             if record is not None:
                 local.adopt(route, partition, key, record)
             update.record, update.held = record, local.load(route, partition, key)

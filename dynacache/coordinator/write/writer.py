@@ -72,11 +72,11 @@ class Writer:
             return
         store, clock, now_ms = local.store, turn.clock, turn.now_ms
         old = store.peek(partition, key) if route.is_owner else local.hints.find(key, now_ms)
-        if old is not None and not store.is_swept and store.left(key, old) is not old:
+        if old is not None and store.invalidation.unswept and store.invalidation.left(key, old) is not old:
             old = local.load(route, partition, key)  # an invalidated value does not pass on its creation time
         unknown = not route.complete
         if old is None and (ttl_ms or payload_flags & TAGGED) and not unknown:
-            unknown = store.missing(partition, key) is not None
+            unknown = store.absence.missing(partition, key) is not None
         clock.last = time = clock.last + 1
         expire_ms = now_ms + ttl_ms if ttl_ms else 0
         new, replica = packed.write(old, local.issuer, time, expire_ms, payload_flags, payload, now_ms, None, unknown)

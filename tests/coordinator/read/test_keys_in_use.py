@@ -36,8 +36,8 @@ def without_copies(*evicting, keys=(KEY,), **options):
     for name in evicting:
         engine = cluster.nodes[name].engine
         for key in keys:
-            engine.evict(cluster.partition(key), key)
-            engine.inherit_watermark(cluster.partition(key), cluster.instant(name).wall_ms << 16)
+            engine.absence.evict(cluster.partition(key), key)
+            engine.absence.inherit_watermark(cluster.partition(key), cluster.instant(name).wall_ms << 16)
     cluster.run(TRACE_S)
     return cluster
 
@@ -61,7 +61,7 @@ def test_a_cache_fill_is_stored_again_where_only_its_ghost_is_left():
     cluster.run(2.0)
     token = cluster.ask("n1", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])[3]["f"]
     assert cluster.ask("n1", [SET, KEY, RAW, b"loaded", Level.ALL, 0, 0, 0, 0, None, None, None, token])[2] is True
-    assert cluster.nodes["n3"].engine.evict_one()
+    assert cluster.nodes["n3"].engine.evictor.evict_one()
     assert cluster.ask("n1", [GET, KEY, Level.ALL])[3] == b"loaded"
     assert cluster.holders(KEY) == ["n1", "n2", "n3"]
 
@@ -120,7 +120,7 @@ def repair(cluster, record, began_ms):
 def test_a_replica_refuses_a_repair_whose_read_began_before_its_watermark():
     cluster = without_copies("n3")
     record = strip_local(cluster.record("n1", KEY))
-    watermark_ms = cluster.nodes["n3"].engine.watermark(cluster.partition(KEY)) >> 16
+    watermark_ms = cluster.nodes["n3"].engine.absence.watermark(cluster.partition(KEY)) >> 16
     assert repair(cluster, record, watermark_ms - 1) == [[0, BELOW_WATERMARK]]
     assert repair(cluster, record, watermark_ms + 400) == [[0, BELOW_WATERMARK]], "clocks may differ by this much"
     assert repair(cluster, b"junk", watermark_ms + 600) == [[0, InvalidRequest.code]]

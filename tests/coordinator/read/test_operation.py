@@ -345,9 +345,9 @@ def _evict(cluster: FakeCluster, name: str, key: bytes) -> None:
     """Let memory pressure throw one key out of one node."""
     engine = cluster.nodes[name].engine
     limit_bytes = engine.statistics().limit_bytes
-    engine.set_limit(engine.usage().total_bytes - 1)
-    engine.collect(engine.store.now_ms)
-    engine.set_limit(limit_bytes)
+    engine.store.set_limit(engine.store.usage().total_bytes - 1)
+    engine.cleanup.collect(engine.store.now_ms)
+    engine.store.set_limit(limit_bytes)
     assert name not in cluster.holders(key)
 
 

@@ -237,7 +237,7 @@ def test_a_touch_of_what_was_overwritten_and_evicted_during_its_read_renews_noth
     cluster.ask(first, [TOUCH, b"key", 4_000])  # marks the version, so that the next touch reads only once
     cluster.ask(first, [TOUCH, b"key", 60_000], 0.0)
     cluster._turn(first, [(CLIENT + 1, [[SET, 1, b"key", RAW, b"new", int(Level.ONE), 500, 3_000]])], [])
-    assert cluster.nodes[first].engine.evict_one()
+    assert cluster.nodes[first].engine.evictor.evict_one()
     cluster.run(0.2)
     touched = cluster.replies[cluster.next_rid - 1]
     assert touched == [[DONE, cluster.next_rid - 1, False]]
@@ -333,7 +333,7 @@ def test_a_delete_that_finds_the_key_evicted_wins_over_the_value_that_another_ow
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     for name in ("n1", "n2"):
         while cluster.record(name, b"key") is not None:
-            cluster.nodes[name].engine.evict_one()
+            cluster.nodes[name].engine.evictor.evict_one()
     cluster.cut_link("n1", "n3")
     assert cluster.ask("n1", [DELETE, b"key", Level.QUORUM])[0] == DONE
     cluster.heal()
@@ -351,7 +351,7 @@ def test_a_value_that_a_quorum_had_evicted_before_it_was_set_again_does_not_surv
     cluster.ask(first, [SET, b"key", RAW, b"old", Level.ALL])
     for name in ("n1", "n2"):
         while cluster.record(name, b"key") is not None:
-            cluster.nodes[name].engine.evict_one()
+            cluster.nodes[name].engine.evictor.evict_one()
     cluster.ask("n1", [SET, b"key", RAW, b"new", level])
     assert cluster.ask("n1", [DELETE, b"key", level])[0] == DONE
     assert [cluster.ask(name, [GET, b"key", level])[0] for name in cluster.nodes] == [MISS] * 3
