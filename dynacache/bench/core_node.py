@@ -97,7 +97,7 @@ class CoreNode:
 
     def settle(self) -> None:
         """Finish pending background cleanup."""
-        while self.node.engine.collect(self.node.turn.now_ms, 10_000) >= 10_000:
+        while self.node.engine.cleanup.collect(self.node.turn.now_ms, 10_000) >= 10_000:
             pass
 
 

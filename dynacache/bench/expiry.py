@@ -137,7 +137,7 @@ def _serve(core: CoreNode, source: Random, seconds: float) -> tuple[list[float],
         core.now_s += max(0.000001, taken_ms / 1000)
         turns_ms.append(taken_ms)
         latencies_ms += [(core.now_s - due_s) * 1000 for due_s in waiting]
-        if core.node.engine.due_count(core.node.turn.now_ms):
+        if core.node.engine.store.wheel.due_count(core.node.turn.now_ms):
             due_since_s = due_since_s or core.now_s
             late_s = max(late_s, core.now_s - due_since_s)
         else:

@@ -153,12 +153,12 @@ def play_engine(requests: Sequence[Request], capacity: int, policy: str) -> int:
         nonlocal used
         used -= sizes.pop(key)
 
-    store.engine.listen("sizes", departures(evicted))
+    store.engine.store.listen("sizes", departures(evicted))
     for position, (key, size) in enumerate(requests):
         if store.get(key) is not None:
             hits += 1
         elif size <= capacity:
-            while used + size > capacity and store.engine.evict_one():
+            while used + size > capacity and store.engine.evictor.evict_one():
                 pass
             store.put(key, bytes(64 if size == 1 else int(size / scale)), (START_MS << 16) + position)
             sizes[key] = size

@@ -38,13 +38,13 @@ def _in_core(entries: int) -> Record:
     replies = [_invalidate(core, b"unused %d" % number) for number in range(_REPEATS)]
     for _ in range(3):
         core.now_s += 20.0
-        while not core.node.engine.is_swept:
+        while core.node.engine.invalidation.unswept:
             core.turn()
             core.pass_time()
     core.now_s += 20.0
     _invalidate(core, b"all")
     began_s, slices, stale = core.now_s, [], 0
-    while not core.node.engine.is_swept:
+    while core.node.engine.invalidation.unswept:
         assert core.now_s - began_s < _SWEEP_LIMIT_S, "the sweep does not finish"
         core.pass_time()
         slices.append(core.turn()[1:])

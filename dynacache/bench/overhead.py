@@ -44,13 +44,13 @@ def fill_engine(entries: int, value_bytes: int, ttl_s: float, eviction: str) -> 
     gc.collect()
     store = Store(settings, 1024, draws)
     calm()
-    before = resident_bytes() or 0, store.engine.usage().total_bytes
+    before = resident_bytes() or 0, store.engine.store.usage().total_bytes
     insert_ms = insert_cpu_ms = 0.0
     for number in range(entries):
         expire_ms = START_MS + 1 + int(ttl_s * 1000 * draws.random()) if ttl_s else 0
         wall_ms, cpu_ms = _timed(store.put, *_entry(number, value_bytes), (START_MS << 16) + number, expire_ms)
         insert_ms, insert_cpu_ms = max(insert_ms, wall_ms), max(insert_cpu_ms, cpu_ms)
-    after = resident_bytes() or 0, store.engine.usage().total_bytes
+    after = resident_bytes() or 0, store.engine.store.usage().total_bytes
     collections = [_timed(gc.collect) for _ in range(5)]
     return {
         "eviction": eviction,

@@ -97,7 +97,7 @@ class Replica:
         """Return the part of a record that no evicted or deleted version supersedes."""
         if self.engine.peek(partition, key) is not None:
             return record
-        remembered = self.engine.superseded_before(partition, key)
+        remembered = self.engine.absence.superseded_before(partition, key)
         return packed.since(record, remembered) if remembered else record
 
 
@@ -127,7 +127,7 @@ class ReplicaPair:
         for position, name in enumerate(names):
             store = Store(storage, PARTITIONS, Random(name), position + 1)
             engine = store.engine
-            engine.set_hash_seed(_HASH_SEED)
+            engine.store.set_hash_seed(_HASH_SEED)
             replica = Replica(self, name, engine, store, Random(f"r{name}"), placement, position * SKEW_MS)
             replica.exchange = Exchange(replica, self.repair, engine, replica.fresh, storage.gc_grace_max_ms)
             engine.tombstones.confirmed = replica.exchange.is_clean
@@ -167,15 +167,15 @@ class ReplicaPair:
         for replica in self.replicas:
             turns = 2 * PARTITIONS + replica.engine.statistics().entries // 1000
             for _ in range(turns):
-                replica.engine.collect(replica.now_ms, 2_000)
+                replica.engine.cleanup.collect(replica.now_ms, 2_000)
 
     def equal(self) -> bool:
         """Whether both have the same Merkle roots."""
         for replica in self.replicas:
-            while not replica.engine.sweep(replica.now_ms):
+            while not replica.engine.cleanup.sweep(replica.now_ms):
                 pass
         first, second = self.replicas
-        return first.engine.roots == second.engine.roots
+        return first.engine.replica.roots == second.engine.replica.roots
 
     def total(self, counter: str) -> int:
         """Return the sum of a counter of both anti-entropy cores."""
@@ -208,6 +208,6 @@ class ReplicaPair:
 
     def _tick(self, replica: Replica) -> None:
         replica.exchange.tick()
-        replica.engine.collect(replica.now_ms)
+        replica.engine.cleanup.collect(replica.now_ms)
         due_s = min(replica.exchange.next_due_s(), self.now_s + _TICK_S)
         replica.next_tick_s = max(self.now_s + _LEAST_TICK_S, due_s)

@@ -10,11 +10,11 @@ from random import Random
 import attrs
 
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.ports import StorePort
 from dynacache.coordinator.push.subscriptions import BATCH_LIMIT_COUNT, IDLE_LIMIT_S, Queue, Subscriptions
 from dynacache.errors import InvalidRequest
 from dynacache.events import ConnectionId, Message
 from dynacache.namespaces.names import check_prefix, without_factor
+from dynacache.storage.engine import Engine
 from dynacache.types import KeyChange
 from dynacache.wire.messages import KEY_LIMIT_BYTES, SUBSCRIBED
 from dynacache.wire.requests import fields_of
@@ -71,7 +71,7 @@ class KeyEvents(Subscriptions[Subscription]):
     """
 
     cluster: ClusterView
-    store: StorePort
+    store: Engine
     random: Random
     allowed: Callable[[bytes], bool]
     listen: Callable[[Callable[[int, bytes, int], None] | None], None]

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from dynacache.coordinator.ports import StorePort
+from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED
 
@@ -12,9 +12,9 @@ BELOW_WATERMARK: Final = 3
 """In place of an error code in a WRITE_ACK: the record was not stored, because a newer one may have been forgotten."""
 
 
-def absence(store: StorePort, partition: int, key: bytes) -> int | None:
+def absence(store: Engine, partition: int, key: bytes) -> int | None:
     """Answer a read of a key that is not held: the timestamp of its ghost, the negated watermark, or None."""
-    return store.missing(partition, key) or -store.watermark_of(partition, key) or None
+    return store.absence.missing(partition, key) or -store.absence.watermark_of(partition, key) or None
 
 
 def refusal(cluster_version: int, record: bytes) -> int | None:

@@ -91,15 +91,15 @@ class Cleaning:
     _goal_bytes: int = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._goal_bytes = self.engine.limit_bytes
+        self._goal_bytes = self.engine.budget.limit_bytes
         if self.memory.limit_bytes:
-            self.governor = Governor(self.memory, self.engine.limit_bytes)
+            self.governor = Governor(self.memory, self.engine.budget.limit_bytes)
 
     def act(self, ticking: bool = False, busy: bool = False) -> None:
         """Run a slice if one is due. ``ticking``: this is a housekeeping turn. ``busy``: it has requests to answer."""
         turn = self.turn
         engine = self.engine
-        engine.make_reserve()
+        engine.evictor.make_reserve()
         busy = busy and self._compaction is None
         if (turn.now_s < self.due_s and not ticking) or (busy and turn.now_s < self.due_s + PATIENCE_S):
             return
@@ -108,14 +108,14 @@ class Cleaning:
             return
         count = self._next_count()
         lowering = self._lower()
-        engine.collect(turn.now_ms, count)
+        engine.cleanup.collect(turn.now_ms, count)
         if self._compact():
             self.due_s = turn.now_s
         elif lowering:
             self.due_s = turn.now_s + SLICE_S
         elif self._rate:
             self.due_s = turn.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
-        elif engine.is_sweeping:
+        elif engine.invalidation.is_sweeping:
             self.due_s = turn.now_s + SWEEP_SLICE_S
         else:
             self.due_s = turn.now_s + self._pause_s()
@@ -127,17 +127,17 @@ class Cleaning:
         if self.governor is None:
             return
         engine = self.engine
-        promised_bytes = engine.promised_bytes  # deletes may use them at any moment
+        promised_bytes = engine.admission.promised_bytes  # deletes may use them at any moment
         verdict = self.governor.measured(
             item.resident_bytes + promised_bytes,
-            engine.used_bytes + promised_bytes,
+            engine.budget.used_bytes + promised_bytes,
             turn.now_s,
-            reserve_bytes=engine.reserve_bytes,
+            reserve_bytes=engine.evictor.reserve_bytes,
             buffer_bytes=item.buffer_bytes,
         )
         self._goal_bytes = goal_bytes = verdict.store_limit_bytes
-        if goal_bytes >= engine.limit_bytes:
-            engine.set_limit(goal_bytes)
+        if goal_bytes >= engine.budget.limit_bytes:
+            engine.store.set_limit(goal_bytes)
         else:
             self.due_s = min(self.due_s, turn.now_s)
         if verdict.compact:
@@ -172,7 +172,7 @@ class Cleaning:
     def _next_count(self) -> int:
         """Update the rate from the backlog, and return the size of the next slice."""
         largest, now_s = self.engine.settings.collect_count, self.turn.now_s
-        backlog = self.engine.due_count(self.turn.now_ms)
+        backlog = self.engine.store.wheel.due_count(self.turn.now_ms)
         since_s = now_s - self._looked_s if self._rate else EXPIRY_SLICE_S
         self._looked_s = now_s
         if not backlog:
@@ -186,7 +186,7 @@ class Cleaning:
     def _compact(self) -> bool:
         """Do a slice of a compaction if one is wanted; True while there is more of it."""
         if self._compaction is None and self._has_gaps:
-            self._compaction, self._has_gaps = self.engine.compaction(), False
+            self._compaction, self._has_gaps = self.engine.store.compaction(), False
         if self._compaction is not None and not self._compaction.step():
             self._compaction = None
             self.compactions += 1
@@ -200,25 +200,25 @@ class Cleaning:
     def _lower(self) -> bool:
         """Lower the limit by one step, or all the way if nothing is evictable. Return whether more remains."""
         engine = self.engine
-        limit_bytes = engine.limit_bytes
+        limit_bytes = engine.budget.limit_bytes
         if limit_bytes <= self._goal_bytes:
             return False
-        if not engine.evictable_bytes:
-            engine.set_limit(self._goal_bytes)
+        if not engine.groups.evictable_bytes:
+            engine.store.set_limit(self._goal_bytes)
             return False
-        if engine.used_bytes > limit_bytes:
+        if engine.budget.used_bytes > limit_bytes:
             return True
-        count, entries_bytes = engine.held()
+        count, entries_bytes = engine.store.held()
         step_count = STEP_COUNT if self._compaction is None else _HURRIED_STEP_COUNT
         step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, step_count * (entries_bytes // max(1, count))))
-        claimed_bytes = engine.used_bytes + engine.reserve_bytes + engine.promised_bytes
+        claimed_bytes = engine.budget.used_bytes + engine.evictor.reserve_bytes + engine.admission.promised_bytes
         limit_bytes = max(self._goal_bytes, min(limit_bytes, claimed_bytes) - step_bytes)
-        engine.set_limit(limit_bytes)
-        return limit_bytes > self._goal_bytes or engine.used_bytes > limit_bytes
+        engine.store.set_limit(limit_bytes)
+        return limit_bytes > self._goal_bytes or engine.budget.used_bytes > limit_bytes
 
     def _pause_s(self) -> float:
         """Return the time until the engine next has work."""
-        due_ms = self.engine.next_deadline_ms()
+        due_ms = self.engine.cleanup.next_deadline_ms()
         if due_ms is None:
             return _IDLE_TICK_S
         return min(_IDLE_TICK_S, max(_TICK_S, (due_ms - self.turn.now_ms) / 1000))

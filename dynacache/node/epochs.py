@@ -39,8 +39,8 @@ class EpochKeeper:
     _included: IncludedEpochs = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._included = IncludedEpochs(self.engine.epochs.get)
-        self.engine.epochs.margin = 2 * self.turn.clock.max_skew_ms << 16
+        self._included = IncludedEpochs(self.engine.invalidation.epochs.get)
+        self.engine.invalidation.epochs.margin = 2 * self.turn.clock.max_skew_ms << 16
         self.catalogue.accepts.append(self._accepts)
         self.catalogue.listeners.append(self._learned)
         self.catalogue.dropped.append(self._dropped)
@@ -57,8 +57,14 @@ class EpochKeeper:
 
     def patterns(self, namespace: bytes) -> dict[bytes, int]:
         """Return the epochs of the patterns that are in force, except prefix patterns."""
-        flushed = self.engine.epochs.get(FLUSH, namespace)  # what it includes may not have been dropped yet
-        return {pattern: stamp for pattern, stamp in self.engine.epochs.patterns(namespace).items() if stamp > flushed}
+        flushed = self.engine.invalidation.epochs.get(
+            FLUSH, namespace
+        )  # what it includes may not have been dropped yet
+        return {
+            pattern: stamp
+            for pattern, stamp in self.engine.invalidation.epochs.patterns(namespace).items()
+            if stamp > flushed
+        }
 
     def entries_for(self, name: bytes, stamp: int) -> list[Entry]:
         """Return the catalogue entries that make a new epoch known: itself, and any that already includes it."""
@@ -85,7 +91,7 @@ class EpochKeeper:
             kind, namespace, _ = parse_epoch_name(name)
         except ValueError:
             return False
-        epochs = self.engine.epochs
+        epochs = self.engine.invalidation.epochs
         return not self._is_expired(stamp) and all(stamp > epochs.get(each, namespace) for each in _wider_kinds(kind))
 
     def _learned(self, name: bytes, stamp: int, value: bytes) -> None:
@@ -93,21 +99,21 @@ class EpochKeeper:
             return
         kind, namespace, argument = parse_epoch_name(name)
         self._next_expiry_ms = min(self._next_expiry_ms, (stamp >> 16) + self.retention_ms + _EXPIRY_INTERVAL_MS)
-        self.engine.epochs.raise_to(kind, namespace, argument, stamp)
+        self.engine.invalidation.epochs.raise_to(kind, namespace, argument, stamp)
         if kind in (FLUSH, ALL_TAGS):
             self._find_included(kind, namespace, stamp)
-        self.retirement.add(name, value, self.engine.epochs_risen())
+        self.retirement.add(name, value, self.engine.invalidation.epochs_risen())
 
     def _dropped(self, name: bytes) -> None:
         """Follow the catalogue, which also drops entries that a wrong clock has dated."""
         if name[:1] == EPOCH_PREFIX:
             self.retirement.discard(name)
-            if self.engine.epochs.get(*parse_epoch_name(name)):
-                self.engine.epochs.drop(*parse_epoch_name(name))
+            if self.engine.invalidation.epochs.get(*parse_epoch_name(name)):
+                self.engine.invalidation.epochs.drop(*parse_epoch_name(name))
                 self._measure()
 
     def _find_included(self, kind: int, namespace: bytes, stamp: int) -> None:
-        epochs = self.engine.epochs
+        epochs = self.engine.invalidation.epochs
         self._included.add(TAG, namespace, epochs.tags(namespace), stamp)
         if kind == FLUSH:
             prefixes = {prefix + b"*": at for prefix, at in epochs.prefixes(namespace).items()}
@@ -141,12 +147,12 @@ class EpochKeeper:
 
     def _drop(self, name: bytes) -> None:
         """Drop an epoch. Call ``_measure`` after the last one; it visits all that remain."""
-        self.engine.epochs.drop(*parse_epoch_name(name))
+        self.engine.invalidation.epochs.drop(*parse_epoch_name(name))
         self.catalogue.drop(name)
 
     def _measure(self) -> None:
-        self.engine.epochs.measure()
-        self.engine.epochs_dropped()
+        self.engine.invalidation.epochs.measure()
+        self.engine.invalidation.epochs_dropped()
 
     def _is_expired(self, stamp: int) -> bool:
         return self.turn.now_ms - (stamp >> 16) > self.retention_ms and not self._may_receive_old_records()

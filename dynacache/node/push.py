@@ -96,7 +96,7 @@ class Push:
         return self.key_events
 
     def _listen(self, is_on: bool) -> None:
-        self.engine.listen("near caches", self._changed if is_on else None)
+        self.engine.store.listen("near caches", self._changed if is_on else None)
 
     def _changed(self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
         if cause is not _REAP:

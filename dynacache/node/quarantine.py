@@ -168,14 +168,14 @@ class Quarantine:
         limit_ms = now.wall_ms + self.turn.clock.max_skew_ms
         looked = 0
         while self._cleansed is not None and looked < _CLEANSED_PER_TICK:
-            if self._cleansed >= self.engine.shard_count:
+            if self._cleansed >= self.engine.store.shard_count:
                 self._return(now, limit_ms)
                 return
-            items = self.engine.items(self._cleansed)
+            items = self.engine.store.items(self._cleansed)
             looked += len(items)
             for key, record in items:
                 if is_dated_after(record, limit_ms):
-                    self.engine.remove(self._cleansed, key)
+                    self.engine.store.remove(self._cleansed, key)
             self._cleansed += 1
 
     def _return(self, now: Instant, limit_ms: int) -> None:

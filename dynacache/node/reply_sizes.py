@@ -12,10 +12,10 @@ import attrs
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.partitions import key_hash, partition_of_key
 from dynacache.coordinator.cluster_view import ClusterView
-from dynacache.coordinator.ports import StorePort
 from dynacache.datatypes.operations import OPERATIONS, is_read
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
+from dynacache.storage.engine import Engine
 from dynacache.wire.messages import (
     CALL,
     FLAG_LENGTH,
@@ -50,7 +50,7 @@ class ReplySizes:
     """Estimates from one node's store."""
 
     cluster: ClusterView
-    store: StorePort
+    store: Engine
     namespaces: Namespaces
 
     def estimate(self, messages: list[Message], room_bytes: int, guess_bytes: int, request_bytes: int) -> Estimate:
@@ -113,7 +113,7 @@ class ReplySizes:
         if record is not None:
             return len(record)
         route = self.cluster.routes.route(partition)
-        return 0 if route.complete and (route.is_alone or self.store.missing(partition, key) is None) else None
+        return 0 if route.complete and (route.is_alone or self.store.absence.missing(partition, key) is None) else None
 
 
 _Sizer = Callable[[ReplySizes, Message, int], int | None]

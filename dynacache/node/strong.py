@@ -173,7 +173,7 @@ class Strong:
         turn.effects.send(connection, (PAXOS_REPLY, message[1], turn.clock.last, self._holds(message[3])))
 
     def _holds(self, name: str) -> bool:
-        census = self.engine.census
+        census = self.engine.store.census
         tenant = census.tenants.get(prefix(name), census.other)
         return tenant.entries > 0
 

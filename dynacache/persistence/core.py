@@ -266,7 +266,7 @@ class PersistentNode:
             self._wants_snapshot = True
         self._wants_snapshot |= skipped != state.unsaved or (skipped != records.skipped and not self.is_starting)
         records.skipped = skipped
-        self.node.engine.listen("log", records.changed_unless_skipped if skipped else records.changed)
+        self.node.engine.store.listen("log", records.changed_unless_skipped if skipped else records.changed)
 
     # Batches
 

@@ -43,11 +43,11 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     Raises ``DataDirectoryRefused`` or ``OSError``.
     """
     engine, state, read_bytes = node.engine, StateLoader(node, stored), 0
-    limit_bytes, memory = engine.limit_bytes, node.config.memory
+    limit_bytes, memory = engine.budget.limit_bytes, node.config.memory
     most_bytes = max(limit_bytes, memory.limit_bytes)
     if memory.limit_bytes:  # from the start, because evicting does not shrink the heap
         floor_bytes = int(limit_bytes * memory.floor_share)
-        engine.set_limit(max(limit_bytes - _FRAME_COPIES * stored.largest_bytes, floor_bytes))
+        engine.store.set_limit(max(limit_bytes - _FRAME_COPIES * stored.largest_bytes, floor_bytes))
     with refusing_malformed():
         state.before_records()
         records = RecordLoader(engine, node.cluster.partition_shift, node.turn.now_ms, state.unsaved, most_bytes)
@@ -59,12 +59,14 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
                 raise DataDirectoryRefused(text) from error
             read_bytes += len(frame.records)
             yield read_bytes
-        engine.set_limit(limit_bytes if engine.used_bytes <= limit_bytes else most_bytes)
+        engine.store.set_limit(limit_bytes if engine.budget.used_bytes <= limit_bytes else most_bytes)
         state.after_records()
     kept, cleared = node.exchange.ground.owned | node.exchange.departing, 0
-    for partition in [partition for numbers in engine.partitions for partition in numbers if partition not in kept]:
-        cleared += bool(engine.items(partition))
-        engine.clear(partition)
+    for partition in [
+        partition for numbers in engine.store.partitions for partition in numbers if partition not in kept
+    ]:
+        cleared += bool(engine.store.items(partition))
+        engine.replica.clear(partition)
     dropped = {
         "the entries do not fit in memory": engine.evicted + records.too_large,
         "the tombstones do not fit in their share of memory": engine.absence.tombstones_evicted,

@@ -141,7 +141,7 @@ class RecordLoader:
 
     def _store(self, records: Iterable[tuple[bytes, bytes | None]]) -> None:
         engine, shift, now_ms = self.engine, self.partition_shift, self.now_ms
-        put, remove = engine.put, engine.remove
+        put, remove = engine.put, engine.store.remove
         for key, record in records:
             partition = key_hash(key) >> shift if key[0] else partition_of_key(key, shift)
             if record is None or (0 < read_expiry(record)[0] <= now_ms and leaves_nothing(record)):
@@ -155,19 +155,19 @@ class RecordLoader:
                 self._store_beyond_limit(partition, key, held(cleared))
 
     def _store_beyond_limit(self, partition: int, key: bytes, record: bytes) -> None:
-        if self.engine.may_evict(partition, key):
+        if self.engine.store.may_evict(partition, key):
             self._evict(key, record)
             self.too_large += 1
         else:
-            limit_bytes = self.engine.limit_bytes
-            self.engine.set_limit(self.most_bytes)
+            limit_bytes = self.engine.budget.limit_bytes
+            self.engine.store.set_limit(self.most_bytes)
             self.engine.put(partition, key, record)
-            self.engine.set_limit(limit_bytes)
+            self.engine.store.set_limit(limit_bytes)
 
     def _evict(self, key: bytes, record: bytes) -> None:
         """Keep a ghost in place of a record, so that no older version of its key is accepted."""
         partition, index = partition_of_key(key, self.partition_shift), self.engine.store.index
-        self.engine.remove(partition, key)
+        self.engine.store.remove(partition, key)
         second = due_of(record) if record[1] == VALUE else 0
         ghost = index.fingerprint(key), read_times(record)[0], index.contribution(key, record), second
         self.engine.absence.witness(partition, ghost)

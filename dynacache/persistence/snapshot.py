@@ -46,7 +46,7 @@ def _repeat_records(engine: Engine, changes: RecordChanges, repeated: RecordChan
     repeated.skipped = changes.skipped
     collect = repeated.changed_unless_skipped if repeated.skipped else repeated.changed
     store, invalidation, cause = engine.store, engine.invalidation, Cause.WRITE
-    for partition in [partition for numbers in engine.partitions for partition in numbers]:
+    for partition in [partition for numbers in engine.store.partitions for partition in numbers]:
         live, tombstones = store.tables[partition], store.tombstones.tables[partition]
         for key in [*live.entries, *tombstones.entries]:
             record = live.entries.get(key) or tombstones.entries.get(key)

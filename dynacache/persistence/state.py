@@ -126,7 +126,7 @@ class StateChanges:
     def take(self) -> Rows:
         """Return the rows of a frame, and start anew. State that may safely lag behind is compared only here."""
         node, rows, self._rows = self.node, self._rows, {}
-        log, watermarks = node.epoch_log, node.engine.watermarks.highest
+        log, watermarks = node.epoch_log, node.engine.ghosts.watermarks.highest
         is_distrusting = bool(node.engine.invalidation.distrusted)
         lazy = {b"epochs": [log.rows(), dict(log.watermarks), is_distrusting], b"known": node.namespaces.is_known}
         rows |= {(_NODE, key): value for key, value in lazy.items() if self._logged.get(key) != value}
@@ -219,7 +219,7 @@ class StateLoader:
         """Restore the rest. Invalidations come after the records, so that the usual sweep logs what they remove."""
         node, log = self.node, self.node.epoch_log
         for partition, time in self.stored.tables.get(_WATERMARKS, {}).items():
-            node.engine.inherit_watermark(int.from_bytes(partition, "big"), time)
+            node.engine.absence.inherit_watermark(int.from_bytes(partition, "big"), time)
         self._merge_catalogue(epochs=True)
         authors, log.watermarks, is_distrusting = self._row(b"epochs", [[], {}, False])
         log.authors = {author: Progress(*progress) for author, *progress in authors}

@@ -132,9 +132,9 @@ class Disk:
             if now_s - noted_s > PROGRESS_INTERVAL_S:
                 noted_s = now_s
                 percent = 100 * read_bytes // total_bytes
-                self._note(Note("disk.loading", {"percent": percent, "entries": engine.held()[0]}))
+                self._note(Note("disk.loading", {"percent": percent, "entries": engine.store.held()[0]}))
         if self.is_restart:
-            fields = {"entries": engine.held()[0], "bytes": total_bytes, "evicted": engine.evicted}
+            fields = {"entries": engine.store.held()[0], "bytes": total_bytes, "evicted": engine.evicted}
             self._note(Note("disk.loaded", {**fields, "seconds": round(monotonic_now() - began_s, 3)}))
 
     async def _keep_writing(self, scope: trio.CancelScope) -> None:

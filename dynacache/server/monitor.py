@@ -92,8 +92,10 @@ class Monitor:
             "read_requests": reads,
             "write_requests": sum(requests.values()) - reads,
             "out_of_memory": node.turn.errors_by_type[OutOfMemory.__name__],
-            "storage_used_bytes": engine.used_bytes,
-            "unevictable_bytes": engine.used_bytes + engine.promised_bytes - engine.evictable_bytes,
+            "storage_used_bytes": engine.budget.used_bytes,
+            "unevictable_bytes": engine.budget.used_bytes
+            + engine.admission.promised_bytes
+            - engine.groups.evictable_bytes,
             "hints_pending": sum(node.hints.counts().values()),
             "other_connections": len(transport.by_number) - transport.clients,
             "connections_accepted": transport.accepted,
@@ -131,7 +133,7 @@ class Monitor:
     def scrape(self) -> Scrape:
         """Return everything that ``/metrics`` shows."""
         node = self._node
-        other = node.engine.census.other
+        other = node.engine.store.census.other
         entries, size_bytes = Counter({OTHER_LABEL: other.entries}), Counter({OTHER_LABEL: other.size_bytes})
         for name, held in sorted(node.namespace_admin.held().items(), key=lambda item: -item[1][1]):
             label = self.meter.label(name)

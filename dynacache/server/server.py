@@ -271,7 +271,7 @@ class Server:
             text += f"the {writes} writes and any invalidations since then are lost"
         else:
             text = "this node is joining the new cluster that its founders formed when they restarted without data; "
-            text += f"its {self.node.engine.held()[0]} entries are lost"
+            text += f"its {self.node.engine.store.held()[0]} entries are lost"
         self.log.write(Note("node.rejoining", {"discarded_writes": writes, "text": text}, "error"))
         for peer in self.node.members.peers:
             self._links.disconnect(peer)

@@ -1,7 +1,7 @@
 """One node's storage: packed records in dictionaries, with expiry, eviction, Merkle trees and a memory limit.
 
-Other packages call ``engine.Engine``. It is composed of these parts, each of which depends only on those listed before
-it:
+``engine.Engine`` builds these parts, and implements reads, writes and merges on them. Other packages call it or a part.
+Each part depends only on those listed before it:
 
 ``store``              the records and every structure that must change with them; reports each change (``changes``)
 ``absence``            what is known about keys that are not held: ghosts and watermarks

@@ -41,10 +41,9 @@ class Absence:
     def missing(self, partition: int, key: bytes) -> int | None:
         """Return the timestamp of a key's evicted version, 0 if an eviction may have been forgotten, or None if the key
         was deleted or never evicted."""
-        ghost = self._ghost_of(partition, key)
-        if ghost is None:
-            return 0 if partition in self._watermarks.highest else None
-        return None if ghost[2] & DELETED else ghost[1]
+        if self._ghosts.count and (ghost := self._ghost_of(partition, key)) is not None:
+            return None if ghost[2] & DELETED else ghost[1]
+        return 0 if partition in self._watermarks.highest else None
 
     def superseded_before(self, partition: int, key: bytes) -> int | None:
         """Return the timestamp of a key's evicted or deleted version, or None if none is remembered."""
@@ -90,8 +89,7 @@ class Absence:
         reason = self._store.gone_keys.reason(key)
         if reason not in _FORGOTTEN:
             return reason
-        ghost = self._ghost_of(partition, key) if self._ghosts.count else None
-        if ghost is not None and ghost[2] & DELETED:
+        if self._ghosts.count and (ghost := self._ghost_of(partition, key)) and ghost[2] & DELETED:
             return MissReason.EXPIRED if ghost[2] & LEAVES_TOMBSTONE else MissReason.DELETED
         return MissReason.NEVER_OR_LONG_AGO if partition in self._reasons_lost else reason
 

@@ -6,12 +6,13 @@ dictionary reproduces the store. A listener must not raise or change the store.
 """
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 
+from dynacache.storage.eviction.ghost_shard import Ghost
+from dynacache.storage.merkle.listing import ListedGhost
 from dynacache.storage.records import expired_before, is_tombstone
 from dynacache.types import KeyChange
-
-__all__ = ["Cause", "Listener", "combined", "departures"]
 
 
 class Cause(enum.Enum):
@@ -39,13 +40,33 @@ class Cause(enum.Enum):
     """Repair found its versions too old to trust. ``after`` has the newer ones."""
 
     REMOVE = "remove"
-    """Removed by ``Engine.remove``."""
+    """Removed by ``Store.remove``."""
 
     CLEAR = "clear"
     """Removed with its whole partition."""
 
 
 Listener = Callable[[int, bytes, bytes | None, bytes | None, Cause], None]
+
+
+class Hooks:
+    """Reports the rare outcomes that change no record. These do nothing; the simulator sets a subclass."""
+
+    def invalid_write(self, partition: int, key: bytes, record: bytes, cause: Cause) -> AbstractContextManager[None]:
+        """Enclose the storing of what is left of a record that was invalidated before it arrived."""
+        return nullcontext()
+
+    def merge_refused(self, key: bytes) -> None:
+        """A merge raises ``OutOfMemory``."""
+
+    def not_taken(self, partition: int, key: bytes, ghost: Ghost, is_kept: bool) -> None:
+        """A record from repair did not fit. ``is_kept`` says whether its ghost did."""
+
+    def offered_ghosts(self, versions: Iterable[ListedGhost]) -> None:
+        """Anti-entropy is about to keep ghosts of these versions."""
+
+    def discarded(self, key: bytes, count: int) -> None:
+        """Siblings were discarded in a last-write-wins namespace."""
 
 
 def combined(listeners: Sequence[Listener]) -> Listener | None:

@@ -97,6 +97,11 @@ class Invalidation:
         self._next_sweep_ms = 0
 
     @property
+    def is_swept(self) -> bool:
+        """Whether every invalidated record has been removed."""
+        return not self.unswept
+
+    @property
     def is_sweeping(self) -> bool:
         """Whether a sweep is running."""
         return self._sweeping > 0

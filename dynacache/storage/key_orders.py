@@ -10,7 +10,7 @@ starve each other. A permanent sorted index would slow down every insert for the
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from itertools import chain, groupby, takewhile
 
 import attrs
@@ -81,19 +81,19 @@ class _Order:
 class KeyOrders:
     """The orders of one store. Whoever adds a key to a partition in ``kept`` calls ``arrived``."""
 
+    _keys_of: Callable[[int], Collection[bytes]]
     kept: dict[int, _Order] = attrs.field(factory=dict)
     """By partition, the one unused for longest first."""
     _dropped: list[tuple[bytes, ...]] = attrs.field(factory=list)
 
-    def behind(
-        self, partition: int, keys: Collection[bytes], prefix: bytes, after: bytes, now_ms: int
-    ) -> tuple[Iterator[bytes], int] | None:
-        """Return those of a partition's ``keys`` that have a prefix and follow ``after``, in order, perhaps among some
+    def behind(self, partition: int, prefix: bytes, after: bytes, now_ms: int) -> tuple[Iterator[bytes], int] | None:
+        """Return those of a partition's keys that have a prefix and follow ``after``, in order, perhaps among some
         that have gone, and how many keys were looked at to begin. They are to be read before the store changes. An
         empty prefix means the default namespace.
 
         None if the order is not ready: this call has worked on it, so ask again.
         """
+        keys = self._keys_of(partition)
         if len(keys) <= SMALL_COUNT:
             return iter(_sorted_behind(keys, prefix, after)), len(keys)
         order = self.kept.pop(partition, None)

@@ -16,7 +16,7 @@ from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS, fingerprint, key_hash
-from dynacache.storage.merkle.listing import Listed, Listing
+from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
 from dynacache.storage.records import is_tombstone, read_times
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.storage.store import Store
@@ -103,14 +103,15 @@ class Replica:
             self._admission.shrink(None)
         return is_kept
 
-    def witness_many(
-        self, partition: int, versions: Iterable[tuple[int, int, int, int, bool]], superseding: bool = False
-    ) -> int:
+    def witness_many(self, partition: int, versions: Iterable[ListedGhost], superseding: bool = False) -> int:
         """Keep ghosts of versions given as (fingerprint, hash, timestamp, due second or 0, deleted); return how many.
 
         If a key is held, a deleted or ``superseding`` version discards its older versions. Other versions of held keys
         are ignored.
         """
+        versions = list(versions)
+        if not superseding:
+            self._store.hooks.offered_ghosts(versions)
         wanted = {version[0]: version for version in versions}
         stored = self.find_fingerprint(partition, set(wanted))
         taken = 0

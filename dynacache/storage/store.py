@@ -12,7 +12,7 @@ helper elsewhere, because a Python call costs about as much as the dictionary op
 """
 
 import struct
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from random import Random
 from typing import Protocol, TypeVar
 
@@ -20,17 +20,18 @@ import attrs
 
 from dynacache.config.storage import StorageSettings
 from dynacache.errors import InvalidOption
-from dynacache.storage.changes import Cause, Listener
+from dynacache.storage.changes import Cause, Hooks, Listener, combined
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.eviction.ghosts import GHOST_BYTES, Ghosts, ShardGhost
 from dynacache.storage.eviction.gone import GoneKeys, cells_of
-from dynacache.storage.eviction.groups import Groups
+from dynacache.storage.eviction.groups import Groups, GroupSettings
 from dynacache.storage.eviction.policy import EvictionPolicy, Victim
 from dynacache.storage.expiry.reaper import SHARD_REAPER_BYTES, Reaper
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.key_orders import KeyOrders
 from dynacache.storage.memory.accounting import Budget, Usage, object_bytes, objects_bytes, stored_bytes
 from dynacache.storage.memory.census import Census
+from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
@@ -81,6 +82,7 @@ class Store:
     partition_count: int
     random: Random
     on_change: Listener | None = attrs.field(init=False, default=None)
+    hooks: Hooks = attrs.field(init=False, factory=Hooks)
     now_ms: int = attrs.field(init=False, default=0)
     """The time given by the latest call that had one."""
 
@@ -96,7 +98,7 @@ class Store:
     tombstone_bytes: int = attrs.field(init=False, default=0)
     tombstone_limit_bytes: int = attrs.field(init=False)
     census: Census = attrs.field(init=False, factory=Census)
-    key_orders: KeyOrders = attrs.field(init=False, factory=KeyOrders)
+    key_orders: KeyOrders = attrs.field(init=False)
     wheel: ExpiryWheel = attrs.field(init=False)
     reaper: Reaper = attrs.field(init=False)
     trees: Trees = attrs.field(init=False)
@@ -104,6 +106,7 @@ class Store:
     ghosts: Ghosts = attrs.field(init=False)
     gone_keys: GoneKeys = attrs.field(init=False)
     groups: Groups = attrs.field(init=False)
+    _listeners: dict[str, Listener] = attrs.field(init=False, factory=dict)
     _factors: set[int] = attrs.field(init=False, factory=set)
     _unchecked_bytes: int = attrs.field(init=False)
     """A new record up to this size needs no admission while there is room. It is -1 if namespaces have eviction groups
@@ -112,6 +115,7 @@ class Store:
     def __attrs_post_init__(self) -> None:
         settings, limit_bytes = self.settings, self.settings.limit_bytes
         self.tables = self.live.tables
+        self.key_orders = KeyOrders(lambda shard: self.tables[shard].entries)
         self.tombstone_limit_bytes = int(limit_bytes * settings.tombstone_share)
         self.wheel = ExpiryWheel(self._dues_of)
         self.reaper = Reaper(settings.gc_grace_min_ms, settings.gc_grace_max_ms)
@@ -137,6 +141,21 @@ class Store:
                 f" for {self.partition_count} partitions"
             )
 
+    def listen(self, name: str, listener: Listener | None) -> None:
+        """Set a listener for the change hook (see ``changes``) under a name, or remove it with None."""
+        self._listeners.pop(name, None)
+        if listener is not None:
+            self._listeners[name] = listener
+        self.on_change = combined(list(self._listeners.values()))
+
+    def set_limit(self, limit_bytes: int) -> None:
+        """Change the memory limit in force. ``Cleanup.collect`` then evicts down to it."""
+        self.budget.limit_bytes = limit_bytes
+
+    def set_hash_seed(self, seed: int) -> None:
+        """Set the cluster's 32-bit seed for Merkle hashes, before anything is stored."""
+        self.index.hash_seed = seed
+
     # Partitions and eviction groups.
 
     def add_factor(self, factor: int) -> None:
@@ -156,10 +175,24 @@ class Store:
         self.ghosts.extend(count)
         self.budget.used_bytes += self.usage().total_bytes - before
 
+    @property
+    def shard_count(self) -> int:
+        """A number above every partition's."""
+        return len(self.tables)
+
+    @property
     def partitions(self) -> list[range]:
-        """Return the partition numbers in use."""
+        """The partition numbers in use: ``partition_count`` of them for each replication factor."""
         count = self.partition_count
         return [range(factor * count, (factor + 1) * count) for factor in sorted(self._factors)]
+
+    def set_groups(self, groups: Iterable[GroupSettings], policy: str | None = None) -> None:
+        """Set the namespaces that have their own eviction policy or memory share, and optionally the default policy.
+
+        ``Cleanup.collect`` then moves the entries. Raises ``InvalidOption`` for an unknown policy.
+        """
+        name = policy or self.groups.policy_name
+        self.change_groups(lambda held: held.change(name, groups))
 
     def change_groups(self, change: Callable[[Groups], _R]) -> _R:
         """Apply a change that may replace eviction policies or move entries between them."""
@@ -185,10 +218,22 @@ class Store:
         """Return a copy of a partition's (key, record) pairs in a deterministic order, tombstones last."""
         return [*self.tables[partition].entries.items(), *self.tombstones.tables[partition].entries.items()]
 
+    def fingerprint(self, key: bytes) -> int:
+        """Return the number that identifies a key in listings and ghosts. Its top bits give its leaf."""
+        return self.index.fingerprint(key)
+
+    def held(self) -> tuple[int, int]:
+        """Return the number of live entries, and the bytes of their keys and records."""
+        return self.live.count, self.live_bytes
+
     def contributions(self, shard: int) -> Iterator[tuple[int, int]]:
         """Return (tree position, hash) of a shard's records and ghosts as they are now, hashed lazily."""
         self.index.settle_shard(shard)
         return self.index.contributions(self.items(shard), list(self.ghosts.of(shard)))
+
+    def compaction(self) -> Compaction:
+        """Start a pass that closes the gaps between records in the heap."""
+        return Compaction([each.tables[shard] for each in (self.live, self.tombstones) for shard in each.occupied])
 
     def _dues_of(self, entries: Sequence[tuple[bytes, int]]) -> list[int]:
         tables = self.tables

@@ -324,5 +324,5 @@ class Trouble:
         before = machine.config.storage.limit_bytes
         held = engine.statistics()
         empty_bytes = held.usage.base_bytes + held.usage.ghosts_bytes - GHOST_BYTES * held.ghosts
-        engine.set_limit(min(before, max(limit_bytes, empty_bytes + _ROOM_BYTES)))
-        self._lasting(duration_s, lambda: engine.set_limit(before))
+        engine.store.set_limit(min(before, max(limit_bytes, empty_bytes + _ROOM_BYTES)))
+        self._lasting(duration_s, lambda: engine.store.set_limit(before))

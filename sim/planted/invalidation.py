@@ -49,7 +49,7 @@ def _unjudged(original: Callable[..., Any]) -> Callable[..., Any]:
         try:
             return original(self, *given)
         finally:
-            invalidation.active = judging or bool(self.epochs)
+            invalidation.active = judging or bool(invalidation.epochs)
 
     return wrapped
 

@@ -7,7 +7,7 @@ Invariant: as in ``bug``.
 """
 
 from collections.abc import Callable
-from typing import Any, cast
+from typing import Any
 
 from dynacache.coordinator.read.operation import ReadOperation
 from dynacache.coordinator.write.writer import Writer
@@ -35,7 +35,7 @@ def _backwards(original: Callable[..., Any]) -> Callable[..., Any]:
 def _uncounted(original: Callable[..., bool]) -> Callable[..., bool]:
     def join(self: ReadOperation, record: bytes) -> bool:
         merged = record if self.merged is None else packed.merge(self.merged, record)
-        keeps_newest = cast(engine.Engine, self.local.store).keeps_newest
+        keeps_newest = self.local.store.keeps_newest
         if merged[1] == packed.MANY and keeps_newest is not None and keeps_newest(self.key):
             merged, _ = newest.keep_newest(merged)
         self.merged = merged

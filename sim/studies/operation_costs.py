@@ -104,14 +104,14 @@ def entry_overhead_bytes(
     entries = partitions * entries_per_partition
     engine = Engine(StorageSettings(limit_bytes=4 * entries * (key_bytes + value_bytes + 400)), partitions, Random(7))
     issuer = ActorIssuer(1)
-    empty = engine.usage().total_bytes
+    empty = engine.store.usage().total_bytes
     expire_ms = _START_MS + 3_600_000 if expires else 0
     for number in range(entries):
         stamp = _START_MS << 16 | number & 0xFFFF
         record, _ = packed.write(None, issuer, stamp, expire_ms, 1, bytes(value_bytes), _START_MS)
         engine.put(number % partitions, b"%0*d" % (key_bytes, number), record)
     assert engine.evicted == 0
-    return (engine.usage().total_bytes - empty) / entries - key_bytes - value_bytes
+    return (engine.store.usage().total_bytes - empty) / entries - key_bytes - value_bytes
 
 
 def _keys(wire: LeanWire, key_bytes: int) -> list[bytes]:

@@ -41,7 +41,7 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
         node_id=machine.name,
         used_bytes=statistics.usage.total_bytes,
         limit_bytes=statistics.limit_bytes,
-        recounted_bytes=engine.recount().total_bytes if recount else None,
+        recounted_bytes=engine.store.recount().total_bytes if recount else None,
         tombstone_bytes=_deleted_bytes(engine, statistics),
         # Where nothing is evicted, a delete that frees more than it takes is never refused: the store's limit counts.
         tombstone_limit_bytes=0 if engine.settings.eviction == "noeviction" else statistics.tombstone_limit_bytes,
@@ -59,8 +59,8 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
         ghosts=statistics.ghosts,
         catalogue=len(node.catalogue.entries),
         catalogue_limit=2 * ENTRIES_LIMIT,
-        trees=sum(map(len, engine.partitions)),
-        trees_right=sum(map(engine.check_trees, chain(*engine.partitions))) if recount else None,
+        trees=sum(map(len, engine.store.partitions)),
+        trees_right=sum(map(engine.replica.check_trees, chain(*engine.store.partitions))) if recount else None,
         largest_entry_bytes=_largest_bytes(engine) if statistics.usage.total_bytes > statistics.limit_bytes else 0,
         queues=_queues(node),
         group_bytes=_group_bytes(node, shares),
@@ -95,8 +95,8 @@ def _group_bytes(node: Node, shares: Iterable[str]) -> dict[str, int]:
     if not sizes:
         return sizes
     engine = node.engine
-    for partition in chain(*engine.partitions):
-        for key, record in engine.items(partition):
+    for partition in chain(*engine.store.partitions):
+        for key, record in engine.store.items(partition):
             name = namespace_of(key) if not key[0] else ""
             if name in sizes and not is_tombstone(record):
                 sizes[name] += object_bytes(len(key)) + object_bytes(len(record))
@@ -105,7 +105,7 @@ def _group_bytes(node: Node, shares: Iterable[str]) -> dict[str, int]:
 
 def _group_limits(node: Node, shares: dict[str, float], statistics: StorageStatistics) -> dict[str, int]:
     """Return what those may take at most of the bytes that entries may have beside all else."""
-    entries_bytes = max(0, statistics.limit_bytes - statistics.usage.total_bytes + node.engine.held()[1])
+    entries_bytes = max(0, statistics.limit_bytes - statistics.usage.total_bytes + node.engine.store.held()[1])
     return {name: int(share * entries_bytes) for name, share in shares.items()}
 
 
@@ -148,8 +148,8 @@ def _largest_bytes(engine: Engine) -> int:
     """Return what the largest entry costs: by so much a store may pass its limit."""
     sizes = (
         object_bytes(len(key)) + object_bytes(len(record))
-        for partition in chain(*engine.partitions)
-        for key, record in engine.items(partition)
+        for partition in chain(*engine.store.partitions)
+        for key, record in engine.store.items(partition)
     )
     return max(sizes, default=0)
 
@@ -158,7 +158,7 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
     """Return all that one node holds, what it remembers of the keys that were ``left_out`` somewhere, evicted or only
     witnessed, and which of them it had no room for itself."""
     engine, members = node.engine, node.members
-    items = (item for partition in chain(*engine.partitions) for item in engine.items(partition))
+    items = (item for partition in chain(*engine.store.partitions) for item in engine.store.items(partition))
     records = {without_factor(key): record for key, record in items}
     return NodeSnapshot(
         node_id=machine.name,
@@ -169,9 +169,9 @@ def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> No
         warming_partitions=tuple(engine.warming),
         hints=tuple((target, without_factor(key), hint.record) for target, key, hint in node.hints.items()),
         pending=len(node.in_flight.pending),
-        used_bytes=engine.usage().total_bytes,
-        promised_bytes=engine.promised_bytes,
-        recounted_bytes=engine.recount().total_bytes,
+        used_bytes=engine.store.usage().total_bytes,
+        promised_bytes=engine.admission.promised_bytes,
+        recounted_bytes=engine.store.recount().total_bytes,
         evicted=engine.evicted,
         table_digest=members.table.digest,
         catalogue_digest=node.catalogue.digest,
@@ -195,7 +195,9 @@ def _remembered(node: Node, keys: Iterable[bytes]) -> dict[bytes, int]:
     that has expired since (seed 3866)."""
     shift = node.members.placement.shift
     inside = {key: inside_of(node, key) for key in keys}
-    times = {key: node.engine.superseded_before(partition_of_key(each, shift), each) for key, each in inside.items()}
+    times = {
+        key: node.engine.absence.superseded_before(partition_of_key(each, shift), each) for key, each in inside.items()
+    }
     return {key: time for key, time in times.items() if time}
 
 
@@ -213,8 +215,8 @@ def _witnessed(machine: Machine, node: Node, keys: Iterable[bytes]) -> frozenset
     shift, engine = node.members.placement.shift, node.engine
     inside = {key: inside_of(node, key) for key in keys}
     places = [(partition_of_key(each, shift), each, key) for key, each in inside.items()]
-    asked = [place for place in places if engine.fingerprint(*place[:2]) in observer.witnessed]
-    return frozenset(key for partition, each, key in asked if engine.missing(partition, each))
+    asked = [place for place in places if engine.store.fingerprint(place[1]) in observer.witnessed]
+    return frozenset(key for partition, each, key in asked if engine.absence.missing(partition, each))
 
 
 def _counters(node: Node) -> dict[str, int]:

@@ -41,7 +41,7 @@ def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], 
         for node in nodes
         for key in refused.get(node.node_id, ())
     }
-    waited_for = {node.node_id: (node.engine.admits(), refused.get(node.node_id, ())) for node in nodes}
+    waited_for = {node.node_id: (node.engine.admission.admits(), refused.get(node.node_id, ())) for node in nodes}
     for node in nodes:
         left = _own(node, waited_for, full)
         if left:
@@ -74,7 +74,7 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
             return f"{count} {name}"
     if node.closing.is_ending:
         return "it is stopping"
-    if not engine.is_swept:
+    if not engine.invalidation.is_swept:
         return "it has not been swept since the last invalidation"
     if not node.turn.clock_safe:
         return "its clock is in doubt"
@@ -122,7 +122,7 @@ def differing(nodes: Iterable[Node], full: Collection[int] = ()) -> str:
     placement = next(iter(by_name.values())).members.placement
     for partition, owners in enumerate(placement.owners_by_partition):
         present = [name for name in owners if name in by_name]
-        roots = {name: by_name[name].engine.root(partition) for name in present}
+        roots = {name: by_name[name].engine.replica.root(partition) for name in present}
         for name in present[1:]:
             first = present[0]
             known = (first, name, partition) in settled[first] or (name, first, partition) in settled[name]

@@ -284,7 +284,7 @@ class World:
     def is_full(self) -> bool:
         """Tell whether some store may decline what repair brings, for lack of room or because of a watermark."""
         engines = [machine.node.engine for machine in self.machines.values() if machine.node is not None]
-        return any(engine.room() is not True or engine.watermarks.highest for engine in engines)
+        return any(engine.admission.room() is not True or engine.ghosts.watermarks.highest for engine in engines)
 
     def differences_found(self) -> int:
         """Return how many differences all processes that run have repaired, or verified by a read."""
@@ -310,7 +310,9 @@ class World:
         left_out = sorted({*witnessed, *(event.key for event in events if event.cause is StoreCause.EVICT)})
         nodes = [(name, machine, machine.node) for name, machine in self.machines.items()]
         return {
-            name: attrs.evolve(snapshot(machine, node, left_out), watermarks=dict(node.engine.watermarks.highest))
+            name: attrs.evolve(
+                snapshot(machine, node, left_out), watermarks=dict(node.engine.ghosts.watermarks.highest)
+            )
             for name, machine, node in nodes
             if node is not None
         }
@@ -321,10 +323,10 @@ class World:
         node = next((machine.node for machine in self.machines.values() if machine.node is not None), None)
         if not found or node is None:
             return {}
-        shift, engine = node.members.placement.shift, node.engine
+        engine = node.engine
         keys = sorted({event.key for event in self.recorder.store_events})
         inside = {key: inside_of(node, key) for key in keys}
-        numbers = {key: engine.fingerprint(partition_of_key(each, shift), each) for key, each in inside.items()}
+        numbers = {key: engine.store.fingerprint(each) for key, each in inside.items()}
         return {key: frozenset(found[number]) for key, number in numbers.items() if number in found}
 
     def evidence(self, **more: Any) -> Evidence:

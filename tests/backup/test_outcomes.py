@@ -111,7 +111,7 @@ def test_keys_that_were_evicted_again_fail_a_restore_and_other_evictions_warn(ba
     cache = VirtualClient(1, now_s=110.0, config=config)
     failed = backup(cache, "restore", "--namespace", "many")
     assert failed.code == 1
-    assert failed.evicted_entries == 600 - cache.node.engine.held()[0]
+    assert failed.evicted_entries == 600 - cache.node.engine.store.held()[0]
     assert failed.evicted_keys == pytest.approx(failed.evicted_entries, rel=0.2)
     assert "does not fit" in failed.error
     warned = backup(cache, "restore", "--namespace", "few")

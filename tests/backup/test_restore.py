@@ -152,7 +152,7 @@ def test_an_evicted_tombstone_still_protects_its_key_and_an_evicted_value_comes_
     cache.delete("deleted", level="all")
     for node in cache.fake.nodes.values():
         node.engine.absence.evict_tombstone(cache.fake.partition(b"deleted"), b"deleted")
-        assert node.engine.evict_one()
+        assert node.engine.evictor.evict_one()
     cache.fake.run(15.0)
     assert cache.restore(backup) == {"unsure": 1, "restored": 1}
     assert cache.get_many(["deleted", "evicted"], level="all") == {"evicted": 2}

@@ -17,11 +17,11 @@ def test_a_leave_says_what_the_others_leave_out(command, cores, count, factor, f
     assert command(f"namespaces set web --replication-factor {factor}").code == 0
     cluster.run(3.0)
     cluster.ask_many("n1", [[SET, qualify("web", b"%d" % each), 1, bytes(10_000), 4] for each in range(count)])
-    assert sum(node.engine.held()[0] for node in cluster.nodes.values()) == count
+    assert sum(node.engine.store.held()[0] for node in cluster.nodes.values()) == count
     planned = command("cluster plan --leave n3")
     left = command("cluster leave n3 --wait")
     assert (left.code, "will leave out" in planned.out) == (0, not fits)
-    lost = count - sum(cluster.nodes[name].engine.held()[0] for name in ("n1", "n2"))
+    lost = count - sum(cluster.nodes[name].engine.store.held()[0] for name in ("n1", "n2"))
     lines = [line for line in left.err.splitlines() if line.startswith("warning: ")]
     counts = [sum(map(int, re.findall(r"(\d+) on n", line))) for line in lines]
     assert counts == ([] if fits else [pytest.approx(lost, rel=0.2), lost])

@@ -91,7 +91,7 @@ def test_a_copy_or_a_link_is_lost(operation: str, through: int, event: str) -> N
     if event == "cut":
         cluster.cut_link(first, second)
     else:
-        cluster.nodes[first].engine.remove(cluster.partition(KEY), KEY)
+        cluster.nodes[first].engine.store.remove(cluster.partition(KEY), KEY)
     cluster.run(2.0)
     cluster.heal()
     cluster.run(2.0)

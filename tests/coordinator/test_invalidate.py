@@ -57,7 +57,7 @@ def test_each_kind_ends_what_it_concerns_and_nothing_else() -> None:
         put(cluster, "n3", b"user:1", b"red")
         assert found(cluster, "n1", b"user:1")
         cluster.run(15.0)
-        assert all(node.engine.is_swept for node in cluster.nodes.values())
+        assert all(node.engine.invalidation.is_swept for node in cluster.nodes.values())
         assert found(cluster, "n1", b"user:1"), "what was written later is not swept"
 
 
@@ -172,9 +172,9 @@ def test_repair_is_silent_again_after_the_sweep() -> None:
     assert repaired() == before
     for node in cluster.nodes.values():
         for partition in range(1024):
-            assert node.engine.check_trees(partition)
-        assert node.engine.usage() == node.engine.recount()
-    roots = [node.engine.roots for node in cluster.nodes.values()]
+            assert node.engine.replica.check_trees(partition)
+        assert node.engine.store.usage() == node.engine.store.recount()
+    roots = [node.engine.replica.roots for node in cluster.nodes.values()]
     assert roots[0] == roots[1] == roots[2]
 
 
@@ -184,8 +184,8 @@ def test_nodes_that_know_different_epochs_do_not_play_ping_pong() -> None:
         put(cluster, "n1", b"k%d" % number, b"t")
     cluster.run(30.0)
     node = cluster.nodes["n1"]
-    node.engine.epochs.raise_to(TAG, b"", b"t", node.turn.clock.last)
-    node.engine.epochs_risen()
+    node.engine.invalidation.epochs.raise_to(TAG, b"", b"t", node.turn.clock.last)
+    node.engine.invalidation.epochs_risen()
     before = sum(int(str(each.exchange.statistics()["records_sent"])) for each in cluster.nodes.values())
     cluster.run(120.0)
     after = sum(int(str(each.exchange.statistics()["records_sent"])) for each in cluster.nodes.values())
@@ -260,7 +260,7 @@ def test_many_at_once_take_no_more_than_there_is_room_for() -> None:
     replies = cluster.ask_many("n1", messages, 1.0)
     assert [reply[0] for reply in replies].count(DONE) == 4
     assert {reply[2] for reply in replies if reply[0] != DONE} == {Overloaded.code}
-    assert cluster.nodes["n1"].engine.epochs.get(FLUSH, b"") == 0
+    assert cluster.nodes["n1"].engine.invalidation.epochs.get(FLUSH, b"") == 0
 
 
 def test_a_flush_takes_the_place_of_what_it_includes() -> None:
@@ -271,7 +271,7 @@ def test_a_flush_takes_the_place_of_what_it_includes() -> None:
     cluster.run(5.0)
     for node in cluster.nodes.values():
         assert list(node.catalogue.entries) == [epoch_name(FLUSH, b"")]
-        assert node.engine.epochs.count == 1
+        assert node.engine.invalidation.epochs.count == 1
 
 
 def test_what_a_wrong_clock_has_dated_is_forgotten_with_the_catalogue() -> None:
@@ -279,7 +279,7 @@ def test_what_a_wrong_clock_has_dated_is_forgotten_with_the_catalogue() -> None:
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     node = cluster.nodes["n1"]
     node.catalogue_sync.forget_after(0)
-    assert not node.engine.epochs
+    assert not node.engine.invalidation.epochs
 
 
 @pytest.mark.parametrize(

@@ -23,12 +23,12 @@ def test_a_change_does_not_apply_to_a_collection_that_is_over_and_still_stored(e
     change = next(content[6][1] for _, _, _, content in reversed(cluster.seen) if content[0] == WRITE)
     assert packed.is_partial(change)
     local, engine, partition = cluster.nodes["n2"].local, cluster.nodes["n2"].engine, cluster.partition(key)
-    engine.remove(partition, key)
+    engine.store.remove(partition, key)
     engine.put(partition, key, before)
     if end == "expired":
         local.turn.now_ms += 2_000
     else:
-        engine.epochs.raise_to(FLUSH, b"", b"", packed.HEADER.unpack_from(before)[5])
-        engine.epochs_risen()
+        engine.invalidation.epochs.raise_to(FLUSH, b"", b"", packed.HEADER.unpack_from(before)[5])
+        engine.invalidation.epochs_risen()
     with pytest.raises(NeedsWhole):
         local.merge(partition, key, change)

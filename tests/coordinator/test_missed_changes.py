@@ -120,7 +120,7 @@ def test_a_sloppy_quorum_adds_to_an_emptied_collection() -> None:
 def test_no_counter_covers_a_gap_that_a_quorum_cannot_close(cluster: FakeCluster) -> None:
     cluster.cut_link("n2", "n1")
     cluster.cut_link("n3", "n1")
-    cluster.nodes["n3"].engine.remove(cluster.partition(KEY), KEY)  # only n1 has the missed member now
+    cluster.nodes["n3"].engine.store.remove(cluster.partition(KEY), KEY)  # only n1 has the missed member now
     assert change(cluster, "n2", "set.remove", [b"first", b"last"], Level.ONE, 500) == 2
     assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.6)[2] == WrongType.code
     assert healed(cluster) == {b"missed"}

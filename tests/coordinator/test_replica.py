@@ -161,9 +161,9 @@ def test_what_an_evicted_version_superseded_does_not_come_back() -> None:
     cluster.ask("n1", [SET, b"key", RAW, b"new", Level.ALL])
     engine = cluster.nodes["n2"].engine
     limit_bytes = engine.statistics().limit_bytes
-    engine.set_limit(engine.usage().total_bytes - 1)
-    engine.collect(cluster.instant("n2").wall_ms)
-    engine.set_limit(limit_bytes)
+    engine.store.set_limit(engine.store.usage().total_bytes - 1)
+    engine.cleanup.collect(cluster.instant("n2").wall_ms)
+    engine.store.set_limit(limit_bytes)
     assert cluster.record("n2", b"key") is None
     digest = cluster.nodes["n2"].cluster.digest
     ((kind, _, _, exceptions),) = _deliver(cluster, [WRITE, 9, _clock(cluster), digest, 100, None, [b"key", old]])
@@ -236,16 +236,16 @@ def test_what_was_deleted_and_reaped_does_not_come_back() -> None:
     record = _record(cluster)
     node = cluster.nodes["n2"]
     partition = cluster.partition(b"key")
-    node.engine.remove(partition, b"key")
+    node.engine.store.remove(partition, b"key")
     time = packed.HEADER.unpack_from(record)[5] + 1
-    fingerprint = node.engine.fingerprint(partition, b"key")
-    node.engine.witness_many(partition, [(fingerprint, 4, time, node.turn.now_ms // 1000 + 1_000, True)])
+    fingerprint = node.engine.store.fingerprint(b"key")
+    node.engine.replica.witness_many(partition, [(fingerprint, 4, time, node.turn.now_ms // 1000 + 1_000, True)])
     message = [WRITE, 9, _clock(cluster), node.cluster.digest, 100, None, [b"key", record]]
     ((*_, exceptions),) = _deliver(cluster, message)
     assert exceptions is None, "it counts as taken: something newer was witnessed"
     assert cluster.record("n2", b"key") is None
     assert node.counters.late_versions_discarded == 1
-    cluster.nodes["n1"].engine.remove(partition, b"key")
+    cluster.nodes["n1"].engine.store.remove(partition, b"key")
     reply = cluster.ask("n2", [GET, b"key", Level.ALL])
     assert (reply[0], reply[2]) == (MISS, MissReason.DELETED), "n3's old value is superseded by what n2 remembers"
 

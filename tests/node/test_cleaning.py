@@ -53,7 +53,7 @@ NO_LIMIT = MemoryConfig()
 def bench_of(memory: MemoryConfig = NO_LIMIT, limit_bytes: int = 64 * 2**20, eviction: str = "s3fifo") -> Bench:
     cluster = FakeCluster(1, Config(storage=StorageSettings(eviction=eviction, limit_bytes=limit_bytes)))
     node: Node = cluster.nodes["n1"]
-    node.engine.set_limit(limit_bytes)
+    node.engine.store.set_limit(limit_bytes)
     turn = node.turn
     return Bench(Cleaning(turn, node.engine, memory, turn.now_s), node.engine, turn.now_s, turn.now_ms)
 
@@ -168,29 +168,29 @@ MEMORY = MemoryConfig(limit_bytes=100 * 2**20)
 
 def test_without_a_limit_on_the_process_a_measurement_changes_nothing() -> None:
     bench = bench_of()
-    before = bench.engine.limit_bytes
+    before = bench.engine.budget.limit_bytes
     bench.cleaning.measured(MemoryMeasured(10**12))
     bench.run(2)
-    assert bench.engine.limit_bytes == before
+    assert bench.engine.budget.limit_bytes == before
     assert bench.cleaning.statistics() == {}
 
 
 def test_a_lowered_limit_is_reached_in_steps() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20)
     fill(bench, COUNT, size=400)
-    used = bench.engine.used_bytes
+    used = bench.engine.budget.used_bytes
     aim = bench.cleaning.governor.aim_bytes if bench.cleaning.governor else 0
     bench.cleaning.measured(MemoryMeasured(aim + 8 * 2**20, 7))
-    assert bench.engine.limit_bytes == 16 * 2**20
+    assert bench.engine.budget.limit_bytes == 16 * 2**20
     limits = []
-    while bench.engine.limit_bytes > 8 * 2**20:
+    while bench.engine.budget.limit_bytes > 8 * 2**20:
         bench.run(SLICE_S)
-        limits.append(bench.engine.limit_bytes)
+        limits.append(bench.engine.budget.limit_bytes)
     an_entry = 1_000
     assert limits[0] >= used - 2 * STEP_BYTES - an_entry, "a slice ends with the entry that goes below its limit"
     assert all(before - after <= 2 * STEP_BYTES for before, after in itertools.pairwise(limits[1:]))
-    assert bench.engine.used_bytes <= 8 * 2**20
-    assert bench.engine.usage() == bench.engine.recount()
+    assert bench.engine.budget.used_bytes <= 8 * 2**20
+    assert bench.engine.store.usage() == bench.engine.store.recount()
     bench.run(1.5)
     bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 2**20))
     bench.run(2.5)
@@ -204,8 +204,8 @@ def test_where_nothing_is_evicted_a_lowered_limit_is_in_force_at_once_and_costs_
     fill(bench, COUNT, size=400)
     bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 4 * 2**20))
     bench.run(1)
-    assert bench.engine.limit_bytes < bench.engine.used_bytes
-    assert bench.engine.held()[0] == COUNT
+    assert bench.engine.budget.limit_bytes < bench.engine.budget.used_bytes
+    assert bench.engine.store.held()[0] == COUNT
     bench.slices.clear()
     bench.run(10)
     assert len(bench.slices) <= 21
@@ -238,7 +238,7 @@ def test_a_node_takes_measurements_and_reports_them(limit_bytes: int) -> None:
     cluster = FakeCluster(1)
     node = cluster.nodes["n1"]
     if limit_bytes:
-        node.cleaning.governor = Governor(MemoryConfig(limit_bytes=limit_bytes), node.engine.limit_bytes)
+        node.cleaning.governor = Governor(MemoryConfig(limit_bytes=limit_bytes), node.engine.budget.limit_bytes)
     cluster.tell("n1", MemoryMeasured(150 * 2**20))
     assert node.statistics().get("memory_resident_bytes") == (150 * 2**20 if limit_bytes else None)
 
@@ -253,4 +253,4 @@ def test_beyond_the_limit_records_are_compacted_once_for_new_gaps_and_then_memor
         compactions, trims = bench.cleaning.compactions, bench.cleaning.trims
         bench.run(1)
         assert (bench.cleaning.compactions - compactions, bench.cleaning.trims - trims) == (passes, passes)
-    assert bench.engine.usage() == bench.engine.recount()
+    assert bench.engine.store.usage() == bench.engine.store.recount()

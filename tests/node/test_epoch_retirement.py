@@ -55,7 +55,7 @@ def overflow(cluster: FakeCluster, node: str, kind: str, first: bytes, level: in
     replies = cluster.ask_many(node, [[INVALIDATE, code, b"", form % name, level] for name in names[1:]], 0.3)
     assert {reply[0] for reply in replies} == {DONE}
     cluster.run(RETIRE_S)
-    assert not cluster.nodes[node].engine.epochs.get(code, b"", form % first)
+    assert not cluster.nodes[node].engine.invalidation.epochs.get(code, b"", form % first)
 
 
 def isolate(cluster: FakeCluster, name: str) -> None:
@@ -82,7 +82,7 @@ def test_unrelated_values_stay_in_every_namespace(kind: str, size: int) -> None:
     cluster.run(60.0)
     assert pulls == [node.catalogue_sync.full_pulls for node in cluster.nodes.values()]
     for node in cluster.nodes.values():
-        assert node.engine.epochs.count <= (3 * LIMIT if kind == "pattern" else LIMIT) + 1
+        assert node.engine.invalidation.epochs.count <= (3 * LIMIT if kind == "pattern" else LIMIT) + 1
         assert node.statistics()["epochs_missed"] == node.statistics()["epochs_folded"] == 0
 
 
@@ -107,7 +107,7 @@ def test_a_node_that_missed_retired_epochs_evicts_and_gets_the_valid_values_back
     cluster.run(60.0)
     assert all(len(cluster.holders(key)) == copies for key in kept)
     assert not any(any(visible(cluster, key)) for key in gone)
-    assert all(node.engine.usage() == node.engine.recount() for node in cluster.nodes.values())
+    assert all(node.engine.store.usage() == node.engine.store.recount() for node in cluster.nodes.values())
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
@@ -233,8 +233,8 @@ def test_under_protocol_version_1_the_oldest_epochs_are_folded(monkeypatch: pyte
     assert cluster.holders(gone) == []
     assert all(visible(cluster, b"untagged"))
     for node in cluster.nodes.values():
-        assert node.engine.epochs.get(ALL_TAGS, b"")
-        assert not node.engine.epochs.get(FLUSH, b"")
+        assert node.engine.invalidation.epochs.get(ALL_TAGS, b"")
+        assert not node.engine.invalidation.epochs.get(FLUSH, b"")
         assert node.statistics()["epochs_retired"] == 0
 
 
@@ -242,7 +242,7 @@ def test_namespaces_beyond_the_watermark_limit_are_folded(monkeypatch: pytest.Mo
     monkeypatch.setattr(epoch_retirement, "WATERMARKS_LIMIT", 0)
     cluster = small(1, 1)
     overflow(cluster, "n1", "tag", b"gone")
-    assert cluster.nodes["n1"].engine.epochs.get(ALL_TAGS, b"")
+    assert cluster.nodes["n1"].engine.invalidation.epochs.get(ALL_TAGS, b"")
 
 
 def test_watermarks_and_authors_expire() -> None:

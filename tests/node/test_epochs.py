@@ -18,10 +18,10 @@ def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
         node.epochs.retention_ms = 60_000
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     cluster.run(50.0)
-    assert all(node.engine.epochs for node in cluster.nodes.values())
+    assert all(node.engine.invalidation.epochs for node in cluster.nodes.values())
     cluster.run(40.0)
     for node in cluster.nodes.values():
-        assert not node.engine.epochs
+        assert not node.engine.invalidation.epochs
         assert not node.catalogue.entries
         assert not node.catalogue.merge(epoch_name(TAG, b"", b"t"), 1 << 16, b""), "too old to be taken again"
 
@@ -37,13 +37,13 @@ def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> No
     getattr(node.engine, state).add(3)
     node.turn.now_ms += 90_000
     node.epochs.tick()
-    assert node.engine.epochs
+    assert node.engine.invalidation.epochs
     assert node.catalogue.merge(epoch_name(TAG, b"", b"u"), node.turn.now_ms - 70_000 << 16, b"")
-    while not node.engine.is_swept:
-        node.engine.collect(node.turn.now_ms)
+    while not node.engine.invalidation.is_swept:
+        node.engine.cleanup.collect(node.turn.now_ms)
     getattr(node.engine, state).clear()
     node.epochs.tick()
-    assert not node.engine.epochs
+    assert not node.engine.invalidation.epochs
     assert not node.catalogue.merge(epoch_name(TAG, b"", b"v"), node.turn.now_ms - 70_000 << 16, b"")
 
 
@@ -56,15 +56,15 @@ def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> No
     cluster.run(90.0)
     assert invalidate(cluster, "n1", TAG, b"u")[:1] == [DONE]
     cluster.run(1.0)
-    assert node.engine.is_swept, "so the next sweep is some seconds off"
+    assert node.engine.invalidation.is_swept, "so the next sweep is some seconds off"
     node.engine.stale.add(3)
     assert node.catalogue.merge(epoch_name(TAG, b"", b"t"), node.turn.now_ms - 80_000 << 16, b"")
     node.engine.stale.clear()
     cluster.run(1.0)
-    assert node.engine.epochs.tags(b"").keys() == {b"t", b"u"}
+    assert node.engine.invalidation.epochs.tags(b"").keys() == {b"t", b"u"}
     cluster.run(25.0)
     assert cluster.holders(b"k") == []
-    assert node.engine.epochs.tags(b"").keys() == {b"u"}
+    assert node.engine.invalidation.epochs.tags(b"").keys() == {b"u"}
 
 
 def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:

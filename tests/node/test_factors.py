@@ -203,8 +203,12 @@ def test_a_copy_that_was_cut_off_is_repaired() -> None:
     cluster.run(60.0)
     assert all(len(holders(cluster, FIVE, key, 5)) == 5 for key in keys)
     for node in cluster.nodes.values():
-        assert all(node.engine.check_trees(partition) for numbers in node.engine.partitions for partition in numbers)
-        assert node.engine.usage() == node.engine.recount()
+        assert all(
+            node.engine.replica.check_trees(partition)
+            for numbers in node.engine.store.partitions
+            for partition in numbers
+        )
+        assert node.engine.store.usage() == node.engine.store.recount()
 
 
 def test_a_factor_is_chosen_once() -> None:
@@ -293,4 +297,4 @@ def test_what_is_dropped_is_gone_and_may_be_made_anew() -> None:
     keys = fill(cluster, ONE, 20)
     assert all(len(holders(cluster, ONE, key, 2)) == 2 for key in keys)
     cluster.run(5.0)
-    assert all(node.engine.held()[0] <= 20 for node in cluster.nodes.values())
+    assert all(node.engine.store.held()[0] <= 20 for node in cluster.nodes.values())

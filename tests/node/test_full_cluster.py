@@ -43,7 +43,7 @@ def delete_absent_keys(cluster: FakeCluster, count: int = 4_000) -> None:
 def assert_bounded(cluster: FakeCluster) -> None:
     for node in cluster.nodes.values():
         statistics = node.engine.statistics()
-        assert statistics.usage == node.engine.recount()
+        assert statistics.usage == node.engine.store.recount()
         assert statistics.usage.total_bytes <= LIMIT_BYTES
         assert statistics.usage.tombstones_bytes <= statistics.tombstone_limit_bytes
 
@@ -62,14 +62,14 @@ def drop_hints(cluster: FakeCluster) -> None:
 def test_expiry_frees_memory_in_a_cache_that_was_once_full() -> None:
     cluster = small_cluster()
     fill(cluster)
-    pages = {name: node.engine.held()[0] for name, node in cluster.nodes.items()}
+    pages = {name: node.engine.store.held()[0] for name, node in cluster.nodes.items()}
     tokens = ([SET, b"token:%d" % number, RAW, bytes(20), 0, 0, 300] for number in range(4_000))
     assert {reply[0] for reply in ask_all(cluster, tokens, wait_s=0.5)} == {DONE}
     cluster.run(3.0)
     assert_bounded(cluster)
     for name, node in cluster.nodes.items():
         assert node.engine.statistics().expiring == 0
-        assert node.engine.held()[0] > 0.6 * pages[name], "expired keys pushed out the data"
+        assert node.engine.store.held()[0] > 0.6 * pages[name], "expired keys pushed out the data"
     assert cluster.ask("n1", [SET, b"large", RAW, bytes(100_000), Level.ALL])[0] == DONE
 
 
@@ -108,7 +108,7 @@ def test_a_full_noeviction_namespace_loses_nothing_and_accepts_deletes_of_held_k
     assert {reply[0] for reply in ask_all(cluster, ([GET, key] for key in held))} == {MISS}
     for node in cluster.nodes.values():
         assert node.engine.evicted == 0
-        assert node.engine.used_bytes <= LIMIT_BYTES
+        assert node.engine.budget.used_bytes <= LIMIT_BYTES
 
 
 # Watermarks.
@@ -157,7 +157,7 @@ def test_a_read_misses_when_only_a_minority_confirms_a_value_below_the_watermark
 def test_a_read_returns_a_value_that_a_quorum_holds_while_one_replica_abstains(asked: str) -> None:
     cluster = small_cluster(repair=False, pinned=True)
     assert cluster.ask("n1", [SET, KEY, RAW, b"current", Level.ALL])[0] == DONE
-    cluster.nodes["n1"].engine.evict(cluster.partition(KEY), KEY)
+    cluster.nodes["n1"].engine.absence.evict(cluster.partition(KEY), KEY)
     cluster.run(TRACE_S)
     assert cluster.ask(asked, [GET, KEY, Level.QUORUM])[3] == b"current"
 
@@ -167,7 +167,7 @@ def test_a_replica_refuses_a_late_write_below_its_watermark_and_accepts_a_new_on
     cluster.run(3.0)
     late, node = cluster.record("n3", KEY), cluster.nodes["n1"]
     assert late is not None
-    assert node.engine.doubts(cluster.partition(KEY), KEY, late)
+    assert node.engine.absence.doubts(cluster.partition(KEY), KEY, late)
     write = [WRITE, 999_999, cluster.instant("n3").wall_ms << 16, node.cluster.digest, 1_000, None]
     inbound = cluster.inbound("n1", "n3")
     effects = node.handle(cluster.instant("n1"), [(inbound, [[*write, [KEY, strip_local(late)]]])])
@@ -185,10 +185,10 @@ def test_a_recently_evicted_tombstone_does_not_raise_the_watermark_over_writes_i
     assert earlier is not None
     assert cluster.ask("n1", [DELETE, KEY, Level.ALL])[0] == DONE
     engine.absence.evict_tombstone(partition, KEY)
-    assert not engine.doubts(partition, b"other", earlier)
+    assert not engine.absence.doubts(partition, b"other", earlier)
     assert cluster.nodes["n1"].local.not_superseded(partition, KEY, earlier) is None
     cluster.run(2 * TRACE_S)
-    assert engine.doubts(partition, b"other", earlier)
+    assert engine.absence.doubts(partition, b"other", earlier)
 
 
 def test_anti_entropy_evicts_a_value_that_the_other_owners_cannot_confirm() -> None:
@@ -205,6 +205,6 @@ def test_a_restarted_replica_inherits_the_watermark_and_does_not_confirm_the_old
     cluster.run(10.0)
     engine = cluster.nodes["n2"].engine
     assert not engine.warming
-    assert engine.watermark(partition) >= cluster.nodes["n1"].engine.watermark(partition) > 0
+    assert engine.absence.watermark(partition) >= cluster.nodes["n1"].engine.absence.watermark(partition) > 0
     assert "n2" not in cluster.holders(KEY)
     assert [cluster.ask(name, [GET, KEY, Level.QUORUM])[0] for name in ("n2", "n3")] == [MISS] * 2

@@ -41,7 +41,7 @@ def copies(cluster: FakeCluster, key: bytes) -> int:
     return sum(
         node.engine.peek(partition, key) is not None
         for node in cluster.nodes.values()
-        for numbers in node.engine.partitions
+        for numbers in node.engine.store.partitions
         for partition in numbers
     )
 
@@ -161,8 +161,8 @@ def test_a_walk_ends_its_turn_when_it_has_looked_at_enough(monkeypatch: pytest.M
     assert set_factor(cluster, "n1", "other", 2)[0] == REPORTED
     walk = cluster.nodes["n1"].rehoming
     cluster.run(2.0)
-    everything = [number for numbers in walk.engine.partitions for number in numbers]
-    held = sum(bool(walk.engine.items(number)) for number in everything)
+    everything = [number for numbers in walk.engine.store.partitions for number in numbers]
+    held = sum(bool(walk.engine.store.items(number)) for number in everything)
     walk._left[:], ticks = everything, 0
     while walk.is_walking:
         walk._go_on()
@@ -175,7 +175,7 @@ def test_without_factors_nothing_is_looked_at() -> None:
     written(cluster, "n1", "web", 5)
     node = cluster.nodes["n2"]
     assert isinstance(node.rehoming, Rehoming)
-    node.engine.census.tenants = None  # type: ignore[assignment]
+    node.engine.store.census.tenants = None  # type: ignore[assignment]
     node.rehoming.tick()
 
 

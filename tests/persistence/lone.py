@@ -89,4 +89,6 @@ class Lone:
 
     def records(self):
         engine = self.node.engine
-        return {key: packed.wire(record) for p in range(engine.shard_count) for key, record in engine.items(p)}
+        return {
+            key: packed.wire(record) for p in range(engine.store.shard_count) for key, record in engine.store.items(p)
+        }

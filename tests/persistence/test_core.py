@@ -134,8 +134,8 @@ def test_evicted_entries_stay_evicted_and_keep_their_ghosts():
     again = Lone(lone.disk, now_s=1_000, config=limited(800_000))
     assert again.records() == lone.records()
     assert again.node.engine.statistics().ghosts >= lone.node.engine.statistics().ghosts > 0
-    assert all(again.node.engine.check_trees(partition) for partition in range(16))
-    assert again.node.engine.usage() == again.node.engine.recount()
+    assert all(again.node.engine.replica.check_trees(partition) for partition in range(16))
+    assert again.node.engine.store.usage() == again.node.engine.store.recount()
 
 
 @pytest.mark.parametrize("eviction", ["lru", "noeviction"])
@@ -151,7 +151,7 @@ def test_loading_respects_a_smaller_limit(eviction):
     else:
         small = Lone(lone.disk, now_s=1_000, config=limited(400_000))
         small.flush()
-        assert 200_000 < small.node.engine.used_bytes <= 400_000
+        assert 200_000 < small.node.engine.budget.used_bytes <= 400_000
         assert Lone(lone.disk, now_s=2_000).records() == small.records()
 
 
@@ -165,9 +165,9 @@ def test_loading_leaves_room_for_the_copies_of_a_large_value(eviction):
     lone.stop()
     config = attrs.evolve(limited(2_400_000, eviction), memory=MemoryConfig(limit_bytes=100_000_000))
     again = Lone(lone.disk, now_s=1_000, config=config)
-    assert again.node.engine.limit_bytes == 2_400_000
+    assert again.node.engine.budget.limit_bytes == 2_400_000
     if eviction == "lru":
-        assert 1_200_000 < again.node.engine.used_bytes <= 2_400_000 - 4 * 200_000
+        assert 1_200_000 < again.node.engine.budget.used_bytes <= 2_400_000 - 4 * 200_000
     else:
         assert again.records() == lone.records()
 

@@ -33,7 +33,7 @@ def test_a_crashed_node_fetches_only_what_it_missed():
     cluster.fault("crash", node="n3")
     cluster.settle()
     assert 0 < node(cluster, "n3").transfer.bytes_in < 2_000 * 500 / 5
-    assert node(cluster, "n3").engine.roots == node(cluster, "n1").engine.roots
+    assert node(cluster, "n3").engine.replica.roots == node(cluster, "n1").engine.replica.roots
 
 
 def test_a_loaded_watermark_guards_against_the_first_source_of_a_transfer():
@@ -49,7 +49,7 @@ def test_a_loaded_watermark_guards_against_the_first_source_of_a_transfer():
         for target, key, _ in list(each.hints.items()):
             each.hints.remove(target, key)
         for partition in range(16):
-            for key, _ in each.engine.items(partition):
+            for key, _ in each.engine.store.items(partition):
                 each.engine.absence.evict_tombstone(partition, key)
     cache.set("later", 1)
     cluster.advance(3)
@@ -130,7 +130,7 @@ def test_damage_is_repaired_from_the_replicas():
     cluster.fault("disk_damage", node="n2")
     cluster.settle()
     assert cluster.world.recorder.coverage["note disk.damaged"]
-    assert node(cluster, "n2").engine.held()[0] == 50
+    assert node(cluster, "n2").engine.store.held()[0] == 50
 
 
 def test_a_node_with_a_damaged_disk_serves_named_namespaces_only_once_it_has_their_settings():
@@ -158,7 +158,7 @@ def test_a_namespace_that_opts_out_is_kept_off_the_disk_and_refilled_by_peers():
 
     cluster.fault("crash", node="n1")
     cluster.settle()
-    assert node(cluster, "n1").engine.held()[0] == 3
+    assert node(cluster, "n1").engine.store.held()[0] == 3
     cluster.fault("power", down_s=1.0)
     cluster.settle()
     assert (cache.get("plain"), sessions.get("before"), sessions.get("after")) == (1, None, None)

@@ -51,7 +51,7 @@ class Mirror:
         self.engine = engine
         self.records: dict[tuple[int, bytes], bytes] = {}
         self.causes: list[Cause] = []
-        engine.listen("mirror", self._changed)
+        engine.store.listen("mirror", self._changed)
 
     def _changed(self, partition: int, key: bytes, before: bytes | None, after: bytes | None, cause: Cause) -> None:
         assert self.records.pop((partition, key), None) == before
@@ -62,7 +62,7 @@ class Mirror:
 
     def check(self) -> None:
         """Assert that the reports add up to what the engine holds."""
-        numbers = [number for numbers in self.engine.partitions for number in numbers]
+        numbers = [number for numbers in self.engine.store.partitions for number in numbers]
         assert self.records == {
-            (number, key): record for number in numbers for key, record in self.engine.items(number)
+            (number, key): record for number in numbers for key, record in self.engine.store.items(number)
         }

@@ -73,8 +73,8 @@ def measure_memory(
         if taken > longest_ns:
             longest_ns = taken
         if number % _COLLECT_EVERY == 0:
-            engine.collect(START_MS)
-    resident, accounted = resident_bytes() - resident, engine.usage().total_bytes
+            engine.cleanup.collect(START_MS)
+    resident, accounted = resident_bytes() - resident, engine.store.usage().total_bytes
     collections = []
     for _ in range(5):
         before = clock()
@@ -89,7 +89,7 @@ def measure_memory(
         accounted_of_resident=accounted / resident,
         longest_insert_ms=longest_ns / 1e6,
         longest_collection_ms=max(collections) / 1e6,
-        recount_equals=engine.recount() == engine.usage(),
+        recount_equals=engine.store.recount() == engine.store.usage(),
     )
 
 

@@ -9,23 +9,23 @@ from tests.storage.builders import START_MS, engine_of, key_of, value
 def overflowing(count: int = 1_300, ttl_ms: int = 0) -> Engine:
     """Return a store that has evicted more than it has ghosts for."""
     engine = engine_of(1, limit_bytes=400_000, ghost_share=0.05)
-    engine.collect(START_MS)
+    engine.cleanup.collect(START_MS)
     for number in range(count):
         engine.put(0, key_of(number), value(500, now_ms=START_MS + number, ttl_ms=ttl_ms))
-    assert engine.watermark(0)
+    assert engine.absence.watermark(0)
     return engine
 
 
 def test_a_full_store_tells_what_was_never_written_from_what_it_has_evicted_and_forgotten_the_ghost_of() -> None:
     engine = overflowing()
     gone = [key_of(number) for number in range(1_300) if engine.peek(0, key_of(number)) is None]
-    without_ghost = [key for key in gone if not engine.missing(0, key)]
+    without_ghost = [key for key in gone if not engine.absence.missing(0, key)]
     assert 150 < len(without_ghost) < 300
-    told = [engine.why_gone(0, key) for key in without_ghost]
+    told = [engine.absence.why_gone(0, key) for key in without_ghost]
     assert told.count(MissReason.EVICTED) > 0.9 * len(told)
     never = [b"never:%d" % number for number in range(1_000)]
-    assert {engine.missing(0, key) for key in never} == {0}, "a read must ask further all the same"
-    told = [engine.why_gone(0, key) for key in never]
+    assert {engine.absence.missing(0, key) for key in never} == {0}, "a read must ask further all the same"
+    told = [engine.absence.why_gone(0, key) for key in never]
     assert told.count(MissReason.NEVER_WRITTEN) > 500
     assert told.count(MissReason.EVICTED) <= 2
 
@@ -33,19 +33,19 @@ def test_a_full_store_tells_what_was_never_written_from_what_it_has_evicted_and_
 def test_it_is_known_up_to_when_something_may_have_been_held() -> None:
     engine = overflowing()
     gone = [number for number in range(1_300) if engine.peek(0, key_of(number)) is None]
-    assert all(engine.may_have_held_until(0, key_of(number)) >= START_MS + number << 16 for number in gone)
+    assert all(engine.absence.may_have_held_until(0, key_of(number)) >= START_MS + number << 16 for number in gone)
     for later_ms in (10_000, 20_000):  # traces join the watermark
-        engine.collect(START_MS + later_ms)
-    assert START_MS << 16 < engine.may_have_held_until(0, b"never") < START_MS + 1_300 << 16
-    engine.clear(0)
-    assert engine.may_have_held_until(0, b"never") == 0
+        engine.cleanup.collect(START_MS + later_ms)
+    assert START_MS << 16 < engine.absence.may_have_held_until(0, b"never") < START_MS + 1_300 << 16
+    engine.replica.clear(0)
+    assert engine.absence.may_have_held_until(0, b"never") == 0
 
 
 def test_what_is_forgotten_for_good_is_said_to_be() -> None:
     engine = overflowing(20_000)
     gone = [key_of(number) for number in range(1_000) if engine.peek(0, key_of(number)) is None]
-    assert {engine.why_gone(0, key) for key in gone} == {MissReason.NEVER_OR_LONG_AGO}
-    assert engine.why_gone(0, b"never") == MissReason.NEVER_OR_LONG_AGO
+    assert {engine.absence.why_gone(0, key) for key in gone} == {MissReason.NEVER_OR_LONG_AGO}
+    assert engine.absence.why_gone(0, b"never") == MissReason.NEVER_OR_LONG_AGO
 
 
 def test_what_was_evicted_has_expired_when_its_time_has_passed() -> None:
@@ -55,25 +55,27 @@ def test_what_was_evicted_has_expired_when_its_time_has_passed() -> None:
         engine.put(0, key_of(number), value(300, ttl_ms=5_000))
         number += 1
     gone = [key_of(each) for each in range(number) if engine.peek(0, key_of(each)) is None]
-    assert all(engine.missing(0, key) for key in gone)
-    assert engine.sweep(START_MS + 60_000)
-    assert {engine.missing(0, key) for key in gone} == {None}
-    assert {engine.why_gone(0, key) for key in gone} == {MissReason.EXPIRED}
+    assert all(engine.absence.missing(0, key) for key in gone)
+    assert engine.cleanup.sweep(START_MS + 60_000)
+    assert {engine.absence.missing(0, key) for key in gone} == {None}
+    assert {engine.absence.why_gone(0, key) for key in gone} == {MissReason.EXPIRED}
 
 
 def test_the_ghost_of_a_tombstone_tells_what_that_stood_for() -> None:
     engine = engine_of(1)
     second = START_MS // 1000 + 100
     for key, mark in ((b"deleted", 0), (b"expired", LEAVES_TOMBSTONE)):
-        engine.witness_many(0, [(engine.fingerprint(0, key), 16 | mark | DELETED, START_MS << 16, second, True)])
-    assert engine.why_gone(0, b"deleted") == MissReason.DELETED
-    assert engine.why_gone(0, b"expired") == MissReason.EXPIRED
+        engine.replica.witness_many(
+            0, [(engine.store.fingerprint(key), 16 | mark | DELETED, START_MS << 16, second, True)]
+        )
+    assert engine.absence.why_gone(0, b"deleted") == MissReason.DELETED
+    assert engine.absence.why_gone(0, b"expired") == MissReason.EXPIRED
 
 
 def test_a_copy_of_one_that_had_forgotten_knows_no_better() -> None:
     engine = engine_of()
-    engine.inherit_watermark(1, START_MS << 16)
-    assert engine.why_gone(1, b"key") == MissReason.NEVER_OR_LONG_AGO
-    assert engine.why_gone(2, b"key") == MissReason.NEVER_WRITTEN
-    engine.clear(1)
-    assert engine.why_gone(1, b"key") == MissReason.NEVER_WRITTEN
+    engine.absence.inherit_watermark(1, START_MS << 16)
+    assert engine.absence.why_gone(1, b"key") == MissReason.NEVER_OR_LONG_AGO
+    assert engine.absence.why_gone(2, b"key") == MissReason.NEVER_WRITTEN
+    engine.replica.clear(1)
+    assert engine.absence.why_gone(1, b"key") == MissReason.NEVER_WRITTEN

@@ -18,8 +18,8 @@ LATER_MS = START_MS + 10_000
 
 
 def flush(engine: Engine) -> None:
-    engine.epochs.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
-    engine.epochs_risen()
+    engine.invalidation.epochs.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
+    engine.invalidation.epochs_risen()
 
 
 def delete(engine: Engine) -> None:
@@ -33,17 +33,17 @@ STEPS: dict[str, tuple[Callable[[Engine], object], list[Cause], list[KeyChange]]
     "write over a tombstone": (lambda e: (delete(e), e.put(1, KEY, value())), [Cause.WRITE] * 2, []),
     "merge": (lambda e: e.merge(1, KEY, strip_local(value(issuer=ActorIssuer(9))), START_MS), [Cause.MERGE], []),
     "merge of the same": (lambda e: e.merge(1, KEY, strip_local(e.peek(1, KEY)), START_MS), [], []),
-    "expire": (lambda e: e.collect(LATER_MS), [Cause.EXPIRE], [KeyChange.EXPIRE]),
-    "evict": (lambda e: e.evict_one(), [Cause.EVICT], [KeyChange.EVICT]),
-    "evict as outdated": (lambda e: e.evict(1, KEY), [Cause.EVICT], [KeyChange.EVICT]),
+    "expire": (lambda e: e.cleanup.collect(LATER_MS), [Cause.EXPIRE], [KeyChange.EXPIRE]),
+    "evict": (lambda e: e.evictor.evict_one(), [Cause.EVICT], [KeyChange.EVICT]),
+    "evict as outdated": (lambda e: e.absence.evict(1, KEY), [Cause.EVICT], [KeyChange.EVICT]),
     "evict a tombstone": (lambda e: (delete(e), e.absence.evict_tombstone(1, KEY)), [Cause.WRITE, Cause.EVICT], []),
     "invalidate on read": (lambda e: (flush(e), e.get(1, KEY, START_MS)), [Cause.INVALIDATE], []),
-    "invalidate by sweep": (lambda e: (flush(e), e.collect(START_MS)), [Cause.INVALIDATE], []),
+    "invalidate by sweep": (lambda e: (flush(e), e.cleanup.collect(START_MS)), [Cause.INVALIDATE], []),
     "invalidate on arrival": (lambda e: (flush(e), e.put(1, KEY, value())), [Cause.INVALIDATE], []),
-    "reap": (lambda e: (delete(e), e.collect(START_MS + 10**9)), [Cause.WRITE, Cause.REAP], []),
-    "discard": (lambda e: e.discard_older(1, LATER_MS), [Cause.DISCARD], []),
-    "remove": (lambda e: e.remove(1, KEY), [Cause.REMOVE], []),
-    "clear": (lambda e: e.clear(1), [Cause.CLEAR], []),
+    "reap": (lambda e: (delete(e), e.cleanup.collect(START_MS + 10**9)), [Cause.WRITE, Cause.REAP], []),
+    "discard": (lambda e: e.replica.discard_older(1, LATER_MS), [Cause.DISCARD], []),
+    "remove": (lambda e: e.store.remove(1, KEY), [Cause.REMOVE], []),
+    "clear": (lambda e: e.replica.clear(1), [Cause.CLEAR], []),
 }
 
 
@@ -52,7 +52,7 @@ def test_each_change_has_its_cause_and_its_key_event(name: str) -> None:
     step, causes, expected_events = STEPS[name]
     engine, events = engine_of(), []
     mirror = Mirror(engine)
-    engine.listen("events", departures(lambda partition, key, change: events.append(change)))
+    engine.store.listen("events", departures(lambda partition, key, change: events.append(change)))
     engine.put(1, KEY, value(ttl_ms=1_000))
     step(engine)
     mirror.check()
@@ -70,8 +70,8 @@ def test_a_refused_write_is_not_reported() -> None:
 def test_removing_one_listener_leaves_the_others() -> None:
     engine, heard = engine_of(), []
     mirror = Mirror(engine)
-    engine.listen("other", lambda *change: heard.append(change))
+    engine.store.listen("other", lambda *change: heard.append(change))
     engine.put(1, KEY, value())
-    engine.listen("other", None)
-    engine.remove(1, KEY)
+    engine.store.listen("other", None)
+    engine.store.remove(1, KEY)
     assert (len(heard), mirror.causes) == (1, [Cause.WRITE, Cause.REMOVE])

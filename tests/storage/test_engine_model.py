@@ -169,7 +169,7 @@ class AgainstModel(RuleBasedStateMachine):
     @rule(key=keys)
     def remove(self, key: bytes) -> None:
         there = self.engine.peek(self.partition(key), key) is not None
-        assert self.engine.remove(self.partition(key), key) == there
+        assert self.engine.store.remove(self.partition(key), key) == there
         self.store(key, None)
 
     @rule(step_ms=st.sampled_from([1, 400, 999, 30_000, 3_700_000, 10**9 - 4_000_000]))
@@ -188,7 +188,7 @@ class AgainstModel(RuleBasedStateMachine):
             if due_of(record) and due_of(record) * 1_000 <= self.now_ms and not is_tombstone(record)
         }
         tombstones = {key: record for key, record in self.model.items() if is_tombstone(record)}
-        self.engine.collect(self.now_ms, budget)
+        self.engine.cleanup.collect(self.now_ms, budget)
         for key, record in tombstones.items():
             if self.engine.peek(self.partition(key), key) is None:
                 assert self.may_be_reaped(key, record)
@@ -208,13 +208,13 @@ class AgainstModel(RuleBasedStateMachine):
         return is_reaped or self.is_below_the_watermark(key, record)
 
     def is_below_the_watermark(self, key: bytes, record: bytes) -> bool:
-        return self.engine.watermark_of(self.partition(key), key) > packed.time_of(record)
+        return self.engine.absence.watermark_of(self.partition(key), key) > packed.time_of(record)
 
     @invariant()
     def the_account_is_what_a_recount_finds(self) -> None:
-        usage = self.engine.usage()
-        assert usage == self.engine.recount()
-        assert self.engine.used_bytes == usage.total_bytes
+        usage = self.engine.store.usage()
+        assert usage == self.engine.store.recount()
+        assert self.engine.budget.used_bytes == usage.total_bytes
 
     @invariant()
     def the_change_hook_reports_everything(self) -> None:
@@ -222,7 +222,7 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def the_trees_are_what_a_rebuild_finds(self) -> None:
-        assert all(self.engine.check_trees(partition) for partition in range(self.PARTITIONS))
+        assert all(self.engine.replica.check_trees(partition) for partition in range(self.PARTITIONS))
 
     @invariant()
     def the_limit_holds(self) -> None:
@@ -234,7 +234,9 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def everything_the_model_knows_is_there_and_nothing_else(self) -> None:
-        stored = {key: record for partition in range(self.PARTITIONS) for key, record in self.engine.items(partition)}
+        stored = {
+            key: record for partition in range(self.PARTITIONS) for key, record in self.engine.store.items(partition)
+        }
         for key, record in stored.items():
             assert self.model.get(key) == record
         assert stored.keys() == self.model.keys()
@@ -250,16 +252,16 @@ class AgainstModel(RuleBasedStateMachine):
 
     @invariant()
     def evicted_keys_are_told_from_absent_ones(self) -> None:
-        forgot = self.engine.watermarks.highest
+        forgot = self.engine.ghosts.watermarks.highest
         for key, (time, expire_ms) in self.evicted_keys.items():
-            answer = self.engine.missing(self.partition(key), key)
+            answer = self.engine.absence.missing(self.partition(key), key)
             is_forgotten = answer == 0 and self.partition(key) in forgot
             is_over = answer is None and 0 < expire_ms <= self.engine.store.now_ms
             assert answer == time or is_forgotten or is_over
         assert self.engine.statistics().refused == self.refusals
         for number in range(self.KEYS):
             if key_of(number) not in self.model and key_of(number) not in self.evicted_keys:
-                assert self.engine.missing(self.partition(key_of(number)), key_of(number)) in (
+                assert self.engine.absence.missing(self.partition(key_of(number)), key_of(number)) in (
                     None,
                     *([0] if number % self.PARTITIONS in forgot else []),
                 )

@@ -43,9 +43,9 @@ def test_everything_can_be_deleted_and_the_limit_holds(size: int) -> None:
     engine, keys = full_engine(size)
     for number, key in enumerate(keys):
         delete(engine, number, key)
-        assert engine.used_bytes <= LIMIT_BYTES
-    assert engine.held() == (0, 0)
-    assert engine.usage() == engine.recount()
+        assert engine.budget.used_bytes <= LIMIT_BYTES
+    assert engine.store.held() == (0, 0)
+    assert engine.store.usage() == engine.store.recount()
     assert engine.evicted == 0
 
 
@@ -53,13 +53,13 @@ def test_deletes_and_smaller_values_go_on_when_the_limit_falls_below_what_is_hel
     engine, keys = full_engine(100)
     with pytest.raises(OutOfMemory, match="reserved for deletes"):
         engine.put(0, b"new", value(100))
-    engine.set_limit(engine.used_bytes // 2)
+    engine.store.set_limit(engine.budget.used_bytes // 2)
     engine.put(0, keys[0], value(50, old=engine.peek(0, keys[0])))
     with pytest.raises(OutOfMemory):
         engine.put(1, keys[1], value(200, old=engine.peek(1, keys[1])))
     for number, key in enumerate(keys):
         delete(engine, number, key)
-    assert engine.held() == (0, 0)
+    assert engine.store.held() == (0, 0)
 
 
 def test_deletes_of_what_is_not_held_have_their_share_also_in_a_full_store() -> None:
@@ -77,47 +77,50 @@ def test_deletes_of_what_is_not_held_have_their_share_also_in_a_full_store() -> 
 def test_what_expires_and_what_is_invalidated_makes_room() -> None:
     engine = engine_of(limit_bytes=LIMIT_BYTES, eviction="noeviction")
     fill(engine, 300, ttl_ms=1_000)
-    engine.collect(START_MS + 2_000, 5_000)
-    assert engine.held() == (0, 0)
+    engine.cleanup.collect(START_MS + 2_000, 5_000)
+    assert engine.store.held() == (0, 0)
     fill(engine, 300)
-    engine.epochs.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
-    engine.epochs_risen()
-    engine.collect(START_MS + 2_000, 5_000)
-    assert engine.held() == (0, 0)
+    engine.invalidation.epochs.raise_to(FLUSH, b"", b"", START_MS + 1 << 16)
+    engine.invalidation.epochs_risen()
+    engine.cleanup.collect(START_MS + 2_000, 5_000)
+    assert engine.store.held() == (0, 0)
     engine.put(0, b"new", value(300, now_ms=START_MS + 2_000))
 
 
 def test_a_namespace_that_evicts_nothing_leaves_room_for_deletes_as_far_as_others_would_not_make_it() -> None:
     engine = engine_of(limit_bytes=LIMIT_BYTES)
     space = prefix("kept")
-    engine.set_groups([GroupSettings(space, "noeviction")])
+    engine.store.set_groups([GroupSettings(space, "noeviction")])
     for number in range(2_000):
         engine.put(number % 4, key_of(number), value(300))
-    assert engine.promised_bytes == 0, "others can be evicted for deletes"
+    assert engine.admission.promised_bytes == 0, "others can be evicted for deletes"
     keys = fill(engine, 300, space)
-    assert engine.used_bytes - engine.evictable_bytes + engine.statistics().tombstone_limit_bytes <= LIMIT_BYTES + 1_000
+    assert (
+        engine.budget.used_bytes - engine.groups.evictable_bytes + engine.statistics().tombstone_limit_bytes
+        <= LIMIT_BYTES + 1_000
+    )
     for number, key in enumerate(keys):
         delete(engine, number, key)
-        assert engine.used_bytes <= LIMIT_BYTES
+        assert engine.budget.used_bytes <= LIMIT_BYTES
 
 
 def test_a_batch_of_deletes_and_of_what_fits_in_their_place_is_taken() -> None:
     engine, keys = full_engine(300)
     mine = keys[::4][:40]
-    with pytest.raises(OutOfMemory), engine.at_once(0, [(b"new", value(300))]):
+    with pytest.raises(OutOfMemory), engine.admission.at_once(0, [(b"new", value(300))]):
         pass
     records = [(key, tombstone(old=engine.peek(0, key))) for key in mine] + [(b"new", value(3_000))]
-    with engine.at_once(0, records):
+    with engine.admission.at_once(0, records):
         for key, record in records:
             engine.put(0, key, record)
-    assert engine.used_bytes <= LIMIT_BYTES
-    assert engine.usage() == engine.recount()
+    assert engine.budget.used_bytes <= LIMIT_BYTES
+    assert engine.store.usage() == engine.store.recount()
 
 
 def test_repair_brings_nothing_into_the_room_for_deletes() -> None:
     engine, _ = full_engine(300, tombstone_share=0.4)
-    assert engine.used_bytes < 0.7 * LIMIT_BYTES
-    assert not engine.admits()
+    assert engine.budget.used_bytes < 0.7 * LIMIT_BYTES
+    assert not engine.admission.admits()
     assert not engine.admission.admits_record(0, b"new", value(300))
 
 
@@ -135,20 +138,20 @@ def test_a_delete_is_refused_only_where_it_needs_room_that_neither_share_nor_sto
     """And the store never passes the highest limit that it had."""
     engine = engine_of(limit_bytes=100_000, eviction="noeviction", tombstone_share=0.05)
     for kind, number, size in taken:
-        key, before = key_of(number), engine.usage()
+        key, before = key_of(number), engine.store.usage()
         if kind == "limit":
-            engine.set_limit(100_000 - 10 * size)
+            engine.store.set_limit(100_000 - 10 * size)
             continue
         held = engine.peek(number % 4, key)
         record = value(size, old=held) if kind == "set" else tombstone(old=held)
         try:
             engine.put(number % 4, key, record)
         except OutOfMemory:
-            assert engine.usage() == before
+            assert engine.store.usage() == before
             if kind == "delete":
                 growth = engine.store.tombstones.tables[number % 4].next_growth_bytes() + stored_bytes(key, record)
                 assert before.tombstones_bytes + growth > engine.statistics().tombstone_limit_bytes
                 assert held is None or is_tombstone(held) or stored_bytes(key, held) < stored_bytes(key, record)
-        assert engine.used_bytes <= 100_000 + GROWTH_OF_A_DICTIONARY
-    assert engine.usage() == engine.recount()
+        assert engine.budget.used_bytes <= 100_000 + GROWTH_OF_A_DICTIONARY
+    assert engine.store.usage() == engine.store.recount()
     assert engine.evicted == 0

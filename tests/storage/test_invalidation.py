@@ -32,21 +32,21 @@ def tagged(*tags: bytes, time_ms: int = START_MS, old: bytes | None = None, ttl_
 
 
 def invalidate(engine: Engine, kind: int, argument: bytes = b"", at_ms: int = START_MS) -> int:
-    engine.epochs.margin = MARGIN
-    engine.epochs.raise_to(kind, b"", argument, at_ms << 16)
-    return engine.epochs_risen()
+    engine.invalidation.epochs.margin = MARGIN
+    engine.invalidation.epochs.raise_to(kind, b"", argument, at_ms << 16)
+    return engine.invalidation.epochs_risen()
 
 
 def sound(engine: Engine) -> None:
-    assert engine.usage() == engine.recount()
-    assert all(engine.check_trees(partition) for partition in range(engine.partition_count))
+    assert engine.store.usage() == engine.store.recount()
+    assert all(engine.replica.check_trees(partition) for partition in range(engine.store.partition_count))
 
 
 def sweep(engine: Engine, now_ms: int, slices: int = 1_000) -> int:
     for done in range(slices):
-        if engine.is_swept:
+        if engine.invalidation.is_swept:
             return done
-        engine.collect(now_ms)
+        engine.cleanup.collect(now_ms)
     raise AssertionError("the sweep does not end")
 
 
@@ -68,49 +68,49 @@ def test_slices_are_bounded_and_the_next_sweep_waits_its_turn() -> None:
     engine = engine_of(1)
     for number in range(3_000):
         engine.put(0, key_of(number), tagged(b"t"))
-    while engine.collect(START_MS, 1_000) >= 1_000:
+    while engine.cleanup.collect(START_MS, 1_000) >= 1_000:
         pass  # the tree takes its level first
     first = invalidate(engine, TAG, b"t")
-    assert engine.next_deadline_ms() is not None
-    engine.collect(START_MS, 100)
+    assert engine.cleanup.next_deadline_ms() is not None
+    engine.cleanup.collect(START_MS, 100)
     assert 0 < engine.invalidation.invalidated <= 100 + 64, "a slice goes by its budget"
     sweep(engine, START_MS)
     engine.put(0, b"new", tagged(b"t", time_ms=START_MS + 5))
     second = invalidate(engine, TAG, b"t", START_MS + 5)
-    engine.collect(START_MS + 6)
-    assert (engine.has_swept(first), engine.has_swept(second)) == (True, False)
+    engine.cleanup.collect(START_MS + 6)
+    assert (engine.invalidation.has_swept(first), engine.invalidation.has_swept(second)) == (True, False)
     assert engine.peek(0, b"new") is not None, "it rests"
     assert engine.get(0, b"new", START_MS + 6) is None, "and nothing is shown meanwhile"
     assert engine.invalidation.sweeps == 1
-    engine.collect(START_MS + SWEEP_REST_MS)
-    assert (engine.is_swept, engine.invalidation.sweeps) == (True, 2)
-    assert engine.has_swept(second)
+    engine.cleanup.collect(START_MS + SWEEP_REST_MS)
+    assert (engine.invalidation.is_swept, engine.invalidation.sweeps) == (True, 2)
+    assert engine.invalidation.has_swept(second)
 
 
 def test_epochs_that_are_dropped_start_no_sweep_nor_end_one() -> None:
     engine = engine_of(1)
     for number in range(500):
         engine.put(0, key_of(number), tagged(b"t"))
-    while engine.collect(START_MS, 1_000) >= 1_000:
+    while engine.cleanup.collect(START_MS, 1_000) >= 1_000:
         pass  # the tree takes its level first
     invalidate(engine, TAG, b"other")
     invalidate(engine, TAG, b"t")
-    engine.collect(START_MS, 64)
+    engine.cleanup.collect(START_MS, 64)
     assert 0 < engine.invalidation.invalidated < 500
-    engine.epochs.drop(TAG, b"", b"other")
-    engine.epochs.measure()
-    engine.epochs_dropped()
+    engine.invalidation.epochs.drop(TAG, b"", b"other")
+    engine.invalidation.epochs.measure()
+    engine.invalidation.epochs_dropped()
     sweep(engine, START_MS + SWEEP_REST_MS)
     assert (engine.invalidation.invalidated, engine.invalidation.sweeps) == (500, 1)
     invalidate(engine, TAG, b"other")
     sweep(engine, START_MS + 2 * SWEEP_REST_MS)
-    engine.epochs.drop(TAG, b"", b"other")
-    engine.epochs_dropped()
-    assert (engine.is_swept, engine.invalidation.sweeps) == (True, 2)
-    engine.epochs.drop(TAG, b"", b"t")
-    engine.epochs_dropped()
-    assert not engine.epochs
-    assert engine.is_swept
+    engine.invalidation.epochs.drop(TAG, b"", b"other")
+    engine.invalidation.epochs_dropped()
+    assert (engine.invalidation.is_swept, engine.invalidation.sweeps) == (True, 2)
+    engine.invalidation.epochs.drop(TAG, b"", b"t")
+    engine.invalidation.epochs_dropped()
+    assert not engine.invalidation.epochs
+    assert engine.invalidation.is_swept
     engine.put(0, b"k", tagged(b"t"))
     assert engine.peek(0, b"k") is not None
 
@@ -154,7 +154,7 @@ def test_a_value_that_may_be_outlived_ends_without_a_change_of_the_tree() -> Non
     sweep(swept, START_MS)
     assert packed.live_dot(swept.peek(0, b"k") or b"") == packed.live_dot(record)
     assert (swept.statistics().entries, swept.statistics().tombstones) == (0, 1)
-    assert swept.root(0) == unswept.root(0)
+    assert swept.replica.root(0) == unswept.replica.root(0)
     assert swept.merge(0, b"k", untagged, START_MS) == swept.peek(0, b"k"), "the older version stays away"
     sound(swept)
 
@@ -220,7 +220,7 @@ class World:
                 held = engine.get(0, key, self.now_ms)
                 if step.kind == "write":
                     time = self.now_ms << 16
-                    unknown = held is None and engine.missing(0, key) is not None
+                    unknown = held is None and engine.absence.missing(0, key) is not None
                     record = packed.write(held, issuer, time, 0, flags, payload, self.now_ms, None, unknown)
                 else:
                     record = packed.delete(held, issuer, self.now_ms << 16, self.now_ms, None, True)
@@ -243,13 +243,13 @@ class World:
                     self.learn(step.replica, epoch)
             case "sweep":
                 self.now_ms += SWEEP_REST_MS if step.other == 0 else 0
-                engine.collect(self.now_ms, 1 + step.other)
+                engine.cleanup.collect(self.now_ms, 1 + step.other)
             case "get":
                 engine.get(0, key, self.now_ms)
             case "evict" if step.other == 0:
-                engine.set_limit(1)
-                engine.collect(self.now_ms, 1)
-                engine.set_limit(1 << 28)
+                engine.store.set_limit(1)
+                engine.cleanup.collect(self.now_ms, 1)
+                engine.store.set_limit(1 << 28)
 
     def learn(self, replica: int, epoch: tuple[int, bytes, int]) -> None:
         if epoch not in self.known[replica]:
@@ -264,13 +264,13 @@ class World:
         for _ in range(2):
             for engine in self.engines:
                 for other in self.engines:
-                    for key, record in other.items(0):
+                    for key, record in other.store.items(0):
                         engine.merge(0, key, packed.strip_local(record), self.now_ms)
         self.now_ms += SWEEP_REST_MS
         for engine in self.engines:
             for _ in range(2):  # a sweep for earlier epochs may be under way
-                engine.collect(self.now_ms, 1_000)
-            assert engine.is_swept
+                engine.cleanup.collect(self.now_ms, 1_000)
+            assert engine.invalidation.is_swept
 
     def fate(self, key: bytes, version: kernel.Version) -> bool:
         """Whether an epoch ends a version: the model, written without the code under test."""
@@ -332,14 +332,14 @@ def test_what_has_ended_stays_so_under_any_order(steps: list[Step]) -> None:
             if expected is not None and not evicted:
                 assert dot == expected, "what no epoch concerns is there"
     if not evicted:
-        assert len({engine.root(0) for engine in world.engines}) == 1, "and the trees agree"
+        assert len({engine.replica.root(0) for engine in world.engines}) == 1, "and the trees agree"
 
 
 def test_plain_values_with_and_without_an_end_are_swept_together_with_all_others() -> None:
     """Masses go in one way, what may be outlived, is behind in its tree or belongs to a group in its own."""
     swept, single = engine_of(2), engine_of(2)
     for engine in (swept, single):
-        engine.set_groups([GroupSettings(b"\x00\x03web", "lru")])
+        engine.store.set_groups([GroupSettings(b"\x00\x03web", "lru")])
         for number in range(600):
             key = (b"\x00\x03web" if number % 5 == 0 else b"") + key_of(number)
             by, ttl_ms = 1 + number, 60_000 * (number % 3)
@@ -347,18 +347,23 @@ def test_plain_values_with_and_without_an_end_are_swept_together_with_all_others
             engine.put(number % 2, key, first)
             if number % 7 == 0:
                 engine.put(number % 2, key, tagged(b"t", old=first, ttl_ms=ttl_ms, by=by))
-        engine.collect(START_MS, 10_000)
-        engine.epochs.raise_to(TAG, b"\x03web"[1:], b"t", START_MS << 16)
+        engine.cleanup.collect(START_MS, 10_000)
+        engine.invalidation.epochs.raise_to(TAG, b"\x03web"[1:], b"t", START_MS << 16)
         invalidate(engine, TAG, b"t")
     sweep(swept, START_MS)
     for shard in range(2):
-        for key, _ in single.items(shard):
+        for key, _ in single.store.items(shard):
             single.get(shard, key, START_MS)
-    assert [dict(swept.items(shard)) for shard in range(2)] == [dict(single.items(shard)) for shard in range(2)]
-    assert (swept.invalidation.invalidated, swept.roots) == (single.invalidation.invalidated, single.roots)
+    assert [dict(swept.store.items(shard)) for shard in range(2)] == [
+        dict(single.store.items(shard)) for shard in range(2)
+    ]
+    assert (swept.invalidation.invalidated, swept.replica.roots) == (
+        single.invalidation.invalidated,
+        single.replica.roots,
+    )
     assert [group.policy.count for group in swept.store.groups.groups()] == [
         group.policy.count for group in single.store.groups.groups()
     ]
     assert swept.store.wheel.contents() == single.store.wheel.contents()
-    assert swept.why_gone(1, key_of(1)) == MissReason.INVALIDATED
+    assert swept.absence.why_gone(1, key_of(1)) == MissReason.INVALIDATED
     sound(swept)

@@ -1,7 +1,5 @@
 """Orders of keys: what a sort would give, whatever arrives meanwhile, in bounded steps and bounded number."""
 
-from collections.abc import Collection
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,18 +11,16 @@ KEYS = st.lists(st.sampled_from([0, 1, 2, 255]), min_size=2, max_size=4).map(byt
 MANY = [b"%06d" % number for number in range(3 * RUN_COUNT)]
 
 
-def ordered(
-    orders: KeyOrders, keys: Collection[bytes], prefix: bytes = b"", after: bytes = b"", partition: int = 0
-) -> list[bytes]:
+def ordered(orders: KeyOrders, prefix: bytes = b"", after: bytes = b"", partition: int = 0) -> list[bytes]:
     for _ in range(1_000):
-        if (found := orders.behind(partition, keys, prefix, after, 0)) is not None:
+        if (found := orders.behind(partition, prefix, after, 0)) is not None:
             return list(found[0])
     raise AssertionError("the order is never ready")
 
 
 @given(st.sets(KEYS), st.lists(st.tuples(KEYS, st.integers(0, 2), KEYS | st.just(b""))))
 def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, int, bytes]]) -> None:
-    orders = KeyOrders()
+    orders = KeyOrders(lambda _: keys)
     with pytest.MonkeyPatch.context() as scaled:
         scaled.setattr(key_orders, "SMALL_COUNT", 2)
         scaled.setattr(key_orders, "RUN_COUNT", 3)
@@ -34,26 +30,26 @@ def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, i
                 orders.arrived(0, changed)
             prefix = changed[:length]
             wanted = [key for key in keys if key.startswith(prefix) and (prefix or key[0] or not key[1])]
-            found = [key for key in ordered(orders, keys, prefix, after) if key in keys]
+            found = [key for key in ordered(orders, prefix, after) if key in keys]
             assert found == sorted(key for key in wanted if key > after)
 
 
 def test_a_call_sorts_one_run_and_later_ones_none() -> None:
-    orders = KeyOrders()
-    assert [orders.behind(0, MANY, b"", b"", 0) is None for _ in range(6)] == [True] * 4 + [False] * 2
+    orders = KeyOrders(lambda _: MANY)
+    assert [orders.behind(0, b"", b"", 0) is None for _ in range(6)] == [True] * 4 + [False] * 2
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
-    orders, waiting = KeyOrders(), list(range(5 * ORDERS_LIMIT_COUNT))
+    orders, waiting = KeyOrders(lambda _: MANY), list(range(5 * ORDERS_LIMIT_COUNT))
     for _ in range(100):
-        waiting = [each for each in waiting if orders.behind(each, MANY, b"", b"", 0) is None]
+        waiting = [each for each in waiting if orders.behind(each, b"", b"", 0) is None]
         assert len(orders.kept) <= ORDERS_LIMIT_COUNT
     assert waiting == []
 
 
 def test_an_order_goes_when_nobody_asks() -> None:
-    orders = KeyOrders()
-    ordered(orders, MANY)
+    orders = KeyOrders(lambda _: MANY)
+    ordered(orders)
     orders.tend(IDLE_MS - 1)
     assert list(orders.kept) == [0]
     orders.tend(IDLE_MS)
@@ -62,10 +58,10 @@ def test_an_order_goes_when_nobody_asks() -> None:
 
 
 def test_an_order_goes_before_it_is_more_than_twice_as_large_as_it_began() -> None:
-    orders = KeyOrders()
-    ordered(orders, MANY)
+    orders = KeyOrders(lambda _: MANY)
+    ordered(orders)
     for key in MANY:
         orders.arrived(0, key)
-    assert ordered(orders, MANY) == MANY
+    assert ordered(orders) == MANY
     orders.arrived(0, b"one more")
     assert not orders.kept

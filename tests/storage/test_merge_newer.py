@@ -33,7 +33,7 @@ def test_the_short_way_of_merging_gives_what_merging_gives(
             short.merge(3, b"key", record, now_ms)
         whole.merge(3, b"key", record, now_ms)
     assert short.peek(3, b"key") == whole.peek(3, b"key")
-    assert short.usage() == whole.usage() == short.recount()
+    assert short.store.usage() == whole.store.usage() == short.store.recount()
 
 
 @given(st.binary(max_size=80))

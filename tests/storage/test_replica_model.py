@@ -19,13 +19,15 @@ GRACE_MS = 100_000
 def compare(first: Engine, second: Engine, now_ms: int) -> None:
     """Assert that digests and entries agree, once both have let go of what is due."""
     for engine in (first, second):
-        assert engine.sweep(now_ms)
-    assert first.roots == second.roots
+        assert engine.cleanup.sweep(now_ms)
+    assert first.replica.roots == second.replica.roots
     for partition in range(PARTITIONS):
-        level = min(first.tree_level(partition), second.tree_level(partition))
+        level = min(first.trees.level(partition), second.trees.level(partition))
         leaves = range(1 << level)
-        assert first.leaf_digests(partition, level, leaves) == second.leaf_digests(partition, level, leaves)
-        assert first.root(partition) == second.root(partition)
+        assert first.replica.leaf_digests(partition, level, leaves) == second.replica.leaf_digests(
+            partition, level, leaves
+        )
+        assert first.replica.root(partition) == second.replica.root(partition)
 
 
 class Replicas(RuleBasedStateMachine):
@@ -116,14 +118,14 @@ class Replicas(RuleBasedStateMachine):
         self.latest[key] = record
         self.large.merge(partition, key, record, self.now_ms)
         if full:
-            self.small.set_limit(self.small.usage().total_bytes * 10 // 9)
+            self.small.store.set_limit(self.small.store.usage().total_bytes * 10 // 9)
         held, evicted = self.small.peek(partition, key), self.small.evicted
-        admits = self.small.admits()
+        admits = self.small.admission.admits()
         try:
             outcome = self.small.merge_cold(partition, key, record, self.now_ms)
         except OutOfMemory:
             assume(False)
-        self.small.set_limit(40_000)
+        self.small.store.set_limit(40_000)
         assert admits or held is not None or (outcome != TAKEN and self.small.evicted == evicted)
         assert (outcome == TAKEN) == (self.small.peek(partition, key) is not None)
         if outcome == REFUSED:
@@ -137,7 +139,7 @@ class Replicas(RuleBasedStateMachine):
     def collect(self, budget: int, confirms: bool, engine: bool) -> None:
         chosen = self.small if engine else self.large
         chosen.tombstones.confirmed = lambda partition, prefix: confirms
-        chosen.collect(self.now_ms, budget)
+        chosen.cleanup.collect(self.now_ms, budget)
 
     @rule(engine=st.booleans(), step_ms=st.sampled_from([20_000, 60_000]))
     def reap(self, engine: bool, step_ms: int) -> None:
@@ -147,7 +149,7 @@ class Replicas(RuleBasedStateMachine):
     @rule(count=st.integers(1, 12))
     def evict(self, count: int) -> None:
         for _ in range(count):
-            self.small.evict_one()
+            self.small.evictor.evict_one()
 
     @rule(partition=st.integers(0, PARTITIONS - 1), level=st.integers(3, 8), budget=st.integers(1, 9))
     def change_level(self, partition: int, level: int, budget: int) -> None:
@@ -164,12 +166,12 @@ class Replicas(RuleBasedStateMachine):
     def compare_both(self) -> None:
         compare(self.small, self.large, self.now_ms)
         for partition in range(PARTITIONS):
-            level = min(self.small.tree_level(partition), self.large.tree_level(partition))
-            every = self.small.take_changed()
+            level = min(self.small.trees.level(partition), self.large.trees.level(partition))
+            every = self.small.replica.take_changed()
             every.clear()
             every.add_range(0, 1 << level)
             listed = [
-                {entry[1:3]: entry for entry in engine.leaf_entries(partition, level, every, self.now_ms)}
+                {entry[1:3]: entry for entry in engine.replica.leaf_entries(partition, level, every, self.now_ms)}
                 for engine in (self.small, self.large)
             ]
             assert listed[0].keys() == listed[1].keys()
@@ -178,33 +180,33 @@ class Replicas(RuleBasedStateMachine):
                 assert first[5] == second[5] or {first[3], second[3]} <= {0, 2}, "both end at the same instant"
                 for entry in (first, second):
                     if entry[6] is not None:
-                        assert self.small.fingerprint(partition, entry[6]) == entry[1]
+                        assert self.small.store.fingerprint(entry[6]) == entry[1]
 
     @rule(from_small=st.booleans(), limit_bytes=st.sampled_from([200, 1_000, 100_000]))
     def transfer(self, from_small: bool, limit_bytes: int) -> None:
         source = self.small if from_small else self.large
-        assert source.sweep(self.now_ms)
-        records = [record for partition in range(PARTITIONS) for _, record in source.items(partition)]
+        assert source.cleanup.sweep(self.now_ms)
+        records = [record for partition in range(PARTITIONS) for _, record in source.store.items(partition)]
         assume(all(packed.clean(record, self.now_ms) is record for record in records))
         filled = engine_of(
             PARTITIONS, seed=3, limit_bytes=4_000_000, ghost_share=0.4, gc_grace_max_ms=GRACE_MS, gc_grace_min_ms=20_000
         )
         for partition in range(PARTITIONS):
-            snapshot = source.snapshot(partition)
+            snapshot = source.replica.snapshot(partition)
             cursor: int | None = 0
             while cursor is not None:
                 records, ghosts, cursor = snapshot.page(cursor, limit_bytes)
                 for index in range(0, len(records), 2):
                     assert filled.merge_cold(partition, records[index], records[index + 1], self.now_ms) == 0
-                filled.take_ghosts(partition, ghosts)
+                filled.replica.take_ghosts(partition, ghosts)
         compare(filled, source, self.now_ms)
 
     @invariant()
     def trees_are_what_a_rebuild_finds(self) -> None:
         for engine in (self.small, self.large):
-            assert all(map(engine.check_trees, range(PARTITIONS)))
-            assert engine.usage() == engine.recount()
-            assert engine.store.budget.used_bytes == engine.usage().total_bytes
+            assert all(map(engine.replica.check_trees, range(PARTITIONS)))
+            assert engine.store.usage() == engine.store.recount()
+            assert engine.store.budget.used_bytes == engine.store.usage().total_bytes
 
     @invariant()
     def the_change_hook_reports_everything(self) -> None:
@@ -214,7 +216,7 @@ class Replicas(RuleBasedStateMachine):
     def nothing_stored_has_a_ghost(self) -> None:
         for partition in range(PARTITIONS):
             ghosts = {ghost[0] for ghost in self.small.store.ghosts.of(partition)}
-            assert not ghosts & {self.small.fingerprint(partition, key) for key, _ in self.small.items(partition)}
+            assert not ghosts & {self.small.store.fingerprint(key) for key, _ in self.small.store.items(partition)}
 
 
 TestReplicas = Replicas.TestCase

@@ -36,10 +36,10 @@ def test_everything_is_in_exactly_one_page_whatever_its_size(
         engine.put(0, key_of(number), value(number * 40))
     for number in range(deleted):
         engine.put(0, key_of(100 + number), tombstone())
-    snapshot = engine.snapshot(0)
+    snapshot = engine.replica.snapshot(0)
     snapshot.kept_ghosts.extend(GHOSTS[:ghosts])
     records, remembered, pages = read(snapshot, limit_bytes)
-    expected = [(key, packed.strip_local(record)) for key, record in engine.items(0)]
+    expected = [(key, packed.strip_local(record)) for key, record in engine.store.items(0)]
     assert list(zip(records[::2], records[1::2], strict=True)) == expected
     assert unpack_ghosts(remembered) == GHOSTS[:ghosts]
     assert pages <= max(1, live + deleted + ghosts)
@@ -49,7 +49,7 @@ def test_a_page_keeps_to_its_limit_but_for_a_single_record() -> None:
     engine = engine_of()
     for number, length in enumerate((10, 10, 5_000, 10)):
         engine.put(0, key_of(number), value(length))
-    snapshot = engine.snapshot(0)
+    snapshot = engine.replica.snapshot(0)
     sizes = []
     cursor: int | None = 0
     while cursor is not None:
@@ -65,8 +65,8 @@ def test_what_went_is_skipped_what_changed_is_as_it_is_and_what_came_later_is_le
     engine = engine_of()
     for number in range(4):
         engine.put(0, key_of(number), value())
-    snapshot = engine.snapshot(0)
-    engine.remove(0, key_of(1))
+    snapshot = engine.replica.snapshot(0)
+    engine.store.remove(0, key_of(1))
     newer, deleted = value(7), tombstone(old=engine.peek(0, key_of(3)))
     engine.put(0, key_of(2), newer)
     engine.put(0, key_of(3), deleted)
@@ -77,13 +77,13 @@ def test_what_went_is_skipped_what_changed_is_as_it_is_and_what_came_later_is_le
 
 
 def test_an_empty_partition_has_one_empty_page() -> None:
-    assert engine_of().snapshot(2).page(0, 1_000) == ([], b"", None)
+    assert engine_of().replica.snapshot(2).page(0, 1_000) == ([], b"", None)
 
 
 def test_a_cursor_that_was_never_given_is_refused() -> None:
     for cursor in (-1, 1):
         with pytest.raises(ValueError, match="cursor"):
-            engine_of().snapshot(0).page(cursor, 1_000)
+            engine_of().replica.snapshot(0).page(cursor, 1_000)
 
 
 def test_malformed_ghosts_are_refused() -> None:
@@ -99,20 +99,20 @@ def test_what_is_evicted_or_reaped_early_between_two_pages_is_in_a_later_one() -
     for number in range(6):
         source.put(1, key_of(number), packed.strip_local(value() if number else tombstone()))
     source.tombstones.confirmed = lambda partition, prefix: True
-    snapshot = source.snapshot(1)
+    snapshot = source.replica.snapshot(1)
     while source.peek(1, key_of(3)) is not None:
-        source.evict_one()
-    source.collect(START_MS + 60_000)
+        source.evictor.evict_one()
+    source.cleanup.collect(START_MS + 60_000)
     assert source.statistics().reaped_early == 1
     cursor: int | None = 0
     while cursor is not None:
         records, ghosts, cursor = snapshot.page(cursor, 1)
         for place in range(0, len(records), 2):
             target.merge_cold(1, records[place], records[place + 1], START_MS + 60_000)
-        target.take_ghosts(1, ghosts)
-    assert target.root(1) == source.root(1)
-    assert target.missing(1, key_of(3)) == source.missing(1, key_of(3)) == START_MS << 16
-    assert target.superseded_before(1, key_of(0)) == START_MS << 16
+        target.replica.take_ghosts(1, ghosts)
+    assert target.replica.root(1) == source.replica.root(1)
+    assert target.absence.missing(1, key_of(3)) == source.absence.missing(1, key_of(3)) == START_MS << 16
+    assert target.absence.superseded_before(1, key_of(0)) == START_MS << 16
 
 
 @pytest.mark.parametrize("ghosts_first", [False, True])
@@ -120,26 +120,26 @@ def test_of_two_sources_the_one_that_has_evicted_a_newer_version_counts_in_eithe
     source, target = engine_of(), engine_of()
     source.put(1, b"key", packed.strip_local(value(now_ms=START_MS + 10)))
     while source.peek(1, b"key") is not None:
-        source.evict_one()
+        source.evictor.evict_one()
     ghosts = pack_ghosts(list(source.store.ghosts.of(1)))
     if ghosts_first:
-        target.take_ghosts(1, ghosts)
-        before = target.superseded_before(1, b"key")
+        target.replica.take_ghosts(1, ghosts)
+        before = target.absence.superseded_before(1, b"key")
         assert before is not None
         assert packed.since(value(), before) is None
     else:
         target.put(1, b"key", value())
-        target.take_ghosts(1, ghosts)
+        target.replica.take_ghosts(1, ghosts)
     assert target.peek(1, b"key") is None
-    assert target.missing(1, b"key") == (START_MS + 10) << 16
-    assert target.root(1) == source.root(1)
-    assert target.check_trees(1)
+    assert target.absence.missing(1, b"key") == (START_MS + 10) << 16
+    assert target.replica.root(1) == source.replica.root(1)
+    assert target.replica.check_trees(1)
 
 
 @pytest.mark.parametrize("deleted", [False, True])
 def test_a_ghost_that_is_dropped_raises_the_watermark(deleted: bool) -> None:
     store = engine_of()
-    store.witness_many(1, [(77 << 50, 16, 5, 0, deleted)])
+    store.replica.witness_many(1, [(77 << 50, 16, 5, 0, deleted)])
     store.absence.drop_ghosts(1, [77 << 50])
-    assert store.missing(1, b"key") == 0
-    assert (store.watermark(1), store.watermark(2)) == (5, 0)
+    assert store.absence.missing(1, b"key") == 0
+    assert (store.absence.watermark(1), store.absence.watermark(2)) == (5, 0)

@@ -15,7 +15,7 @@ def test_every_figure_moves_with_what_it_names() -> None:
     assert (before.entries, before.tombstones, before.expiring) == (2, 1, 1)
     assert engine.get(2, b"kept", START_MS) is not None
     assert engine.get(1, b"dead", START_MS) is not None
-    engine.collect(START_MS + 5_000)
+    engine.cleanup.collect(START_MS + 5_000)
     for number in range(200):
         engine.put(number % 4, key_of(number), value(400))
     after = engine.statistics()

@@ -46,7 +46,7 @@ def test_every_operation_is_seen_through_every_node(size):
     assert (first.exists("k"), bool(first.delete("k"))) == (False, False)
     assert first.fetch("k").miss_reason == MissReason.DELETED
     assert len(nodes.acceptors("n1")) == min(size, 5)
-    assert not any(node.engine.held()[0] for node in nodes.nodes.values())
+    assert not any(node.engine.store.held()[0] for node in nodes.nodes.values())
 
 
 def test_ttls_follow_the_rules_of_other_namespaces():

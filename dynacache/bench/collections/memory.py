@@ -31,7 +31,7 @@ def member_overhead(type_name: str, size: int, members: int = 20_000) -> Record:
     core.settle()
     keys = [b"%s:%08d" % (type_name.encode(), number) for number in range(max(members // size, 1))]
     calm()
-    usage = core.node.engine.usage
+    usage = core.node.engine.store.usage
     tombstones, before = usage().tombstones_bytes, (resident_bytes() or 0, usage().total_bytes)
     for key in keys:
         for call in fill(type_name, size):

@@ -53,9 +53,9 @@ def may_fill(
     turn, miss_ms = local.turn, fill.time >> 16
     if miss_ms < limits.founded_ms or turn.now_ms - miss_ms > limits.lifetime_ms:
         return False
-    if local.store.ended_until(key, tags) >= fill.time:
+    if local.store.invalidation.ended_until(key, tags) >= fill.time:
         return False
     if record is not None:
         return covers(fill.context, record)
-    before = max(evicted, local.store.may_have_held_until(partition, key))
+    before = max(evicted, local.store.absence.may_have_held_until(partition, key))
     return before < fill.time - (turn.clock.max_skew_ms << 16)

@@ -22,7 +22,7 @@ def find_rival(local: LocalStore, partition: int, key: bytes, record: bytes) -> 
     latest = time + (local.turn.clock.max_skew_ms << 16)  # anything later was written afterwards, and wins rightly
     held = store.peek(partition, key)
     if held is None:
-        loses = time < (store.superseded_before(partition, key) or 0) <= latest
+        loses = time < (store.absence.superseded_before(partition, key) or 0) <= latest
     elif held[1] != packed.MANY and _has_seen(record, held):
         loses = False
     else:
@@ -32,7 +32,7 @@ def find_rival(local: LocalStore, partition: int, key: bytes, record: bytes) -> 
         if kernel.covers(ours, dot) or any(version.time > latest for version in missed):
             return None
         loses = any(_beats(version, write) for version in missed)
-    if loses or (store.left(key, record) is not record and local.turn.clock.last <= latest):
+    if loses or (store.invalidation.left(key, record) is not record and local.turn.clock.last <= latest):
         return make_context(held, fingerprint(key))
     return None
 

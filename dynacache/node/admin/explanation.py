@@ -110,13 +110,16 @@ class Explainer:
         record = self.engine.peek(partition, key)
         if record is not None:
             return {"held": True, "record": self._describe(record)}
-        evicted, before = self.engine.missing(partition, key) or 0, self.engine.superseded_before(partition, key) or 0
+        evicted, before = (
+            self.engine.absence.missing(partition, key) or 0,
+            self.engine.absence.superseded_before(partition, key) or 0,
+        )
         return {
             "held": False,
             "evicted": evicted > 0,
             "evicted_version_ms": evicted >> 16,
             "deleted_before_ms": 0 if evicted else before >> 16,
-            "gone": self.engine.why_gone(partition, key).name.lower(),
+            "gone": self.engine.absence.why_gone(partition, key).name.lower(),
         }
 
 

@@ -147,7 +147,7 @@ class NamespaceAdmin:
         if name is not None:
             return {"node": node, **self.one(check_name(name))}
         names = {DEFAULT, *self.namespaces.by_name, *self.held()}
-        other = self.engine.census.other
+        other = self.engine.store.census.other
         return {
             "node": node,
             "namespaces": [self.one(each) for each in sorted(names)],
@@ -156,13 +156,13 @@ class NamespaceAdmin:
 
     def held(self) -> dict[str, tuple[int, int]]:
         """Return entries and bytes by namespace; those of the default one are the rest."""
-        census = self.engine.census
+        census = self.engine.store.census
         found: dict[str, tuple[int, int]] = {}
         tenants = [tenant for tenant in census.tenants.values() if tenant.entries and tenant.prefix != _ESCAPED]
         for tenant in tenants:
             entries, size_bytes = found.get(_name_of(tenant), (0, 0))
             found[_name_of(tenant)] = (entries + tenant.entries, size_bytes + tenant.size_bytes)
-        entries, size_bytes = self.engine.held()
+        entries, size_bytes = self.engine.store.held()
         rest = [*tenants, census.other]
         found[DEFAULT] = (
             entries - sum(tenant.entries for tenant in rest),
@@ -198,7 +198,7 @@ class NamespaceAdmin:
         )
         if (policy, groups) != self._groups:
             self._groups = policy, groups
-            self.engine.set_groups(groups, policy)
+            self.engine.store.set_groups(groups, policy)
 
 
 def _name_of(tenant: Tenant) -> str:

@@ -23,11 +23,12 @@ from dynacache.errors import InvalidRequest
 from dynacache.repair.anti_entropy.differences import Entry
 from dynacache.repair.anti_entropy.pace import Pace
 from dynacache.repair.anti_entropy.peer import PeerView
-from dynacache.repair.anti_entropy.store_port import REAPED, WITNESSED, ExchangeStore
 from dynacache.repair.anti_entropy.sync_times import SyncTimes
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, Forest
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.replica_state import pack_state
+from dynacache.storage.engine import WITNESSED, Engine
+from dynacache.storage.merkle.listing import REAPED
 from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import KEY_LIMIT_BYTES
@@ -90,7 +91,7 @@ class ExchangeGround:
 
     port: RepairPort
     settings: RepairConfig
-    engine: ExchangeStore
+    engine: Engine
     fresh: Fresh
     forest: Forest
     sync: SyncTimes
@@ -139,7 +140,7 @@ class ExchangeGround:
 
     def absorb(self) -> None:
         """Tell every peer's view what changed here."""
-        changed = self.engine.take_changed()
+        changed = self.engine.replica.take_changed()
         if changed:
             for view in self.peers.values():
                 view.note_changed(changed)
@@ -204,7 +205,7 @@ class ExchangeGround:
         the store in one call if they stand together."""
         forest = self.forest
         # The shallowest nodes have the lowest numbers; roots are brought up to date only when they are asked for.
-        roots = self.engine.roots if nodes and forest.level(min(nodes)) <= 0 else array("Q")
+        roots = self.engine.replica.roots if nodes and forest.level(min(nodes)) <= 0 else array("Q")
         found = array("Q")
         place, count = 0, len(nodes)
         while place < count:
@@ -220,7 +221,7 @@ class ExchangeGround:
                 end += 1
             if level:
                 mask = (1 << level) - 1
-                found += self.engine.leaf_digests(partition, level, [each & mask for each in nodes[place:end]])
+                found += self.engine.replica.leaf_digests(partition, level, [each & mask for each in nodes[place:end]])
             else:
                 found.extend([roots[partition]] * (end - place))
             place = end
@@ -245,7 +246,7 @@ class ExchangeGround:
         counters, engine = self.counters, self.engine
         counters.records_received += 1
         held = engine.peek(partition, key)
-        incoming = None if engine.doubts(partition, key, record) else self.fresh(partition, key, record)
+        incoming = None if engine.absence.doubts(partition, key, record) else self.fresh(partition, key, record)
         if incoming is None:
             counters.superseded += 1
             return partition, key, None
@@ -268,7 +269,7 @@ class ExchangeGround:
         engine = self.engine
         before = {number: engine.peek(partition, key) for number, key in keys.items() if key is not None}
         ghosts = [number for number, key in keys.items() if key is None]
-        engine.discard_entries(partition, [key for key in keys.values() if key is not None], ghosts, before_ms)
+        engine.replica.discard_entries(partition, [key for key in keys.values() if key is not None], ghosts, before_ms)
         kept: set[int] = set()
         changed: set[int] = set()
         for number, record in before.items():
@@ -283,10 +284,11 @@ class ExchangeGround:
         ghosts = [
             entry.ghost
             for entry in witness
-            if entry.kind == REAPED or not engine.doubts_ghost(partition, entry.fingerprint, entry.time_ms << 16)
+            if entry.kind == REAPED
+            or not engine.absence.doubts_ghost(partition, entry.fingerprint, entry.time_ms << 16)
         ]
         if ghosts:
-            engine.witness_many(partition, ghosts)
+            engine.replica.witness_many(partition, ghosts)
         self.counters.witnessed += len(ghosts)
         return len(ghosts)
 

@@ -27,10 +27,10 @@ from dynacache.repair.anti_entropy.responder import ExchangeAnswers
 from dynacache.repair.anti_entropy.rounds import exchange, hand_over, hand_over_batch
 from dynacache.repair.anti_entropy.scheduler import Runner
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import ExchangeStore
 from dynacache.repair.anti_entropy.sync_times import SyncTimes
 from dynacache.repair.anti_entropy.tree_nodes import Forest
 from dynacache.repair.ports import Handler, RepairPort
+from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 
 __all__ = ["REFUSAL_DOUBLINGS", "STALE_REFUSAL_DOUBLINGS", "Exchange"]
@@ -57,7 +57,7 @@ class Exchange:
 
     port: RepairPort
     settings: RepairConfig
-    engine: ExchangeStore
+    engine: Engine
     fresh: Fresh
     grace_ms: int
     reconcile: Callable[[bytes], None] | None = None
@@ -203,7 +203,7 @@ class Exchange:
         if partition in engine.warming or partition in engine.stale or partition not in ground.owned:
             return False
         ground.absorb()
-        level = engine.tree_level(partition)
+        level = engine.trees.level(partition)
         return all(
             view.is_clean(partition, prefix, level) for view in ground.peers.values() if partition in view.shared
         )
@@ -282,7 +282,7 @@ class Exchange:
                 continue
             if len(self.runner.running) >= self.settings.session_limit:
                 return
-            if not self.engine.sweep(port.now_ms):
+            if not self.engine.cleanup.sweep(port.now_ms):
                 return
             session = Session(self.ground, view, port.now_ms)
             self.ground.counters.exchanges += 1
@@ -315,7 +315,7 @@ class Exchange:
         """Hand a partition over again if a record arrived after it was dropped."""
         self._strays_due_s = self.port.now_s + self.settings.exchange_interval_s
         if others := self.ground.owned.flip(0, self.port.placement.numbers_end):
-            roots = self.engine.roots
+            roots = self.engine.replica.roots
             self.ground.departing.update([each for each in others if roots[each]])
 
     def _hand_over(self) -> None:
@@ -329,7 +329,7 @@ class Exchange:
             # So many of those who will own it that every write quorum of the past meets one of them.
             needed = witnesses(placement.factor_of(partition), len(owners))
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
-                self.engine.clear(partition)
+                self.engine.replica.clear(partition)
                 self.engine.stale.discard(partition)
                 ground.departing.discard(partition)
                 del self._handed_over[partition]
@@ -340,7 +340,7 @@ class Exchange:
         for node_id in sorted(wanting):
             if len(self.runner.running) >= self.settings.session_limit:
                 return
-            if port.is_up(node_id) and not self.runner.is_running(node_id) and self.engine.sweep(port.now_ms):
+            if port.is_up(node_id) and not self.runner.is_running(node_id) and self.engine.cleanup.sweep(port.now_ms):
                 self._push(node_id, BitMap(wanting[node_id]))
 
     def _push(self, node_id: NodeId, partitions: BitMap) -> None:
@@ -349,7 +349,7 @@ class Exchange:
         batch = hand_over_batch(session, partitions)
         before_ms = self.port.now_ms - ground.sync.limit_ms
         for partition in batch & self.engine.stale:
-            self.engine.discard_older(partition, before_ms)
+            self.engine.replica.discard_older(partition, before_ms)
             self.engine.stale.discard(partition)
         done = BitMap()
 

@@ -30,8 +30,8 @@ from dynacache.repair.anti_entropy.differences import (
     pack_entries,
 )
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import REAPED, RESIDENT
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS
+from dynacache.storage.merkle.listing import REAPED, RESIDENT
 from dynacache.versioning import packed
 from dynacache.versioning.sketches import is_large
 
@@ -65,12 +65,12 @@ class Decisions:
         """Decide about the entries of one partition that are not the same on both sides."""
         session = self.session
         ground = session.ground
-        now_ms, our_room = ground.port.now_ms, ground.engine.room()
+        now_ms, our_room = ground.port.now_ms, ground.engine.admission.room()
         young_ms = now_ms - ground.settings.young_ms
         soon_s = (now_ms + ground.settings.young_ms) // 1000
         self._levels[partition] = level
         witness: list[Entry] = []
-        our_watermark = ground.engine.watermark(partition)
+        our_watermark = ground.engine.absence.watermark(partition)
         for fingerprint in sorted(mine.keys() | theirs.keys()):
             our, our_key = mine.get(fingerprint, (None, None))
             their, their_key = theirs.get(fingerprint, (None, None))
@@ -109,7 +109,7 @@ class Decisions:
             elif action == WITNESS and their is not None:
                 witness.append(their)
             elif action == EVICT and our_key is not None:
-                ground.engine.evict(partition, our_key)
+                ground.engine.absence.evict(partition, our_key)
         session.result.gained += ground.remember(partition, witness)
 
     def orders(self) -> list[list[object]]:
@@ -152,7 +152,7 @@ class Decisions:
         """Return whether the side that lacks an entry may have forgotten it, or a newer one."""
         if entry.time_ms << 16 >= watermark:
             return False
-        return entry.kind != RESIDENT or self.session.ground.engine.may_evict(partition, key)
+        return entry.kind != RESIDENT or self.session.ground.engine.store.may_evict(partition, key)
 
     def _goes_to_last_owner(self, partition: int) -> bool:
         """Return whether we leave a single owner behind. It has nobody to ask about a delete that it missed and we

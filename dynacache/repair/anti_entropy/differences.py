@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 import attrs
 
-from dynacache.repair.anti_entropy.store_port import GHOST, REAPED, RESIDENT, TOMBSTONE, Ghost, Listed
+from dynacache.storage.merkle.listing import GHOST, REAPED, RESIDENT, TOMBSTONE, Listed, ListedGhost
 
 __all__ = [
     "BOTH",
@@ -57,7 +57,7 @@ class Entry:
         return self.kind <= TOMBSTONE
 
     @property
-    def ghost(self) -> Ghost:
+    def ghost(self) -> ListedGhost:
         """The entry as the other side would remember it."""
         deleted = self.kind in (TOMBSTONE, REAPED)
         return self.fingerprint, self.version_hash, self.time_ms << 16, self.expire_s, deleted

@@ -12,7 +12,7 @@ by tags the nine equal ones cost 36 bytes together.
 
 from collections.abc import Sequence
 
-from dynacache.repair.anti_entropy.store_port import Listed
+from dynacache.storage.merkle.listing import Listed
 
 __all__ = ["tags_of", "unmatched"]
 

@@ -13,7 +13,7 @@ thousand of them, and no turn of the node may take more than a few.
 """
 
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from pyroaring import BitMap
@@ -23,8 +23,8 @@ from dynacache.repair.anti_entropy.differences import Entry, unpack_entries
 from dynacache.repair.anti_entropy.entry_tags import tags_of
 from dynacache.repair.anti_entropy.scheduler import Ask, Pause, Steps
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import RESIDENT, TOMBSTONE, Listed
 from dynacache.repair.anti_entropy.tree_nodes import pack_numbers, unpack_numbers
+from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
 from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GROUP
 
 __all__ = [
@@ -126,12 +126,12 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
     forest, engine, now_ms = ground.forest, ground.engine, ground.port.now_ms
     multiplier = ground.port.random.getrandbits(64) | 1
     questions: list[list[object]] = []
-    listings: dict[int, tuple[int, Sequence[Listed]]] = {}
+    listings: dict[int, tuple[int, list[Listed]]] = {}
     for partition, level, leaves in parts:
-        if level > engine.tree_level(partition) or partition in listings:
+        if level > engine.trees.level(partition) or partition in listings:
             later.update(forest.node(partition, level, leaf) for leaf in leaves)
             continue
-        listed = engine.leaf_entries(partition, level, BitMap(leaves), now_ms)
+        listed = engine.replica.leaf_entries(partition, level, BitMap(leaves), now_ms)
         ground.counters.entries_listed += len(listed)
         listings[partition] = level, listed
         counts = Counter(each[0] for each in listed)

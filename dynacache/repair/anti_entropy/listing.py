@@ -19,8 +19,8 @@ from dynacache.repair.anti_entropy.context import ExchangeGround
 from dynacache.repair.anti_entropy.differences import ENTRY_BYTES, Entry, pack_entries
 from dynacache.repair.anti_entropy.entry_tags import tags_of, unmatched
 from dynacache.repair.anti_entropy.leaf_repair import LARGE_RECORD_BYTES
-from dynacache.repair.anti_entropy.store_port import Listed
 from dynacache.repair.anti_entropy.tree_nodes import pack_numbers
+from dynacache.storage.merkle.listing import Listed
 
 __all__ = ["Budget", "Listing"]
 
@@ -70,7 +70,7 @@ class Listing:
     ) -> None:
         """Set the asker's tags, leaf by leaf, against our entries."""
         ground, partition, level = self.ground, self.partition, self.level
-        ours = ground.engine.leaf_entries(partition, level, BitMap(leaves), ground.port.now_ms)
+        ours = ground.engine.replica.leaf_entries(partition, level, BitMap(leaves), ground.port.now_ms)
         ground.counters.entries_listed += len(ours)
         by_leaf: dict[int, list[Listed]] = {}
         for each in ours:

@@ -74,7 +74,7 @@ class ExchangeAnswers:
         if nodes[:1] == [TOP]:
             self._begun(view)
         outcome, body = WAS_COMPARED, _NOTHING
-        if not engine.sweep(ground.port.now_ms):
+        if not engine.cleanup.sweep(ground.port.now_ms):
             outcome = NOT_NOW
         elif not self._comparable(view, nodes, left_out):
             outcome = OTHER_SET
@@ -90,7 +90,7 @@ class ExchangeAnswers:
         deeper: dict[int, int] = {}
         for node in nodes:
             level = forest.level(node)
-            if level > 0 and level > (own := engine.tree_level(forest.partition(node))):
+            if level > 0 and level > (own := engine.trees.level(forest.partition(node))):
                 deeper[forest.partition(node)] = own
         places = [
             place
@@ -105,7 +105,7 @@ class ExchangeAnswers:
         self._agreed(view, equal, comparable, at_ms)
         dirty = None
         if nodes == [TOP] and unequal:
-            leaves = list(islice(forest.leaves(view.dirty, comparable, engine.tree_level), DIRECT_LIMIT + 1))
+            leaves = list(islice(forest.leaves(view.dirty, comparable, engine.trees.level), DIRECT_LIMIT + 1))
             dirty = pack_numbers("I", leaves) if len(leaves) <= DIRECT_LIMIT else None
         return (
             pack_numbers("H", [place for place, _ in unequal]),
@@ -182,7 +182,7 @@ class ExchangeAnswers:
             counts = unpack_numbers("I", packed_counts, LEAVES_LIMIT)
             tags = unpack_numbers("I", packed_tags, len(packed_tags))
             self._check_place(partition, level, leaves)
-            if self._may_meet(view, partition) and level <= ground.engine.tree_level(partition):
+            if self._may_meet(view, partition) and level <= ground.engine.trees.level(partition):
                 listing = Listing(ground, partition, level)
                 listing.compare(leaves, counts, tags, multiplier, budget)
                 listings.append(listing)
@@ -192,11 +192,11 @@ class ExchangeAnswers:
             DIFFERENCES,
             request_id,
             ground.port.hybrid,
-            ground.engine.room(),
+            ground.engine.admission.room(),
             [listing.fields() for listing in listings],
             pack_numbers("I", later),
             pack_numbers("I", [node for listing in listings for node in listing.more]),
-            [ground.engine.watermark(listing.partition) for listing in listings],
+            [ground.engine.absence.watermark(listing.partition) for listing in listings],
         )
         self._reply(connection, message, answer)
 

@@ -37,7 +37,7 @@ def exchange(session: Session) -> Steps[None]:
     """Run one exchange."""
     ground, view, result = session.ground, session.view, session.result
     now_s = ground.port.now_s
-    if view.settled.count and now_s >= view.reopen_due_s and ground.engine.admits():
+    if view.settled.count and now_s >= view.reopen_due_s and ground.engine.admission.admits():
         view.reopen()
         view.reopen_due_s = now_s + ground.settings.walk_interval_s
     opened = yield from session.open()
@@ -83,7 +83,7 @@ def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
     batch = BitMap()
     leaves = 0
     for partition in partitions:
-        leaves += 1 << session.ground.engine.tree_level(partition)
+        leaves += 1 << session.ground.engine.trees.level(partition)
         if batch and leaves > HAND_OVER_LEAVES:
             break
         batch.add(partition)

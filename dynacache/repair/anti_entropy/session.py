@@ -161,7 +161,7 @@ class Session:
         now_s = ground.port.now_s
         walk = view.walk or view.unexplained >= _UNEXPLAINED_LIMIT or now_s >= view.walk_due_s
         if not walk and theirs is not None:
-            leaves = ground.forest.leaves(view.dirty, self.comparable, ground.engine.tree_level)
+            leaves = ground.forest.leaves(view.dirty, self.comparable, ground.engine.trees.level)
             mine = list(islice(leaves, DIRECT_LIMIT + 1))
             if len(mine) <= DIRECT_LIMIT:
                 roots = [ground.forest.node(partition, 0, 0) for partition in view.requested & self.comparable]
@@ -175,7 +175,7 @@ class Session:
         ground, view = self.ground, self.view
         engine, comparable = ground.engine, self.comparable
         for _ in range(_NOT_NOW_TRIES):
-            if engine.sweep(ground.port.now_ms):
+            if engine.cleanup.sweep(ground.port.now_ms):
                 if any(self._folded(node) != node for node in nodes):
                     raise GaveUp  # a tree has shrunk meanwhile
                 ground.absorb()
@@ -243,7 +243,7 @@ class Session:
         Where leaves are settled one level higher up it is that level: the other side's tree was less deep then, and to
         ask as deep as ours would open again what is settled, at every exchange.
         """
-        level = min(self.ground.engine.tree_level(partition), self.levels.get(partition, PREFIX_BITS))
+        level = min(self.ground.engine.trees.level(partition), self.levels.get(partition, PREFIX_BITS))
         return level - 1 if self.view.settled.level(partition) == level - 1 else level
 
     def _folded(self, node: int) -> int:

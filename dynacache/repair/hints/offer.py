@@ -115,7 +115,7 @@ class Offer(Pending):
         """Merge the records into the local replica. Those without room are left to anti-entropy."""
         left_out: set[int] = set() if self.route.counts_self else {WHOLE_GROUP}
         for position, each in enumerate(self.hints):
-            if self.local.store.doubts(each.hint.partition, each.key, each.record):
+            if self.local.store.absence.doubts(each.hint.partition, each.key, each.record):
                 continue
             try:
                 self.local.merge(each.hint.partition, each.key, packed.strip_local(each.record))

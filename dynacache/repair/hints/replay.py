@@ -280,7 +280,7 @@ class HintReplay:
         owners = self.cluster.routes.placement.write_owners(hint.partition)
         if target not in owners:
             self._enqueue(target, key, hint)
-        elif self.cluster.node_id in owners and not self.local.store.doubts(hint.partition, key, hint.record):
+        elif self.cluster.node_id in owners and not self.local.store.absence.doubts(hint.partition, key, hint.record):
             try:
                 self.local.merge(hint.partition, key, packed.strip_local(hint.record))
             except DynacacheError:

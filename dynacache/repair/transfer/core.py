@@ -25,15 +25,16 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.events import Message
 from dynacache.repair.ports import Handler, RepairPort
+from dynacache.repair.transfer.callbacks import Ended, Fresh, HintsFor
 from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, leaf_digests
 from dynacache.repair.transfer.merge import Merger
 from dynacache.repair.transfer.messages import Outcome, Page, Part, read_page
 from dynacache.repair.transfer.rate import TokenBucket
 from dynacache.repair.transfer.serve import Server
 from dynacache.repair.transfer.source import Asked, Begun, Source
-from dynacache.repair.transfer.store_port import Ended, Fresh, HintsFor, TransferStore
 from dynacache.repair.transfer.warming import Ending, owner_sets
 from dynacache.repair.transfer.warming_plan import WarmingPlan
+from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import PULL
@@ -77,7 +78,7 @@ class Transfer:
 
     port: RepairPort
     settings: TransferConfig
-    store: TransferStore
+    store: Engine
     fresh: Fresh
     hints_for: HintsFor
     settle_s: float = 0.0
@@ -286,7 +287,7 @@ class Transfer:
         source.asked = asked = Asked(source, *named, cost, now_ms, now_s, self._on_page, self._on_failure)
         begun, store = source.begun, self.store
         # Who remembers values that it does not hold has the root of one that holds them: it asks for everything.
-        roots = {p: 0 if p in begun or store.remembers(p) else store.root(p) for p in partitions}
+        roots = {p: 0 if p in begun or store.ghosts.has_values(p) else store.replica.root(p) for p in partitions}
         wanted = [[p, begun[p].cursor if p in begun else 0, roots[p]] for p in partitions]
         fields = (self.port.digest, wanted, max(1, limit_bytes))
         self.port.ask(
@@ -401,8 +402,8 @@ class Transfer:
     def _distrust_remains(self, partition: int) -> None:
         """Something may be left of an earlier time as an owner. Meanwhile the others may have forgotten deletes that
         this node has missed, but none of what is younger than the least time for which deletes are kept."""
-        if self.store.root(partition):
-            self.store.discard_older(partition, self.port.now_ms - self.keep_ms)
+        if self.store.replica.root(partition):
+            self.store.replica.discard_older(partition, self.port.now_ms - self.keep_ms)
 
     def _tell(self) -> None:
         """Note what began, and now and then for whom partitions wait."""

@@ -4,13 +4,14 @@ The puller sends its leaves' digests. The source leaves out those that equal its
 """
 
 import struct
-from functools import partial, reduce
+from functools import reduce
 from operator import xor
 
 import attrs
 from pyroaring import BitMap
 
-from dynacache.repair.transfer.store_port import SnapshotPages, TransferStore
+from dynacache.storage.engine import Engine
+from dynacache.storage.snapshot import Snapshot
 
 __all__ = ["LEAVES_PER_PULL", "LEVEL_LIMIT", "EqualLeaves", "leaf_digests"]
 
@@ -19,10 +20,10 @@ LEAVES_PER_PULL = 1 << LEVEL_LIMIT
 """Bounds a pull's size, and the number of keys that the source examines in one turn."""
 
 
-def leaf_digests(store: TransferStore, partition: int) -> bytes:
+def leaf_digests(store: Engine, partition: int) -> bytes:
     """Return a partition's leaves as they travel."""
-    level = min(LEVEL_LIMIT, store.tree_level(partition))
-    return struct.pack(f">{1 << level}Q", *store.leaf_digests(partition, level, range(1 << level)))
+    level = min(LEVEL_LIMIT, store.trees.level(partition))
+    return struct.pack(f">{1 << level}Q", *store.replica.leaf_digests(partition, level, range(1 << level)))
 
 
 @attrs.frozen
@@ -33,19 +34,19 @@ class EqualLeaves:
     leaves: BitMap
 
     @classmethod
-    def compare(cls, store: TransferStore, partition: int, digests: bytes) -> "EqualLeaves":
+    def compare(cls, store: Engine, partition: int, digests: bytes) -> "EqualLeaves":
         """Compare a puller's digests, a power of two of them, at the finest level that both trees have."""
         theirs = struct.unpack(f">{len(digests) >> 3}Q", digests)
-        level = min(len(theirs).bit_length() - 1, store.tree_level(partition))
+        level = min(len(theirs).bit_length() - 1, store.trees.level(partition))
         width = len(theirs) >> level
-        ours = enumerate(store.leaf_digests(partition, level, range(1 << level)))
+        ours = enumerate(store.replica.leaf_digests(partition, level, range(1 << level)))
         return cls(
             level,
             BitMap(leaf for leaf, digest in ours if digest == reduce(xor, theirs[leaf * width : (leaf + 1) * width])),
         )
 
-    def select(self, store: TransferStore, partition: int, *, equal: bool) -> SnapshotPages:
+    def select(self, store: Engine, partition: int, *, equal: bool) -> Snapshot:
         """Return what a store has in the equal leaves, or in the others."""
-        pages, shift = store.snapshot(partition), 64 - self.level
-        pages.restrict(partial(store.fingerprint, partition), lambda number: (number >> shift in self.leaves) == equal)
+        pages, shift = store.replica.snapshot(partition), 64 - self.level
+        pages.restrict(store.store.fingerprint, lambda number: (number >> shift in self.leaves) == equal)
         return pages

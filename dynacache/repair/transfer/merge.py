@@ -11,9 +11,10 @@ import attrs
 
 from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.repair.ports import RepairPort
+from dynacache.repair.transfer.callbacks import Fresh
 from dynacache.repair.transfer.messages import Outcome, Part
 from dynacache.repair.transfer.source import Begun
-from dynacache.repair.transfer.store_port import REFUSED, Fresh, TransferStore
+from dynacache.storage.engine import REFUSED, Engine
 
 __all__ = ["Merger"]
 
@@ -26,7 +27,7 @@ class Merger:
     """The way of what a transfer brings into the store."""
 
     port: RepairPort
-    store: TransferStore
+    store: Engine
     fresh: Fresh
     did_not_fit: int = 0
     left_out: int = 0
@@ -40,12 +41,12 @@ class Merger:
         partition, records, now_ms = part.partition, part.records, self.port.now_ms
         fresh, merge = self.fresh, self.store.merge_cold
         if part.ghosts:
-            self.store.take_ghosts(partition, part.ghosts, is_first)
+            self.store.replica.take_ghosts(partition, part.ghosts, is_first)
         begun.keys.update(records[::2])
         begun.ghosts.extend(part.ghosts)
         for place in range(0, len(records), 2):
             key = records[place]
-            if not is_first and self.store.doubts(partition, key, records[place + 1]):
+            if not is_first and self.store.absence.doubts(partition, key, records[place + 1]):
                 continue
             try:
                 record = fresh(partition, key, records[place + 1])
@@ -64,12 +65,12 @@ class Merger:
 
     def _take_watermark(self, part: Part, begun: Begun) -> None:
         if part.watermark is None:
-            self.store.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
+            self.store.absence.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
         elif part.watermark:
             if begun.complete and not part.equal:
                 if part.skipped is not None:
                     keys, ghosts = part.skipped.select(self.store, part.partition, equal=True).contents()
                     begun.keys.update(keys)
                     begun.ghosts.extend(ghosts)
-                self.store.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
-            self.store.inherit_watermark(part.partition, part.watermark)
+                self.store.replica.evict_unlisted(part.partition, part.watermark, begun.keys, bytes(begun.ghosts))
+            self.store.absence.inherit_watermark(part.partition, part.watermark)

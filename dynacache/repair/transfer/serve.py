@@ -19,10 +19,12 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.events import Message
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.replica_state import pack_state
+from dynacache.repair.transfer.callbacks import HintsFor
 from dynacache.repair.transfer.leaves import EqualLeaves
 from dynacache.repair.transfer.messages import RECORD_COST_BYTES, Outcome, Part, Pull, Wanted, part_bytes, read_pull
 from dynacache.repair.transfer.rate import TokenBucket
-from dynacache.repair.transfer.store_port import HintsFor, SnapshotPages, TransferStore
+from dynacache.storage.engine import Engine
+from dynacache.storage.snapshot import Snapshot
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
 
@@ -39,7 +41,7 @@ class _Open:
 
     partition: int
     number: int
-    pages: SnapshotPages
+    pages: Snapshot
     used_s: float
     skipped: EqualLeaves | None = None
 
@@ -50,7 +52,7 @@ class Server:
 
     port: RepairPort
     settings: TransferConfig
-    store: TransferStore
+    store: Engine
     hints_for: HintsFor
     bucket: TokenBucket
     pages: int = 0
@@ -122,21 +124,29 @@ class Server:
             if kept is None or kept.partition != partition or kept.number != cursor >> _POSITION_BITS:
                 self.refused += 1
                 return Part(partition, Outcome.LOST)
-        elif wanted.root == self.store.root(partition):
+        elif wanted.root == self.store.replica.root(partition):
             # A root of 0 asks for everything, so it says nothing about what the puller holds.
-            return Part(partition, Outcome.LAST, watermark=self.store.watermark(partition), equal=wanted.root != 0)
+            return Part(
+                partition, Outcome.LAST, watermark=self.store.absence.watermark(partition), equal=wanted.root != 0
+            )
         elif wanted.leaves:
             self._number += 1
             skipped = EqualLeaves.compare(self.store, partition, wanted.leaves)
             kept = _Open(partition, self._number, skipped.select(self.store, partition, equal=False), 0.0, skipped)
         else:
             self._number += 1
-            kept = _Open(partition, self._number, self.store.snapshot(partition), 0.0)
+            kept = _Open(partition, self._number, self.store.replica.snapshot(partition), 0.0)
         position = cursor & ((1 << _POSITION_BITS) - 1)
         records, ghosts, following = kept.pages.page(position, limit_bytes)
         if following is None:
             return Part(
-                partition, Outcome.LAST, 0, records, ghosts, self.store.watermark(partition), skipped=kept.skipped
+                partition,
+                Outcome.LAST,
+                0,
+                records,
+                ghosts,
+                self.store.absence.watermark(partition),
+                skipped=kept.skipped,
             )
         if len(self._open) >= self.settings.snapshot_limit:
             self.refused += 1

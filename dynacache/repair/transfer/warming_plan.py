@@ -26,9 +26,10 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.repair.ports import RepairPort
+from dynacache.repair.transfer.callbacks import Ended
 from dynacache.repair.transfer.source import Begun, Source
-from dynacache.repair.transfer.store_port import Ended, TransferStore
 from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, View, decide, owner_sets
+from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 
 __all__ = ["WarmingPlan"]
@@ -46,7 +47,7 @@ class WarmingPlan:
 
     port: RepairPort
     settings: TransferConfig
-    store: TransferStore
+    store: Engine
     sources: dict[NodeId, Source]
     ended: Ended
     stale_after_ms: int

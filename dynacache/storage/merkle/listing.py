@@ -27,9 +27,7 @@ from dynacache.storage.merkle.trees import Trees
 from dynacache.storage.records import deleted_s, due_of, is_tombstone, read_times
 from dynacache.versioning.layout import MANY
 
-__all__ = ["GHOST", "NEAR_MS", "REAPED", "RESIDENT", "TOMB", "Listed", "Listing"]
-
-RESIDENT, TOMB, GHOST, REAPED = range(4)
+RESIDENT, TOMBSTONE, GHOST, REAPED = range(4)
 """Kinds of a listed entry: a value held, a tombstone held, a value remembered, a tombstone remembered."""
 
 NEAR_MS = 2_000
@@ -37,6 +35,9 @@ NEAR_MS = 2_000
 
 Listed = tuple[int, int, int, int, int, int, bytes | None]
 """(leaf, fingerprint, version hash, kind, time_ms, expire_ms or 0, key or None for a ghost)."""
+
+ListedGhost = tuple[int, int, int, int, bool]
+"""(fingerprint, version hash, timestamp, due second or 0, whether it stands for a tombstone)."""
 
 
 @attrs.define(eq=False)
@@ -66,10 +67,10 @@ class Listing:
         time, expire_ms = read_times(record)
         if is_tombstone(record):
             departure_ms = 1000 * (deleted_s(record) + self.grace_s)
-            kind, ends_ms = TOMB, departure_ms if departure_ms > self.now_ms else 0
+            kind, ends_ms = TOMBSTONE, departure_ms if departure_ms > self.now_ms else 0
         else:
             kind, ends_ms = RESIDENT, 0 if record[1] == MANY else 1000 * due_of(record)
-        if not version_hash & LEAVES_TOMBSTONE or kind == TOMB:
+        if not version_hash & LEAVES_TOMBSTONE or kind == TOMBSTONE:
             near_ms = self.now_ms + NEAR_MS
             if 0 < ends_ms <= near_ms or 0 < expire_ms <= near_ms:
                 return

@@ -76,8 +76,8 @@ def test_an_expired_value(command, cores):
 def test_an_eviction(command, cores):
     write(cores)
     for node in cores.cluster.nodes.values():
-        node.engine.set_limit(node.engine.usage().total_bytes - 1)
-        node.engine.collect(node.engine.store.now_ms)
+        node.engine.store.set_limit(node.engine.store.usage().total_bytes - 1)
+        node.engine.cleanup.collect(node.engine.store.now_ms)
     answer = command("explain key").result
     assert str(row(answer, "n1")[2]).startswith("evicted (version written 2023-")
     assert "now: evicted on" in answer.record["verdict"]
@@ -87,7 +87,7 @@ def test_what_went_without_a_trace_is_told(command, cores):
     write(cores, ttl_ms=1_000)
     cores.pause(4.0)
     for node in cores.cluster.nodes.values():
-        node.engine.collect(node.turn.now_ms)
+        node.engine.cleanup.collect(node.turn.now_ms)
     answer = command("explain key").result
     assert {each[2] for each in answer.tables[0].rows} == {"none (expired)"}
     assert answer.record["verdict"].startswith("now: expired, according to n")

@@ -46,12 +46,12 @@ def test_a_flush_over_many_tags_drops_some_in_each_turn_and_all_nodes_agree_in_t
     cluster.run(1.0)
     for node in cluster.nodes.values():
         node.catalogue.merge(epoch_name(FLUSH, b""), now + 1 << 16, b"")
-        assert node.engine.epochs.tag_count == 2 * DROPPED_COUNT, "the rest waits"
+        assert node.engine.invalidation.epochs.tag_count == 2 * DROPPED_COUNT, "the rest waits"
     assert invalidate(cluster, "n2", TAG, b"t1")
     cluster.run(2.0)
     for node in cluster.nodes.values():
         assert not node.epochs.is_busy
-        assert node.engine.epochs.tags(b"").keys() == {b"t1"}
+        assert node.engine.invalidation.epochs.tags(b"").keys() == {b"t1"}
         assert node.catalogue.digest == cluster.nodes["n1"].catalogue.digest
 
 

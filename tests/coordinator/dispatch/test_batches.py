@@ -165,11 +165,11 @@ def test_each_replica_gets_one_message() -> None:
 def test_a_coordinator_without_room_for_one_record_stores_none() -> None:
     cluster = FakeCluster(1, Config(storage=StorageSettings(limit_bytes=2_000_000, eviction="noeviction")))
     room = cluster.nodes["n1"].engine
-    half = (room.limit_bytes - room.used_bytes) * 2 // 3
-    before = room.usage()
+    half = (room.budget.limit_bytes - room.budget.used_bytes) * 2 // 3
+    before = room.store.usage()
     reply = batch(cluster, put(A, b"x"), put(B, bytes(half)), put(C, bytes(half)))
     assert reply[2] == OutOfMemory.code, reply
-    assert room.usage() == before == room.recount()
+    assert room.store.usage() == before == room.store.recount()
     assert batch(cluster, put(A, b"x"), put(B, bytes(half)))[2] is None
 
 
@@ -178,7 +178,7 @@ def test_a_replica_without_room_for_one_record_takes_none() -> None:
     cluster.run(3.0)
     first, second, third = cluster.owners(A)
     full = cluster.nodes[third].engine
-    full.set_limit(full.used_bytes + 3_000)
+    full.store.set_limit(full.budget.used_bytes + 3_000)
     assert batch(cluster, put(A, b"x"), put(B, bytes(10_000)), name=first, level=Level.QUORUM)[2] is None
     assert held(cluster, second) == [True, True, False]
     assert held(cluster, third) == [False] * 3, "repair may bring single ones later"
@@ -218,7 +218,7 @@ def test_what_the_coordinator_lacks_is_read_first() -> None:
         cluster.ask("n1", put(key, b"old", flags=0))
     node = cluster.nodes[owners[0]]
     for key in (A, B):
-        node.engine.remove(cluster.partition(key), key)
+        node.engine.store.remove(cluster.partition(key), key)
     requests = [put(A, b"new", WriteCondition.IF_ABSENT), put(B, b"new", flags=FLAG_PREVIOUS)]
     assert batch(cluster, *requests, name=owners[0])[2] == [0]
     reply = batch(cluster, *requests[1:], put(C, b"new", WriteCondition.IF_ABSENT), name=owners[0])
@@ -276,7 +276,7 @@ def test_a_replica_without_the_collection_is_sent_the_whole_and_takes_all_at_onc
     cluster = FakeCluster(repair=False)
     first, second, _ = cluster.owners(A)
     cluster.ask(first, [CALL, B, NUMBERS["set.add"], [[b"x"]], Level.ALL])
-    cluster.nodes[second].engine.remove(cluster.partition(B), B)
+    cluster.nodes[second].engine.store.remove(cluster.partition(B), B)
     cluster.seen.clear()
     reply = batch(cluster, put(A, b"1"), [CALL, B, NUMBERS["set.add"], [[b"y"]]], [TOUCH, C, 1], name=first)
     assert reply[2] == [2]
@@ -300,7 +300,7 @@ def test_a_replica_that_evicts_the_collection_to_make_room_takes_nothing_before_
     for number in range(40):
         cluster.ask(first, put(b"other %d" % number, bytes(5_000)), 0.05)
     full = cluster.nodes[second].engine
-    full.set_limit(full.used_bytes + 4_000)
+    full.store.set_limit(full.budget.used_bytes + 4_000)
     assert cluster.record(second, B) is not None
     cluster.ask(first, [BATCH, [put(A, bytes(10_000)), [*add, [[b"x"]]]], Level.QUORUM], 0.015)
     assert cluster.record(second, B) is None

@@ -72,7 +72,7 @@ def test_a_machine_that_is_owner_of_one_key_and_stand_in_for_another_is_repaired
     cluster.ask(reader, [SET, owned, RAW, b"new", Level.ALL])
     cluster.kill(away)
     node = cluster.nodes[peer]
-    node.engine.remove(cluster.partition(owned), owned)
+    node.engine.store.remove(cluster.partition(owned), owned)
     third = next(name for name in cluster.owners(owned) if name not in (reader, peer))
     cluster.cut_link(reader, third)
     cluster.ask_many(reader, [[GET, stood_in, Level.QUORUM, 0, 1], [GET, owned, Level.QUORUM]])

@@ -88,7 +88,7 @@ def test_what_nodes_answer_each_other_fits_a_frame(is_owner: bool) -> None:
     (stranger,) = set(cluster.nodes) - set(owners)
     for key in keys:
         assert cluster.ask(owners[0], [SET, key, 1, bytes(15 << 20), Level.ALL], 1.0)[0] == DONE
-        cluster.nodes[owners[0]].engine.remove(cluster.partition(key), key)
+        cluster.nodes[owners[0]].engine.store.remove(cluster.partition(key), key)
     cluster.seen.clear()
     asked = owners[0] if is_owner else stranger
     replies = cluster.ask_many(asked, [[GET, key, Level.ONE] for key in keys], 1.0)
@@ -130,8 +130,8 @@ def test_a_node_whom_nobody_can_help_tells_of_a_miss_what_an_operation_would(lev
     cluster.ask("n1", [SET, b"expired", RAW, b"", Level.ONE, 0, 2_000])
     cluster.run(5.0)
     cluster.ask("n1", [SET, b"evicted", RAW, b"", Level.ONE])
-    node.engine.set_limit(node.engine.usage().total_bytes - 1)
-    node.engine.collect(node.turn.now_ms)
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes - 1)
+    node.engine.cleanup.collect(node.turn.now_ms)
     reasons = []
     for key in (b"nothing", b"deleted", b"expired", b"evicted"):
         plain, told = cluster.ask("n1", [GET, key, level]), node.turn.misses.last(key)

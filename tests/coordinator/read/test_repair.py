@@ -44,7 +44,7 @@ def test_repair_that_cannot_finish_leaves_a_marked_answer_at_quorum() -> None:
     cluster = FakeCluster(3)
     _n3_missed(cluster)
     full = cluster.nodes["n3"].engine
-    full.set_limit(1)
+    full.store.set_limit(1)
     cluster.kill("n2")
     reply = cluster.ask("n1", [GET, b"key", Level.QUORUM, 300, 2], 0.6)
     assert reply[3] == b"value"
@@ -61,9 +61,9 @@ def test_a_delete_that_cannot_be_brought_to_a_quorum_is_a_miss_that_may_not_last
     cluster.nodes["n1"].hints.remove("n3", b"key")
     cluster.heal()
     cluster.run(0.05)
-    cluster.nodes["n3"].engine.remove(cluster.partition(b"key"), b"key")
-    cluster.nodes["n3"].engine.set_groups([], "noeviction")
-    cluster.nodes["n3"].engine.set_limit(1)
+    cluster.nodes["n3"].engine.store.remove(cluster.partition(b"key"), b"key")
+    cluster.nodes["n3"].engine.store.set_groups([], "noeviction")
+    cluster.nodes["n3"].engine.store.set_limit(1)
     cluster.kill("n2")
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM, 300], 0.6)[::2] == [MISS, MissReason.UNREPAIRED]
     told = cluster.ask("n1", [REPORT, "misses"], 0.0)[2]["by_reason"]
@@ -101,7 +101,7 @@ def test_a_read_that_ends_after_its_node_gave_the_partition_away_leaves_nothing_
     cluster = FakeCluster(4)
     asked, _, silent = cluster.owners(b"key")
     cluster.ask(asked, [SET, b"key", 1, b"old", Level.ALL])
-    cluster.nodes[asked].engine.remove(cluster.partition(b"key"), b"key")
+    cluster.nodes[asked].engine.store.remove(cluster.partition(b"key"), b"key")
     cluster.paused.add(silent)
     assert cluster.ask(asked, [GET, b"key", Level.ALL, 2_000], 0.05) is None
     cluster.set_state(asked, MemberState.LEFT)

@@ -247,7 +247,7 @@ class _Trouble:
         """Every node throws others out, in whatever order its policy has."""
         for node in self.cluster.nodes.values():
             for key in self.random.sample(self.others, len(self.others) // 3):
-                node.engine.remove(self.cluster.partition(key), key)
+                node.engine.store.remove(self.cluster.partition(key), key)
 
     def expire(self) -> None:
         """What expires in a second is written."""

@@ -176,7 +176,7 @@ def test_what_was_overwritten_during_its_renewal_does_not_come_back(*, evicted: 
     cluster.ask(first, [GET, KEY, Level.ONE], 0.0)
     cluster.ask(first, [SET, KEY, PAYLOAD_RAW, b"new", Level.ONE, 0, 5_000], 0.0)
     if evicted:
-        cluster.nodes[first].engine.evict_one()
+        cluster.nodes[first].engine.evictor.evict_one()
     # The third owner misses the new value, and nothing that is sent after it.
     cluster.cut_link(first, third)
     cluster.heal()

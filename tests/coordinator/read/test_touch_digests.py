@@ -28,7 +28,11 @@ class FakeStore:
     touched: list[tuple[bytes, list[int]]] = attrs.field(factory=list)
     turnovers: float = 0.0
 
-    def take_touched(self) -> list[tuple[bytes, deque[int]]]:
+    @property
+    def groups(self):
+        return self
+
+    def take_reads(self) -> list[tuple[bytes, deque[int]]]:
         reads, self.reads = self.reads, []
         return reads
 
@@ -52,7 +56,7 @@ def test_what_one_replica_reads_is_used_at_the_others() -> None:
     for key in keys:
         assert cluster.ask("n1", [SET, key, RAW, b"value", Level.ALL])[0] == DONE
     for node in cluster.nodes.values():
-        node.engine.take_touched()
+        node.engine.groups.take_reads()
     before = {name: sum(uses(cluster, name, key) for key in keys) for name in cluster.nodes}
     for _ in range(8):
         for key in keys:

@@ -15,7 +15,7 @@ def ask(cluster, *message, node="n1"):
 
 
 def evict(cluster):
-    while cluster.nodes["n1"].engine.evict_one():
+    while cluster.nodes["n1"].engine.evictor.evict_one():
         pass
 
 

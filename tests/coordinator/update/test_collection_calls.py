@@ -76,10 +76,10 @@ def test_a_copy_that_evicted_the_collection_is_sent_the_whole() -> None:
     cluster = FakeCluster(3, repair=False)
     call(cluster, "n1", "set.add", [b"a", b"b"], level=Level.ALL)
     partition = cluster.partition(KEY)
-    cluster.nodes["n2"].engine.remove(partition, KEY)
+    cluster.nodes["n2"].engine.store.remove(partition, KEY)
     assert call(cluster, "n1", "set.add", [b"c"], level=Level.ALL) == 1
     assert packed.same(cluster.record("n1", KEY), cluster.record("n2", KEY))
-    cluster.nodes["n1"].engine.remove(partition, KEY)
+    cluster.nodes["n1"].engine.store.remove(partition, KEY)
     assert call(cluster, "n1", "set.add", [b"d"], level=Level.ALL) == 1
     for name in cluster.nodes:
         assert members(cluster, name, level=Level.ONE) == {b"a", b"b", b"c", b"d"}
@@ -93,9 +93,9 @@ def test_what_a_stale_copy_keeps_is_read_where_nobody_has_the_rest() -> None:
     young_ms = cluster.nodes["n1"].turn.now_ms
     call(cluster, "n1", "set.add", [b"young"], level=Level.ALL)
     partition = cluster.partition(KEY)
-    cluster.nodes["n1"].engine.discard_older(partition, young_ms)
+    cluster.nodes["n1"].engine.replica.discard_older(partition, young_ms)
     for name in ("n2", "n3"):
-        cluster.nodes[name].engine.remove(partition, KEY)
+        cluster.nodes[name].engine.store.remove(partition, KEY)
     for name in cluster.nodes:
         assert members(cluster, name, level=Level.ALL) == {b"young"}
 
@@ -153,7 +153,7 @@ def test_who_alone_writes_a_collection_asks_nobody_before_it_ends() -> None:
 def test_no_argument_of_a_client_costs_a_peer_its_connection() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "list.push_right", [b"a"], level=Level.ALL)
-    cluster.nodes["n2"].engine.remove(cluster.partition(KEY), KEY)  # so that it asks a peer first
+    cluster.nodes["n2"].engine.store.remove(cluster.partition(KEY), KEY)  # so that it asks a peer first
     assert call(cluster, "n2", "list.remove", b"a", -(2**63)) == 1
     assert call(cluster, "n2", "bitmap.positions", 0, 2**62)[2] == InvalidRequest.code
 

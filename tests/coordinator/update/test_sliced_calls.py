@@ -91,7 +91,7 @@ def test_a_member_that_cannot_be_read_is_an_error_in_whatever_turn_it_is_met() -
     broken = {member: listed(cells)[0][:CELL_BYTES] + b"\xc1" for member, cells in unpack_page(last).items()}
     record = packed.wire(sealed(attrs.evolve(collection, pages=collection.pages.updated(broken)), 0))
     assert packed.is_well_formed(record), "what members hold is not looked into when a peer sends them"
-    node.engine.remove(partition, KEY)
+    node.engine.store.remove(partition, KEY)
     node.engine.merge(partition, KEY, record, node.turn.now_ms)
     node.local.orders = Orders()
     for request in (REMOVAL, [CALL, KEY, NUMBERS["sorted_set.rank"], [b"1", False]]):

@@ -114,7 +114,7 @@ def test_a_level_not_reached_by_the_deadline_is_maybe_applied() -> None:
 def test_full_replicas_are_no_timeout_and_what_was_kept_is_not_called_failed(count: int) -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
     for name in ("n2", "n3"):
-        cluster.nodes[name].engine.set_limit(1)
+        cluster.nodes[name].engine.store.set_limit(1)
     replies = cluster.ask_many("n1", [_set(b"key %d" % number, b"value") for number in range(count)])
     for reply in replies:
         assert reply[2] == ReplicasFull.code
@@ -131,7 +131,7 @@ def test_full_replicas_take_deletes() -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
     assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[0] == DONE
     for node in cluster.nodes.values():
-        node.engine.set_limit(1)
+        node.engine.store.set_limit(1)
     assert cluster.ask("n2", _set(b"other", b"value"))[2] == OutOfMemory.code
     assert cluster.ask("n2", [DELETE, b"key", Level.ALL])[0] == DONE
     assert cluster.ask("n3", [GET, b"key", Level.ONE])[0] == MISS
@@ -139,7 +139,7 @@ def test_full_replicas_take_deletes() -> None:
 
 def test_one_full_replica_of_three_is_nobodys_concern_unless_the_level_needs_it() -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
-    cluster.nodes["n2"].engine.set_limit(1)
+    cluster.nodes["n2"].engine.store.set_limit(1)
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE
     assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[2] == ReplicasFull.code
     cluster.paused = {"n3"}
@@ -172,7 +172,7 @@ def test_a_hint_is_as_old_as_its_write() -> None:
 def test_a_replica_without_room_is_excepted_alone() -> None:
     cluster = FakeCluster(3)
     full = cluster.nodes["n3"].engine
-    full.set_limit(full.usage().total_bytes + 20_000)
+    full.store.set_limit(full.store.usage().total_bytes + 20_000)
     small = _set(b"small", b"value", Level.ALL, 200)
     big = _set(b"big", b"x" * 100_000, Level.ALL, 200)
     replies = cluster.ask_many("n1", [small, big], 0.3)

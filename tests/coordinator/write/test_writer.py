@@ -39,7 +39,7 @@ def test_a_full_node_refuses_definitely_and_keeps_what_it_has() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"old", Level.ALL])
     engine = cluster.nodes["n1"].engine
-    engine.set_limit(engine.usage().total_bytes + 1_000)
+    engine.store.set_limit(engine.store.usage().total_bytes + 1_000)
     reply = cluster.ask("n1", [SET, b"key", RAW, b"x" * 500_000, Level.QUORUM])
     assert (reply[0], reply[2]) == (ERROR, OutOfMemory.code)
     assert cluster.ask("n2", [GET, b"key", Level.ALL])[3] == b"old"
@@ -83,7 +83,7 @@ def test_after_an_eviction_a_fresh_base_is_used() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"1", Level.ALL])
     node = cluster.nodes["n1"]
-    node.engine.remove(cluster.partition(b"key"), b"key")
+    node.engine.store.remove(cluster.partition(b"key"), b"key")
     cluster.ask("n1", [GET, b"key", Level.ALL])
     assert cluster.record("n1", b"key") is not None, "read repair brought it back"
     cluster.ask("n1", [SET, b"key", RAW, b"2", Level.ALL])
@@ -108,9 +108,9 @@ def test_a_condition_on_a_key_that_never_was_leaves_no_tombstone_when_it_expires
     assert held is not None
     assert not held[2] & packed.MAY_BE_OUTLIVED
     for node in cluster.nodes.values():
-        node.engine.set_limit(1)
-        node.engine.collect(cluster.instant("n1").wall_ms)
-        node.engine.set_limit(1 << 30)
+        node.engine.store.set_limit(1)
+        node.engine.cleanup.collect(cluster.instant("n1").wall_ms)
+        node.engine.store.set_limit(1 << 30)
     assert cluster.record("n1", b"key") is None
     assert cluster.ask("n1", [*only_if_absent])[:3:2] == [DONE, True]
     held = cluster.record("n1", b"key")

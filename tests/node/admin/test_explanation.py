@@ -50,8 +50,8 @@ def test_a_delete_an_eviction_and_a_miss_are_told() -> None:
     assert told["last_miss"]["reason"] == "deleted"
     cluster.ask("n1", [SET, b"gone", RAW, b"value", Level.ALL])
     engine = cluster.nodes["n1"].engine
-    engine.set_limit(engine.usage().total_bytes - 1)
-    engine.collect(engine.store.now_ms)
+    engine.store.set_limit(engine.store.usage().total_bytes - 1)
+    engine.cleanup.collect(engine.store.now_ms)
     copy = cluster.nodes["n1"].reports.explain(b"gone")["copy"]
     assert (copy["held"], copy["evicted"]) == (False, True)
     assert copy["evicted_version_ms"] > 0

@@ -54,7 +54,7 @@ def filled_world(entries: int) -> World:
         b.engine.put(b.partition(key), key, record)
     for owner in (a, b):
         for _ in range(2 * PARTITIONS + entries // 1000):
-            owner.engine.collect(owner.now_ms, 2_000)
+            owner.engine.cleanup.collect(owner.now_ms, 2_000)
     while not (world.total("exchanges_equal") and world.equal()):
         world.run(5)
     return world

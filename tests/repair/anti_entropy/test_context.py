@@ -18,9 +18,9 @@ def _other(owner: Owner, key: bytes, value: bytes) -> bytes:
     partition = owner.partition(key)
     local = owner.engine.peek(partition, key)
     if local is not None:
-        owner.engine.remove(partition, key)
+        owner.engine.store.remove(partition, key)
     sent = owner.make(key, value)
-    owner.engine.remove(partition, key)
+    owner.engine.store.remove(partition, key)
     if local is not None:
         owner.engine.put(partition, key, local)
     return sent
@@ -61,10 +61,10 @@ def test_the_digest_of_any_node_is_the_sum_of_those_below() -> None:
     leaves = 0
     for digest in digests[4:]:
         leaves ^= digest
-    assert digests[3] == leaves == ground.engine.roots[2]
+    assert digests[3] == leaves == ground.engine.replica.roots[2]
     everything = 0
     for partition in comparable:
-        everything ^= ground.engine.roots[partition]
+        everything ^= ground.engine.replica.roots[partition]
     assert digests[0] == everything
     assert ground.counters.nodes_compared == len(nodes)
 
@@ -104,9 +104,9 @@ def test_what_was_superseded_here_is_not_taken() -> None:
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     record = a.make(b"key", b"old")
-    fingerprint = b.engine.fingerprint(b.partition(b"key"), b"key")
+    fingerprint = b.engine.store.fingerprint(b"key")
     world.now_s += 1
-    b.engine.witness_many(b.partition(b"key"), [(fingerprint, 4, b.hybrid, 0, False)])
+    b.engine.replica.witness_many(b.partition(b"key"), [(fingerprint, 4, b.hybrid, 0, False)])
     assert b.exchange.ground.take(b"key", record)[2] is None
     assert b.held(b"key") is None
     assert b.exchange.ground.counters.superseded == 1
@@ -133,8 +133,8 @@ def test_a_refused_record_changes_nothing() -> None:
     world = World()
     record = world.owners["a"].make(b"key", None)
     owner = world.owners["b"]
-    owner.engine.set_groups([], "noeviction")
-    owner.engine.set_limit(1)
+    owner.engine.store.set_groups([], "noeviction")
+    owner.engine.store.set_limit(1)
     with pytest.raises(OutOfMemory):
         owner.exchange.ground.take(b"key", record)
     assert owner.held(b"key") is None

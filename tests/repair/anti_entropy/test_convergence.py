@@ -16,7 +16,7 @@ from dynacache.repair.anti_entropy.session import NOT_NOW
 from dynacache.repair.anti_entropy.tree_nodes import Forest, unpack_numbers
 from dynacache.versioning import packed
 from dynacache.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
-from tests.repair.anti_entropy.world import Owner, World
+from tests.repair.anti_entropy.world import Owner, World, replace_method
 
 ROOMY = StorageSettings(limit_bytes=8 << 20)
 TIGHT = StorageSettings(limit_bytes=300_000, eviction="lru")
@@ -88,7 +88,9 @@ def test_any_divergence_converges_over_a_bad_wire(seed: int) -> None:
     world.cut.clear()
     world.run(90)
     assert world.equal()
-    stored = [[sorted(key for key, _ in owner.engine.items(p)) for p in range(16)] for owner in world.owners.values()]
+    stored = [
+        [sorted(key for key, _ in owner.engine.store.items(p)) for p in range(16)] for owner in world.owners.values()
+    ]
     assert stored[0] == stored[1] == stored[2]
     world.forget_traffic()
     world.run(30)
@@ -100,7 +102,7 @@ def _unmarked(world: World) -> tuple[str, str, int] | None:
     forest = Forest(world.partitions)
     names = sorted(world.owners)
     for owner in world.owners.values():
-        assert owner.engine.sweep(owner.now_ms)
+        assert owner.engine.cleanup.sweep(owner.now_ms)
         owner.exchange.ground.absorb()
     for first in names:
         for second in names:
@@ -109,10 +111,11 @@ def _unmarked(world: World) -> tuple[str, str, int] | None:
             one, other = world.owners[first], world.owners[second]
             views = (one.exchange.ground.peers[second], other.exchange.ground.peers[first])
             for partition in range(world.partitions):
-                level = min(one.engine.tree_level(partition), other.engine.tree_level(partition))
+                level = min(one.engine.trees.level(partition), other.engine.trees.level(partition))
                 leaves = range(1 << level)
                 digests = zip(
-                    *(owner.engine.leaf_digests(partition, level, leaves) for owner in (one, other)), strict=True
+                    *(owner.engine.replica.leaf_digests(partition, level, leaves) for owner in (one, other)),
+                    strict=True,
                 )
                 for leaf, (mine, theirs) in enumerate(digests):
                     node = forest.node(partition, level, leaf)
@@ -203,7 +206,7 @@ def test_expiry_transfers_nothing() -> None:
     world.run(60)
     assert ENTRIES not in world.kinds
     assert RECORDS not in world.kinds
-    assert not any(world.owners["a"].engine.roots)
+    assert not any(world.owners["a"].engine.replica.roots)
 
 
 def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
@@ -214,7 +217,7 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
         record = world.owners["a"].make(b"key%d" % index, b"value", ttl_ms=expire_ms - world.owners["a"].now_ms)
         world.owners["b"].merge(b"key%d" % index, record)
     world.run(57)
-    world.owners["b"].engine.collect = lambda now_ms, budget_count=None: 0  # type: ignore[method-assign]
+    replace_method(world.owners["b"].engine.cleanup, "collect", lambda now_ms, budget_count=None: 0)
     for owner in world.owners.values():
         for view in owner.exchange.ground.peers.values():
             view.due_s = world.now_s + 3.02
@@ -224,12 +227,12 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
     assert NOT_NOW in outcomes
     assert not any(unpack_numbers("H", message[5], 512) for message in world.messages if message[0] == COMPARED)
     assert set(world.kinds) == {COMPARE, COMPARED}
-    assert not any(world.owners["a"].engine.roots)
+    assert not any(world.owners["a"].engine.replica.roots)
 
 
 def test_eviction_of_different_entries_transfers_nothing() -> None:
     world = World(storage=TIGHT)
-    world.owners["b"].engine.set_limit(200_000)
+    world.owners["b"].engine.store.set_limit(200_000)
     for index in range(900):
         world.write(b"key%d" % index, bytes(40), "a")
     evicted = [owner.engine.statistics().evicted for owner in world.owners.values()]
@@ -249,7 +252,7 @@ def test_two_full_stores_never_play_ping_pong(missing: int) -> None:
         at = "ab"[index % 2]
         reaches = () if index % (1500 // missing) == 0 else ("a", "b")
         world.write(b"key%d" % index, bytes(60), at, reaches)
-    assert not any(owner.engine.admits() for owner in world.owners.values())
+    assert not any(owner.engine.admission.admits() for owner in world.owners.values())
     world.run(300)
     world.forget_traffic()
     sent = world.total("records_sent")
@@ -265,7 +268,7 @@ def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy(monkeypatch) -> Non
     roomy = world.owners["a"].engine.admission
     monkeypatch.setattr(type(roomy), "admits", lambda admission: admission is roomy)
     for name in "bc":
-        world.owners[name].engine.admits = lambda: False
+        replace_method(world.owners[name].engine.admission, "admits", lambda: False)
     world.owners["c"].engine.store.ghosts.shard_limit = 0
     for index in range(20):
         world.write(b"key%d" % index, b"value", "a", ())
@@ -284,8 +287,8 @@ def test_entries_behind_a_watermark_are_not_listed_again() -> None:
     world.run(30)
     forgetful = world.owners["b"]
     for key in keys:
-        forgetful.engine.evict(forgetful.partition(key), key)
-        forgetful.engine.inherit_watermark(forgetful.partition(key), forgetful.now_ms << 16)
+        forgetful.engine.absence.evict(forgetful.partition(key), key)
+        forgetful.engine.absence.inherit_watermark(forgetful.partition(key), forgetful.now_ms << 16)
     world.run(100)
     assert world.total("forgotten_differences") >= len(keys)
     world.forget_traffic()
@@ -302,7 +305,7 @@ def test_settled_differences_cost_nothing_under_writes_either() -> None:
     settled = sum(view.settled.count for name in "ab" for view in _exchange(world, name).ground.peers.values())
     assert settled > 10
     listed = world.total("entries_listed")
-    keys = [key for p in range(16) for key, _ in world.owners["a"].engine.items(p)]
+    keys = [key for p in range(16) for key, _ in world.owners["a"].engine.store.items(p)]
     samples = [keys[at : at + 3] for at in (0, 300, 600, 900)]
     for resident in samples:
         for step in range(30):
@@ -316,13 +319,13 @@ def test_settled_differences_cost_nothing_under_writes_either() -> None:
 def test_what_was_settled_for_lack_of_room_is_repaired_when_there_is_room() -> None:
     world = World(storage=StorageSettings(eviction="noeviction"), repair=RepairConfig(walk_interval_s=60.0))
     full = world.owners["b"].engine
-    full._ghosts.shard_limit = 0
-    full.set_limit(1)
+    full.ghosts.shard_limit = 0
+    full.store.set_limit(1)
     for index in range(100):
         world.write(b"key%d" % index, bytes(60), "a", ())
     world.run(100)
     assert world.total("settled_leaves") > 0
-    full.set_limit(64 << 20)
+    full.store.set_limit(64 << 20)
     world.run(200)
     assert world.equal()
 

@@ -79,7 +79,7 @@ def test_refused_records_are_offered_ever_more_rarely() -> None:
     for index in range(400):
         world.write(b"key%d" % index, None, "ab"[index % 2], reaches=())
     for owner in world.owners.values():
-        owner.engine.set_limit(1)
+        owner.engine.store.set_limit(1)
     world.run(400)
     world.forget_traffic()
     world.run(300)
@@ -142,7 +142,7 @@ def test_malformed_questions_raise_and_change_nothing() -> None:
     for message in bad:
         with pytest.raises((ValueError, TypeError, LookupError)):
             handlers[int(str(message[0]))](1, "b", message)
-    assert not any(owner.engine.roots)
+    assert not any(owner.engine.replica.roots)
 
 
 # Time
@@ -261,7 +261,7 @@ def test_a_lost_partition_is_handed_over_and_cleared() -> None:
     assert world.owners["d"].exchange.departing == before
     world.run(60)
     assert not world.owners["d"].exchange.departing
-    assert not any(world.owners["d"].engine.roots)
+    assert not any(world.owners["d"].engine.replica.roots)
     holders = [name for name in "abc" if world.owners[name].held(late)]
     assert len(holders) >= 2
     world.run(60)
@@ -277,7 +277,7 @@ def test_the_last_owner_drops_a_value_whose_delete_the_leaver_has_forgotten() ->
     world.cut.add(frozenset("ab"))
     world.run(5)
     for key in (b"kept", b"deleted"):
-        leaver.engine.inherit_watermark(leaver.partition(key), leaver.now_ms << 16)
+        leaver.engine.absence.inherit_watermark(leaver.partition(key), leaver.now_ms << 16)
     world.cut.clear()
     world.set_table(table_of({"a": MemberState.NORMAL, "b": MemberState.LEFT}))
     world.run(60)

@@ -5,7 +5,7 @@ import pytest
 from dynacache.repair.anti_entropy.decisions import Decisions, Side
 from dynacache.repair.anti_entropy.differences import Entry, unpack_entries
 from dynacache.repair.anti_entropy.session import Session
-from dynacache.repair.anti_entropy.store_port import GHOST, RESIDENT, TOMBSTONE
+from dynacache.storage.merkle.listing import GHOST, RESIDENT, TOMBSTONE
 from dynacache.versioning.collection_writes import Edit
 from tests.repair.anti_entropy.world import Owner, World
 from tests.versioning.records import collect
@@ -30,7 +30,7 @@ class _Case:
 
     def fingerprint(self, key: bytes) -> int:
         """Return a key's fingerprint."""
-        return self.owner.engine.fingerprint(PARTITION, key)
+        return self.owner.engine.store.fingerprint(key)
 
     def side(self, key: bytes, kind: int = RESIDENT, age_ms: int = 5_000, expire_s: int = 0) -> Side:
         """Return one entry as a side has it."""
@@ -82,12 +82,12 @@ def test_a_ghost_against_nothing_is_left_alone() -> None:
     case = _Case()
     ours, theirs = case.keys[:2]
     for key in (ours, theirs):
-        case.owner.engine.remove(PARTITION, key)
+        case.owner.engine.store.remove(PARTITION, key)
     time = (case.owner.now_ms - 5_000) << 16
-    case.owner.engine.witness_many(PARTITION, [(case.fingerprint(ours), 8, time, 0, False)])
-    before = case.owner.engine.root(PARTITION)
+    case.owner.engine.replica.witness_many(PARTITION, [(case.fingerprint(ours), 8, time, 0, False)])
+    before = case.owner.engine.replica.root(PARTITION)
     case.decisions.decide(PARTITION, 3, case.side(ours, GHOST), case.side(theirs, GHOST))
-    assert case.owner.engine.root(PARTITION) == before
+    assert case.owner.engine.replica.root(PARTITION) == before
     assert case.decisions.orders() == []
 
 
@@ -168,7 +168,7 @@ def test_a_large_collection_is_left_to_a_read_unless_both_copies_are_stale(stale
 
 def test_a_record_that_went_meanwhile_is_for_later() -> None:
     case = _Case()
-    case.owner.engine.remove(PARTITION, case.keys[0])
+    case.owner.engine.store.remove(PARTITION, case.keys[0])
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
     assert case.decisions.later
     assert not case.decisions.records

@@ -21,7 +21,7 @@ from dynacache.repair.anti_entropy.differences import (
     pack_entries,
     unpack_entries,
 )
-from dynacache.repair.anti_entropy.store_port import GHOST, REAPED, RESIDENT, TOMBSTONE
+from dynacache.storage.merkle.listing import GHOST, REAPED, RESIDENT, TOMBSTONE
 
 ENTRIES = st.builds(
     Entry,

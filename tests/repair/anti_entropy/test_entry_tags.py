@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.repair.anti_entropy.entry_tags import tags_of, unmatched
-from dynacache.repair.anti_entropy.store_port import RESIDENT, Listed
+from dynacache.storage.merkle.listing import RESIDENT, Listed
 
 PAIRS = st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1))
 ENTRIES = st.lists(PAIRS, max_size=20, unique_by=lambda pair: pair[0])

@@ -59,7 +59,7 @@ def _drop_hints(cluster: FakeCluster) -> None:
 
 
 def _roots(cluster: FakeCluster) -> list[list[int]]:
-    return [list(node.engine.roots) for node in cluster.nodes.values()]
+    return [list(node.engine.replica.roots) for node in cluster.nodes.values()]
 
 
 def _apart(cluster: FakeCluster, name: str) -> None:

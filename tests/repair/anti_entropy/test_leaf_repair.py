@@ -88,12 +88,12 @@ def test_a_record_that_is_refused_is_not_settled() -> None:
     world = World()
     world.run(25)
     world.write(b"key", None, "a", reaches=())
-    world.owners["b"].engine.set_groups([], "noeviction")
-    world.owners["b"].engine.set_limit(1)
+    world.owners["b"].engine.store.set_groups([], "noeviction")
+    world.owners["b"].engine.store.set_limit(1)
     world.run(50)
     assert world.total("refused") >= 1
     assert world.total("settled_leaves") == 0
-    world.owners["b"].engine.set_limit(64 << 20)
+    world.owners["b"].engine.store.set_limit(64 << 20)
     world.run(200)
     assert world.equal()
 

@@ -6,8 +6,8 @@ from pyroaring import BitMap
 from dynacache.repair.anti_entropy.entry_tags import tags_of
 from dynacache.repair.anti_entropy.leaf_repair import LARGE_RECORD_BYTES
 from dynacache.repair.anti_entropy.listing import Budget, Listing
-from dynacache.repair.anti_entropy.store_port import GHOST
 from dynacache.repair.anti_entropy.tree_nodes import unpack_numbers
+from dynacache.storage.merkle.listing import GHOST
 from tests.repair.anti_entropy.world import Owner, World
 
 PARTITION = 5
@@ -26,7 +26,7 @@ def _setting(count: int = 1) -> tuple[Owner, list[bytes]]:
 def _tags(owner: Owner, level: int = 0) -> tuple[list[int], list[int], list[int]]:
     """Return (leaves, counts, tags) of all that an owner has in the partition."""
     leaves = list(range(1 << level))
-    listed = owner.engine.leaf_entries(PARTITION, level, BitMap(leaves), owner.now_ms)
+    listed = owner.engine.replica.leaf_entries(PARTITION, level, BitMap(leaves), owner.now_ms)
     counts = [sum(each[0] == leaf for each in listed) for leaf in leaves]
     return leaves, counts, tags_of(listed, ODD)
 
@@ -43,18 +43,18 @@ def test_both_sides_differences_are_named() -> None:
     owner, keys = _setting(20)
     leaves, counts, tags = _tags(owner, 3)
     owner.make(keys[3], b"other")
-    owner.engine.remove(PARTITION, keys[7])
+    owner.engine.store.remove(PARTITION, keys[7])
     listing = Listing(owner.exchange.ground, PARTITION, 3)
     listing.compare(leaves, counts, tags, ODD, Budget(10_000))
     assert len(listing.missing) == 2
     assert listing.keys == [keys[3]]
-    assert [entry.fingerprint for entry in listing.entries] == [owner.engine.fingerprint(PARTITION, keys[3])]
+    assert [entry.fingerprint for entry in listing.entries] == [owner.engine.store.fingerprint(keys[3])]
     assert len(unpack_numbers("I", listing.fields()[1], 9)) == 2
 
 
 def test_a_ghost_has_no_key() -> None:
     owner, _ = _setting(0)
-    owner.engine.witness_many(PARTITION, [(77 << 50, 8, owner.hybrid, 0, False)])
+    owner.engine.replica.witness_many(PARTITION, [(77 << 50, 8, owner.hybrid, 0, False)])
     listing = Listing(owner.exchange.ground, PARTITION, 0)
     listing.compare([0], [0], [], ODD, Budget(10_000))
     assert listing.keys == [None]

@@ -6,11 +6,11 @@ from pyroaring import BitMap
 
 from dynacache.repair.anti_entropy.differences import Entry, pack_entries
 from dynacache.repair.anti_entropy.session import NOT_NOW, OTHER_SET, WAS_COMPARED
-from dynacache.repair.anti_entropy.store_port import GHOST
 from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_numbers
 from dynacache.repair.replica_state import pack_partitions, pack_state
+from dynacache.storage.merkle.listing import GHOST
 from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, RECORDS, WRITE_ACK
-from tests.repair.anti_entropy.world import Owner, World
+from tests.repair.anti_entropy.world import Owner, World, replace_method
 
 _NO_STATE = [b"", b""]
 
@@ -33,7 +33,7 @@ def _compare(owner: Owner, nodes: list[int], digests: list[int], state: Any = _N
 
 def _top(owner: Owner) -> int:
     top = 0
-    for root in owner.engine.roots:
+    for root in owner.engine.replica.roots:
         top ^= root
     return top
 
@@ -66,7 +66,7 @@ def test_an_unequal_top_is_answered_with_what_changed_here() -> None:
 
 def test_too_many_changes_are_not_listed() -> None:
     _, owner, replies = _world()
-    owner.engine.tree_level = lambda partition: 8  # type: ignore[method-assign]
+    replace_method(owner.engine.trees, "level", lambda partition: 8)
     _compare(owner, [TOP], [1])
     assert replies[0][8] is None
 
@@ -74,9 +74,9 @@ def test_too_many_changes_are_not_listed() -> None:
 def test_nodes_deeper_than_our_tree_name_its_level() -> None:
     _, owner, replies = _world()
     forest = owner.exchange.ground.forest
-    _compare(owner, [forest.node(2, 0, 0), forest.node(2, 9, 5)], [owner.engine.roots[2], 1])
+    _compare(owner, [forest.node(2, 0, 0), forest.node(2, 9, 5)], [owner.engine.replica.roots[2], 1])
     assert replies[0][5] == b""
-    assert replies[0][7] == [[2, owner.engine.tree_level(2)]]
+    assert replies[0][7] == [[2, owner.engine.trees.level(2)]]
 
 
 def test_other_sets_and_unfinished_expiry_are_said() -> None:
@@ -88,7 +88,7 @@ def test_other_sets_and_unfinished_expiry_are_said() -> None:
     assert replies[1][4] == WAS_COMPARED
     _compare(owner, [owner.exchange.ground.forest.node(3, 0, 0)], [1])
     assert replies[2][4] == OTHER_SET
-    owner.engine.sweep = lambda now_ms: False  # type: ignore[method-assign]
+    replace_method(owner.engine.cleanup, "sweep", lambda now_ms: False)
     _compare(owner, [TOP], [1], out=pack_partitions(BitMap([3])))
     assert replies[3][4] == NOT_NOW
 
@@ -102,7 +102,7 @@ def test_a_stale_copy_is_compared_with_a_stale_asker_only() -> None:
     _compare(owner, [node], [1], state=pack_state(BitMap(), BitMap([3])))
     assert replies[1][4] == WAS_COMPARED
     assert owner.engine.stale
-    _compare(owner, [node], [owner.engine.roots[3]], state=pack_state(BitMap(), BitMap([3])))
+    _compare(owner, [node], [owner.engine.replica.roots[3]], state=pack_state(BitMap(), BitMap([3])))
     assert not owner.engine.stale
 
 
@@ -168,11 +168,11 @@ def test_a_copy_that_may_not_be_compared_gives_nothing() -> None:
 def test_orders_are_obeyed() -> None:
     _, owner, _ = _world()
     entry = Entry(77 << 50, 8, owner.now_ms - 5_000, 0, GHOST)
-    before = owner.engine.root(3)
+    before = owner.engine.replica.root(3)
     _records(owner, [], [], [[3, pack_entries([entry]), b""]])
-    assert owner.engine.root(3) == before ^ 8
+    assert owner.engine.replica.root(3) == before ^ 8
     _records(owner, [], [], [[3, b"", pack_numbers("Q", [entry.fingerprint])]])
-    assert owner.engine.root(3) == before ^ 8, "a protocol 1 order to forget a ghost is ignored"
+    assert owner.engine.replica.root(3) == before ^ 8, "a protocol 1 order to forget a ghost is ignored"
 
 
 def test_an_answer_waits_for_the_rate_and_then_goes() -> None:

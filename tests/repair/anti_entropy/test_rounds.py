@@ -10,7 +10,7 @@ from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.rounds import HAND_OVER_LEAVES, hand_over_batch
 from dynacache.repair.anti_entropy.session import Session
 from dynacache.wire.messages import COMPARE, COMPARED
-from tests.repair.anti_entropy.world import World, table_of
+from tests.repair.anti_entropy.world import World, replace_method, table_of
 
 SHORT = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=50_000, gc_grace_max_ms=200_000)
 
@@ -29,8 +29,8 @@ def test_a_partition_that_cannot_be_repaired_does_not_count_as_synced() -> None:
     world.run(30)
     world.write(b"key", None, "a", reaches=())
     partition = world.owners["a"].partition(b"key")
-    world.owners["b"].engine.set_groups([], "noeviction")
-    world.owners["b"].engine.set_limit(1)
+    world.owners["b"].engine.store.set_groups([], "noeviction")
+    world.owners["b"].engine.store.set_limit(1)
     since_ms = world.owners["a"].now_ms
     world.run(60)
     for owner in world.owners.values():
@@ -53,8 +53,12 @@ def test_a_stale_copy_discards_only_what_differs_from_a_complete_one_and_is_old(
     engine.stale |= BitMap(range(16))
     world.owners["a"].engine.stale.clear()
     discarded: list[bytes] = []
-    discard = engine.discard_entries
-    engine.discard_entries = lambda partition, keys, *rest: (discarded.extend(keys), discard(partition, keys, *rest))[1]  # type: ignore[method-assign,func-returns-value]
+    discard = engine.replica.discard_entries
+    replace_method(
+        engine.replica,
+        "discard_entries",
+        lambda partition, keys, *rest: (discarded.extend(keys), discard(partition, keys, *rest))[1],
+    )
     world.cut.clear()
     world.run(60)
     assert not engine.stale
@@ -89,7 +93,7 @@ def test_a_full_store_that_was_stale_keeps_what_the_others_hold_too() -> None:
         world.write(key, b"v" * 4_000, "a")
     world.run(20)
     engine = world.owners["b"].engine
-    assert not engine.admits()
+    assert not engine.admission.admits()
     world.cut.add(frozenset("ab"))
     world.run(180)
     engine.stale |= BitMap(range(16))
@@ -108,7 +112,7 @@ def test_what_a_full_store_refused_stays_where_it_is_when_both_copies_are_stale(
     owner = world.owners["a"]
     for index in range(65):
         owner.make(b"key%d" % index, b"v" * 4_000)
-    assert not owner.engine.admits()
+    assert not owner.engine.admission.admits()
     world.run(180)
     partition = owner.partition(b"only here")
     for each in world.owners.values():
@@ -200,8 +204,8 @@ def test_a_batch_to_hand_over_is_bounded_in_leaves() -> None:
     ground = world.owners["a"].exchange.ground
     session = Session(ground, PeerView("b", ground.forest), 0)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap(range(16))
-    ground.engine.tree_level = lambda partition: 13  # type: ignore[method-assign]
+    replace_method(ground.engine.trees, "level", lambda partition: 13)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap([0, 1])
-    ground.engine.tree_level = lambda partition: 15  # type: ignore[method-assign]
+    replace_method(ground.engine.trees, "level", lambda partition: 15)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap([0])
     assert HAND_OVER_LEAVES == 1 << 14

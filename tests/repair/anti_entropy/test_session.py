@@ -11,7 +11,7 @@ from dynacache.repair.anti_entropy.session import DIRECT_LIMIT, NODES_LIMIT, NOT
 from dynacache.repair.anti_entropy.tree_nodes import TOP, pack_numbers, unpack_numbers
 from dynacache.repair.replica_state import pack_partitions, pack_state
 from dynacache.wire.messages import COMPARE, COMPARED
-from tests.repair.anti_entropy.world import World
+from tests.repair.anti_entropy.world import World, replace_method
 
 _NO_STATE = [b"", b""]
 
@@ -22,7 +22,7 @@ def _session(entries: int = 0) -> Session:
     for index in range(entries):
         owner.make(b"key%d" % index, b"value")
     for _ in range(30):
-        owner.engine.collect(owner.now_ms, 10_000)
+        owner.engine.cleanup.collect(owner.now_ms, 10_000)
     ground = owner.exchange.ground
     session = Session(ground, ground.peers["b"], owner.now_ms)
     session.comparable = session.view.shared - BitMap()
@@ -60,7 +60,7 @@ def test_it_opens_with_the_top_and_an_equal_top_clears_every_mark() -> None:
     ask = next(steps)
     assert _nodes(ask) == [TOP]
     expected = 0
-    for root in session.ground.engine.roots:
+    for root in session.ground.engine.replica.roots:
         expected ^= root
     assert ask.fields[3] == pack_numbers("Q", [expected])  # type: ignore[union-attr]
     assert session.view.dirty
@@ -107,7 +107,7 @@ def test_few_known_changes_are_compared_directly() -> None:
     session.ground.absorb()
     theirs = session.ground.forest.node(4, 3, 2)
     mine = session.ground.forest.leaf_of_id(
-        session.view.dirty[0], session.ground.engine.tree_level(owner.partition(b"key1"))
+        session.view.dirty[0], session.ground.engine.trees.level(owner.partition(b"key1"))
     )
     assert session.frontier([theirs]) == sorted({mine, theirs})
     assert not session.result.was_walk
@@ -122,7 +122,7 @@ def test_otherwise_it_walks(why: str) -> None:
     if why == "many here":
         for partition in range(16):
             view.dirty.add_range(partition << 14, partition + 1 << 14)
-        session.ground.engine.tree_level = lambda partition: 8  # type: ignore[method-assign]
+        replace_method(session.ground.engine.trees, "level", lambda partition: 8)
         assert DIRECT_LIMIT < 16 << 8
     elif why == "many there":
         theirs = None
@@ -139,7 +139,7 @@ def test_otherwise_it_walks(why: str) -> None:
 def test_a_walk_descends_where_digests_differ() -> None:
     session = _session(1000)
     forest = session.ground.forest
-    level = session.ground.engine.tree_level(2)
+    level = session.ground.engine.trees.level(2)
     steps = session.differing([forest.node(2, 0, 0), forest.node(3, 0, 0)])
     assert _nodes(next(steps)) == [forest.node(2, 0, 0), forest.node(3, 0, 0)]
     step = min(4, level)
@@ -227,7 +227,7 @@ def test_what_is_settled_one_level_higher_is_compared_there_and_stays_settled() 
     session = _session(4000)
     engine, forest, view = session.ground.engine, session.ground.forest, session.view
     session.ground.absorb()
-    level = engine.tree_level(5)
+    level = engine.trees.level(5)
     assert level > 3
     higher = forest.node(5, level - 1, 1)
     assert not view.settle(higher, 77)

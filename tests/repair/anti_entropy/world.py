@@ -34,8 +34,9 @@ def table_of(states: dict[str, MemberState], copies: int = 3, partitions: int = 
     return MemberTable.of(b"c" * 16, partitions, copies, entries)
 
 
-class Store(Engine):
-    """An engine of which a test may replace a call."""
+def replace_method(part, name, function):
+    """Replace a method of one part of an engine, which has slots."""
+    part.__class__ = type("Replaced", (type(part),), {"__slots__": (), name: staticmethod(function)})
 
 
 @attrs.define(eq=False, slots=False)
@@ -44,7 +45,7 @@ class Owner:
 
     world: "World"
     node_id: str
-    engine: Store
+    engine: Engine
     issuer: ActorIssuer
     random: Random
     load: float = 0.0
@@ -118,7 +119,7 @@ class Owner:
         """As ``Shared.not_superseded``."""
         if self.engine.peek(partition, key) is not None:
             return record
-        time = self.engine.superseded_before(partition, key)
+        time = self.engine.absence.superseded_before(partition, key)
         return packed.since(record, time) if time else record
 
     def held(self, key: bytes) -> bytes | None:
@@ -164,8 +165,8 @@ class World:
 
     def start(self, name: str, incarnation: int) -> Owner:
         """Start an owner with an empty store."""
-        engine = Store(self.storage, self.partitions, Random(name))
-        engine.set_hash_seed(77)
+        engine = Engine(self.storage, self.partitions, Random(name))
+        engine.store.set_hash_seed(77)
         owner = Owner(self, name, engine, ActorIssuer(incarnation), Random(f"{self.seed}{name}"))
         owner.placement = Placement.from_table(self.table)
         owner.exchange = Exchange(owner, self.repair, engine, owner.fresh, self.storage.gc_grace_max_ms)
@@ -213,9 +214,9 @@ class World:
     def equal(self) -> bool:
         """Tell whether all owners witnessed the same."""
         for owner in self.owners.values():
-            while not owner.engine.sweep(owner.now_ms):
+            while not owner.engine.cleanup.sweep(owner.now_ms):
                 pass
-        first, *rest = [list(owner.engine.roots) for owner in self.owners.values()]
+        first, *rest = [list(owner.engine.replica.roots) for owner in self.owners.values()]
         return all(roots == first for roots in rest)
 
     def counters(self, name: str) -> Any:
@@ -290,6 +291,6 @@ class World:
 
     def _tick(self, owner: Owner) -> None:
         owner.exchange.tick()
-        owner.engine.collect(owner.now_ms)
+        owner.engine.cleanup.collect(owner.now_ms)
         due_s = min(owner.exchange.next_due_s(), self.now_s + 0.5)
         owner.next_tick_s = max(self.now_s + 0.05, due_s)

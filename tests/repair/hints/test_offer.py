@@ -30,7 +30,7 @@ def _offer(cluster: FakeCluster, name: str, count: int = 3, level: int = Level.A
         assert cluster.ask("n1", [SET, key, 1, b"value", level, 100])[0] == DONE
         record = packed.strip_local(cluster.record("n1", key) or b"")
         for each in cluster.nodes.values():
-            each.engine.remove(cluster.partition(key), key)
+            each.engine.store.remove(cluster.partition(key), key)
         hint = Hint(cluster.partition(key), record, node.turn.now_ms, True)
         hints.append(OfferedHint("n9", key, hint, record))
     cluster._turn(name, [], [])
@@ -80,7 +80,7 @@ def test_an_owner_without_room_is_left_out_by_position() -> None:
     cluster = FakeCluster(3, repair=False)
     told = _offer(cluster, "n1", 2)
     for name in ("n2", "n3"):
-        cluster.nodes[name].engine.set_limit(1)
+        cluster.nodes[name].engine.store.set_limit(1)
     cluster.run(0.1)
     assert told.reached == {b"key 0": False, b"key 1": False}
 
@@ -95,7 +95,7 @@ def test_a_hinted_change_ends_when_each_owner_has_taken_it_or_lacks_the_collecti
     assert packed.is_partial(change)
     node, partition = cluster.nodes["n1"], cluster.partition(b"key")
     for name in ("n1", "n2"):
-        cluster.nodes[name].engine.remove(partition, b"key")
+        cluster.nodes[name].engine.store.remove(partition, b"key")
     assert node.hints.add("n2", partition, b"key", change, node.turn.now_ms, counted=False)
     cluster.run(20.0)
     assert not node.hints.targets()

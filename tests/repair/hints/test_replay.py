@@ -82,7 +82,7 @@ def test_hints_whose_target_owns_nothing_any_more_go_to_the_present_owners() -> 
     assert record is not None
     cluster.kill(away)
     for name in owners[:-1]:
-        cluster.nodes[name].engine.remove(cluster.partition(key), key)
+        cluster.nodes[name].engine.store.remove(cluster.partition(key), key)
     node.hints.add(away, cluster.partition(key), key, record, node.turn.now_ms, counted=True)
     cluster.set_state(away, MemberState.REMOVED)
     cluster.run(1.0)
@@ -143,9 +143,9 @@ def test_a_hint_that_this_owner_knows_to_be_overwritten_ends_as_superseded() -> 
     key, partition = b"key 0", cluster.partition(b"key 0")
     ((_, _, hint),) = list(node.hints.items())
     time = packed.HEADER.unpack_from(hint.record)[5] + 1
-    node.engine.remove(partition, key)
-    fingerprint = node.engine.fingerprint(partition, key)
-    node.engine.witness_many(partition, [(fingerprint, 2, time, (node.turn.now_ms // 1000) + 10_000, True)])
+    node.engine.store.remove(partition, key)
+    fingerprint = node.engine.store.fingerprint(key)
+    node.engine.replica.witness_many(partition, [(fingerprint, 2, time, (node.turn.now_ms // 1000) + 10_000, True)])
     cluster.heal()
     cluster.run(6.0)
     assert _ends(cluster, "n1") == {"superseded": 1}
@@ -177,7 +177,7 @@ def test_a_change_of_a_collection_that_was_invalidated_is_not_delivered() -> Non
 def test_a_change_of_a_collection_that_no_owner_has_any_more_is_told_as_lost() -> None:
     cluster, keeper = _with_a_change_of_a_collection()
     for name in cluster.owners(b"key"):
-        cluster.nodes[name].engine.remove(cluster.partition(b"key"), b"key")
+        cluster.nodes[name].engine.store.remove(cluster.partition(b"key"), b"key")
     cluster.heal()
     cluster.run(14.0)
     assert cluster.nodes[keeper].hints.counts() != {}, "somebody may still bring the whole"
@@ -244,8 +244,8 @@ def test_a_last_offer_that_finds_no_room_at_home_ends_the_hint_and_no_node() -> 
     cluster, count = _with_hints(attrs.evolve(Config(), hints=hints, storage=storage), 5)
     engine = cluster.nodes["n1"].engine
     for index in range(count):
-        engine.remove(cluster.partition(b"key %d" % index), b"key %d" % index)
-    engine.set_limit(1)
+        engine.store.remove(cluster.partition(b"key %d" % index), b"key %d" % index)
+    engine.store.set_limit(1)
     cluster.run(5.0)
     assert cluster.nodes["n1"].hints.counts() == {}
     assert len(engine.dirty) == count

@@ -40,12 +40,12 @@ def test_what_one_source_has_evicted_comes_from_the_other(full: str) -> None:
     cluster = FakeCluster(3)
     keys = fill(cluster, 300)
     engine = cluster.nodes[full].engine
-    engine.set_limit(engine.usage().total_bytes - 20_000)
+    engine.store.set_limit(engine.store.usage().total_bytes - 20_000)
     cluster.run(1.0)
     evicted = [key for key in keys if cluster.record(full, key) is None]
     assert evicted
-    assert all(engine.remembers(partition_of(key)) for key in evicted)
-    engine.set_limit(engine.settings.limit_bytes)
+    assert all(engine.ghosts.has_values(partition_of(key)) for key in evicted)
+    engine.store.set_limit(engine.settings.limit_bytes)
     cluster.kill("n3")
     cluster.run(1.0)
     cluster.restart("n3")
@@ -80,9 +80,9 @@ def test_killed_restarted_empty_and_filled_again() -> None:
     assert fields["memory_lost"] == 0
     assert 6.0 <= float(str(fields["seconds"])) < 7.0
     assert statistics(cluster, "n3")["filled_from_quorum"] == 1024
-    roots = [node.engine.roots for node in cluster.nodes.values()]
+    roots = [node.engine.replica.roots for node in cluster.nodes.values()]
     assert roots[0] == roots[1] == roots[2]
-    assert all(cluster.nodes["n3"].engine.check_trees(partition) for partition in range(0, 1024, 64))
+    assert all(cluster.nodes["n3"].engine.replica.check_trees(partition) for partition in range(0, 1024, 64))
 
 
 def test_until_it_is_complete_a_restarted_node_says_that_it_is_unrepaired_and_afterwards_absent() -> None:

@@ -23,8 +23,8 @@ from dynacache.config.transfer import TransferConfig
 from dynacache.errors import OutOfMemory
 from dynacache.repair.ports import Waiter
 from dynacache.repair.transfer.core import Transfer
-from dynacache.repair.transfer.store_port import REFUSED
 from dynacache.repair.transfer.warming import Ending
+from dynacache.storage.engine import REFUSED
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from dynacache.wire.messages import PULL
@@ -48,6 +48,11 @@ def table_of(states: dict[str, MemberState], partition_count: int = 64, copies: 
     return MemberTable.of(b"c" * 16, partition_count, copies, entries)
 
 
+class FakeGhosts(list):
+    def has_values(self, partition):
+        return bool(self[partition])
+
+
 class FakeStore:
     """Records by partition; a root is computed when asked for."""
 
@@ -56,8 +61,9 @@ class FakeStore:
         self.stale = BitMap()
         self.shift = partition_shift(partition_count)
         self.records: list[dict[bytes, bytes]] = [{} for _ in range(partition_count)]
-        self.ghosts: list[bytes] = [b""] * partition_count
+        self.ghosts = FakeGhosts([b""] * partition_count)
         self.watermarks = {}
+        self.absence = self.replica = self
         self.snapshots = 0
         self.is_full = False
         self.refused: set[bytes] = set()
@@ -93,9 +99,6 @@ class FakeStore:
         held = self.records[partition].get(key)
         self.records[partition][key] = record if held is None else packed.merge(held, record)
         return 0
-
-    def remembers(self, partition: int) -> bool:
-        return bool(self.ghosts[partition])
 
     def watermark(self, partition):
         return self.watermarks.get(partition, 0)

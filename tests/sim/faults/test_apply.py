@@ -74,7 +74,7 @@ def test_memory_is_lowered_and_given_back(world: World) -> None:
     before = node.engine.statistics().limit_bytes
     _apply(world, "memory", node="n1", limit_bytes=1, duration_s=1.0)
     lowered = node.engine.statistics().limit_bytes
-    assert node.engine.usage().total_bytes < lowered < before
+    assert node.engine.store.usage().total_bytes < lowered < before
     world.advance(1.5)
     assert node.engine.statistics().limit_bytes == before
 

@@ -42,8 +42,8 @@ def test_what_is_remembered_is_told_of_keys_that_were_evicted() -> None:
     assert node is not None
     assert world.snapshots()["n1"].remembered == {}
     record = world.snapshots()["n1"].records[b"k"]
-    node.engine.set_limit(1)
-    node.engine.collect(node.turn.now_ms, 1_000)
+    node.engine.store.set_limit(1)
+    node.engine.cleanup.collect(node.turn.now_ms, 1_000)
     told = world.snapshots()
     assert set(told["n1"].remembered) == {b"k", b"l"}
     assert told["n1"].remembered[b"k"] == packed.HEADER.unpack_from(record)[5]
@@ -61,7 +61,7 @@ def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> No
         held, _ = packed.write(None, issuer, now_ms << 16, 0, packed.RAW, b"", now_ms)
         held, _ = packed.write(held, issuer, now_ms << 16, now_ms + 1, packed.RAW, b"", now_ms)
         engine.put(number % 64, b"%d" % number, held)
-    engine.collect(now_ms + 2_000, 1_000)
+    engine.cleanup.collect(now_ms + 2_000, 1_000)
     assert gauge(machine, machine.node, 0.0, recount=False).tombstone_bytes <= engine.store.tombstone_limit_bytes
     engine.store.tombstone_limit_bytes = 1_000
     seen = gauge(machine, machine.node, 0.0, recount=False)
@@ -70,7 +70,7 @@ def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> No
     engine.store.tombstone_limit_bytes = 1 << 30
     engine.put(1, b"deleted", packed.delete(None, issuer, now_ms << 16, now_ms)[0])
     engine.store.tombstone_limit_bytes = 1
-    engine.set_limit(1)
+    engine.store.set_limit(1)
     seen = gauge(machine, machine.node, 0.0, recount=False)
     assert 0 < seen.tombstone_bytes < 300
     assert 0 < seen.largest_entry_bytes < 300
@@ -88,8 +88,8 @@ def test_what_was_evicted_is_remembered_beyond_its_expiry() -> None:
         world.advance(1.0)
     node = world.machines["n1"].node
     assert node is not None
-    node.engine.set_limit(1)
-    node.engine.collect(node.turn.now_ms, 1_000)
+    node.engine.store.set_limit(1)
+    node.engine.cleanup.collect(node.turn.now_ms, 1_000)
     remembered = world.snapshots()["n1"].remembered
     assert set(remembered) == {b"k"}
     world.advance(8.0)

@@ -80,13 +80,13 @@ def test_expiry_eviction_and_removal_have_their_cause() -> None:
     node, events, _ = watched()
     node.engine.put(1, KEY, record(node.local.issuer, ttl_ms=10)[0])
     assert node.engine.get(1, KEY, NOW_MS + 20) is None
-    node.engine.collect(NOW_MS + 1_010)
+    node.engine.cleanup.collect(NOW_MS + 1_010)
     node.engine.put(1, KEY, record(node.local.issuer)[0])
-    node.engine.set_limit(1)
-    node.engine.collect(NOW_MS)
-    node.engine.set_limit(LIMIT_BYTES)
+    node.engine.store.set_limit(1)
+    node.engine.cleanup.collect(NOW_MS)
+    node.engine.store.set_limit(LIMIT_BYTES)
     node.engine.put(1, KEY, record(node.local.issuer)[0])
-    node.engine.remove(1, KEY)
+    node.engine.store.remove(1, KEY)
     gone = [cause for _, cause, held in causes(events) if not held]
     assert gone == [StoreCause.EXPIRE, StoreCause.EVICT, StoreCause.CLEANSE]
 
@@ -97,7 +97,7 @@ def test_every_entry_of_a_mass_that_expires_is_told() -> None:
     for key in keys:
         node.engine.put(1, key, record(node.local.issuer, ttl_ms=10)[0])
     node.engine.put(1, KEY, record(ActorIssuer(8), record(node.local.issuer)[0], ttl_ms=10)[0])
-    node.engine.collect(NOW_MS + 1_010)
+    node.engine.cleanup.collect(NOW_MS + 1_010)
     gone = {event.key for event in events if event.after is None and event.cause is StoreCause.EXPIRE}
     assert gone == set(keys), "the other one has left a tombstone"
     assert set(observer.held) == {("", KEY)}
@@ -163,7 +163,7 @@ def test_a_tombstone_takes_the_place_of_a_value_in_one_event_and_is_reaped_in_an
     node.engine.put(1, KEY, deleted(node.local.issuer, local))
     node.engine.put(1, KEY, record(node.local.issuer, node.engine.peek(1, KEY))[0])
     node.engine.put(1, KEY, deleted(node.local.issuer, node.engine.peek(1, KEY)))
-    node.engine.collect(NOW_MS + node.engine.settings.gc_grace_max_ms + 1)
+    node.engine.cleanup.collect(NOW_MS + node.engine.settings.gc_grace_max_ms + 1)
     assert node.engine.statistics().reaped == 1
     assert causes(events) == [*[("", StoreCause.PUT, True)] * 4, ("", StoreCause.REAP, False)]
     assert replayed(events) == {}
@@ -173,7 +173,7 @@ def test_what_is_evicted_for_another_key_is_told_before_that_one_comes() -> None
     node, events, _ = watched()
     large = bytes(10_000)
     node.engine.put(1, KEY, record(node.local.issuer, payload=large)[0])
-    node.engine.set_limit(node.engine.usage().total_bytes)
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes)
     node.engine.put(1, b"another", record(node.local.issuer, payload=large[:5_000])[0])
     assert [(event.key, event.cause) for event in events[1:]] == [
         (KEY, StoreCause.EVICT),
@@ -186,8 +186,8 @@ def test_what_is_evicted_for_another_key_is_told_before_that_one_comes() -> None
 def test_an_expired_victim_has_expired_and_was_not_evicted() -> None:
     node, events, _ = watched()
     node.engine.put(1, KEY, record(node.local.issuer, ttl_ms=10)[0])
-    node.engine.set_limit(1)
-    node.engine.collect(NOW_MS + 20)
+    node.engine.store.set_limit(1)
+    node.engine.cleanup.collect(NOW_MS + 20)
     assert causes(events)[1:] == [("", StoreCause.EXPIRE, False)]
 
 
@@ -267,13 +267,13 @@ def test_what_a_full_store_refuses_to_merge_is_noted_until_the_key_changes() -> 
     node, events, observer = watched()
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
-    node.engine.set_limit(node.engine.usage().total_bytes)
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes)
     _, large = record(ActorIssuer(8), local, payload=bytes(10_000))
     with pytest.raises(OutOfMemory):
         node.engine.merge(1, KEY, large, NOW_MS)
     assert observer.refused == {KEY}
     assert len(events) == 1
-    node.engine.set_limit(LIMIT_BYTES)
+    node.engine.store.set_limit(LIMIT_BYTES)
     node.engine.merge(1, KEY, large, NOW_MS)
     assert not observer.refused
 
@@ -282,8 +282,8 @@ def test_what_an_epoch_ends_is_told_as_such() -> None:
     node, events, observer = watched()
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
-    node.engine.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
-    node.engine.epochs_risen()
+    node.engine.invalidation.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
+    node.engine.invalidation.epochs_risen()
     assert node.engine.get(1, KEY, NOW_MS) is not local
     node.engine.put(1, KEY, record(node.local.issuer)[0])
     node.engine.merge(1, KEY, record(ActorIssuer(8))[1], NOW_MS)
@@ -297,8 +297,8 @@ def test_what_an_epoch_ends_as_it_comes_supersedes_only_what_had_not_expired(has
     node, events, _ = watched()
     first, _ = record(node.local.issuer, ttl_ms=300)
     node.engine.put(1, KEY, first)
-    node.engine.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
-    node.engine.epochs_risen()
+    node.engine.invalidation.epochs.raise_to(FLUSH, b"", b"", (NOW_MS + 1) << 16)
+    node.engine.invalidation.epochs_risen()
     node.turn.now_ms += 400 if has_ended else 200
     node.engine.put(1, KEY, record(node.local.issuer, None if has_ended else first)[0])
     (old_dot, new_dot) = Ledger.of(events).dots(KEY)
@@ -334,23 +334,23 @@ def test_a_partition_that_is_dropped_takes_what_was_to_be_reaped_lawfully(short_
     tombstone, _ = packed.delete(None, ActorIssuer(7), NOW_MS << 16, NOW_MS)
     node.engine.put(3, KEY, tombstone)
     node.turn.now_ms = NOW_MS + node.engine.settings.gc_grace_max_ms - short_ms
-    node.engine.clear(3)
+    node.engine.replica.clear(3)
     assert [event.cause for event in events] == [StoreCause.PUT, cause]
 
 
 def test_what_repair_asks_of_a_full_store_is_told() -> None:
     node, _, observer = watched()
-    version = (node.engine.fingerprint(3, KEY), 4, NOW_MS << 16, 0, False)
-    node.engine.witness_many(3, [version])
+    version = (node.engine.store.fingerprint(KEY), 4, NOW_MS << 16, 0, False)
+    node.engine.replica.witness_many(3, [version])
     assert observer.witnessed == set(), "there was room to take it"
     node.engine.put(4, b"large", record(ActorIssuer(9), payload=bytes(1 << 20))[0])
-    node.engine.set_limit(node.engine.usage().total_bytes)
-    node.engine.witness_many(3, [version], superseding=True)
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes)
+    node.engine.replica.witness_many(3, [version], superseding=True)
     assert observer.witnessed == set(), "that came with the copy it is filled from"
-    node.engine.witness_many(3, [version])
+    node.engine.replica.witness_many(3, [version])
     assert observer.witnessed == {version[0]}
     node.engine.merge_cold(3, b"other", record(ActorIssuer(8))[1], NOW_MS)
-    assert observer.witnessed == {version[0], node.engine.fingerprint(3, b"other")}
+    assert observer.witnessed == {version[0], node.engine.store.fingerprint(b"other")}
     assert set(observer.recorder.witnessed) == observer.witnessed
 
 
@@ -358,10 +358,10 @@ def test_what_repair_asks_of_a_full_store_is_told() -> None:
 def test_what_a_full_store_cannot_remember_is_told(says_so: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     node, _, observer = watched()
     node.engine.put(4, b"large", record(ActorIssuer(9), payload=bytes(1 << 20))[0])
-    node.engine.set_limit(node.engine.usage().total_bytes)
+    node.engine.store.set_limit(node.engine.store.usage().total_bytes)
     node.engine.store.ghosts.limit_bytes = 0
     if not says_so:
-        monkeypatch.setattr(node.engine, "watermark", lambda _: 0)
+        monkeypatch.setattr(type(node.engine.absence), "watermark", lambda *_: 0)
     assert node.engine.merge_cold(3, KEY, record(ActorIssuer(8))[1], NOW_MS) == REFUSED
     assert observer.refused == {KEY}
     assert list(observer.recorder.witnessed.values()) == ([{NOW_MS << 16}] if says_so else [])
@@ -396,7 +396,7 @@ def test_a_batch_that_is_brought_is_told_with_what_it_brings(monkeypatch: pytest
     plain = [1, 1, 0, 0, 500, None, [KEY, sent]]
     node.replica.write(1, plain)
     assert observer.recorder.batches == []
-    node.engine.remove(0, KEY)
+    node.engine.store.remove(0, KEY)
     node.replica.write(1, [*plain, True])
     (taken,) = observer.recorder.batches
     assert taken.begin_sequence < events[-1].sequence < taken.end_sequence

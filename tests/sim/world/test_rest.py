@@ -58,9 +58,9 @@ def test_a_hint_for_a_store_without_room_is_no_work_left_until_there_is_room(wor
         assert world.unfinished() == "n1: 1 hints"  # it was never refused
         refused.add(b"k")
         assert world.unfinished() == with_room
-        target.engine.set_limit(1)
+        target.engine.store.set_limit(1)
         assert world.unfinished() == ""
-        target.engine.set_limit(limit_bytes)
+        target.engine.store.set_limit(limit_bytes)
         refused.clear()
         holder.hints.remove("n2", b"k")
 
@@ -80,10 +80,10 @@ def test_catalogues_must_be_equal_but_for_what_is_over_and_stores_swept(world: W
     node.catalogue.merge(b"Nx", now, b"v")
     assert world.unfinished() == "the nodes' catalogues differ"
     node.catalogue.drop(b"Nx")
-    node.engine.epochs.raise_to(FLUSH, b"", b"", now)
-    node.engine.epochs_risen()
+    node.engine.invalidation.epochs.raise_to(FLUSH, b"", b"", now)
+    node.engine.invalidation.epochs_risen()
     assert world.unfinished() == "n2: it has not been swept since the last invalidation"
-    node.engine.collect(node.turn.now_ms)
+    node.engine.cleanup.collect(node.turn.now_ms)
     over = (now >> 16) - node.epochs.retention_ms - 1
     node.catalogue.entries[epoch_name(FLUSH, b"")] = (over << 16, b"")
     assert world.unfinished() == ""

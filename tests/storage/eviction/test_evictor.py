@@ -18,7 +18,11 @@ CALLS_LIMIT = 15
 
 
 def snapshot(engine: Engine) -> object:
-    return [engine.items(partition) for partition in range(4)], engine.usage(), engine.store.wheel.contents()
+    return (
+        [engine.store.items(partition) for partition in range(4)],
+        engine.store.usage(),
+        engine.store.wheel.contents(),
+    )
 
 
 def fill(engine: Engine, record: bytes) -> None:
@@ -55,7 +59,7 @@ def test_a_value_that_could_never_fit_evicts_nobody() -> None:
 def test_a_value_that_could_never_fit_its_share_evicts_nobody() -> None:
     engine = engine_of(limit_bytes=400_000)
     space = prefix("web")
-    engine.set_groups([GroupSettings(space, "", 0.1)])
+    engine.store.set_groups([GroupSettings(space, "", 0.1)])
     for number in range(50):
         engine.put(number % 4, space + key_of(number), value(300))
     before = snapshot(engine)
@@ -91,7 +95,7 @@ def test_the_limit_holds_also_when_the_wheel_or_a_dictionary_grows_by_more_than_
     engine = engine_of(limit_bytes=30_000)
     for number in range(400):
         engine.put(number % 4, key_of(number), value(number % 200, ttl_ms=1_000 * (number % 50 + 1)))
-        assert engine.usage().total_bytes <= 30_000
+        assert engine.store.usage().total_bytes <= 30_000
 
 
 def test_a_delete_makes_room_by_evicting_others() -> None:
@@ -100,7 +104,7 @@ def test_a_delete_makes_room_by_evicting_others() -> None:
         engine.put(number % 4, key_of(number), value(10))
     for number in range(30):
         engine.put(number % 4, b"dead:%d" % number, tombstone())
-        assert engine.usage().total_bytes <= 60_000
+        assert engine.store.usage().total_bytes <= 60_000
     assert engine.statistics().tombstones == 30
 
 
@@ -115,7 +119,7 @@ def test_an_expired_victim_leaves_its_tombstone_not_a_ghost() -> None:
     held = engine.peek(0, b"brief")
     assert held is not None
     assert held[1] == 2
-    assert engine.missing(0, b"brief") in (None, 0)
+    assert engine.absence.missing(0, b"brief") in (None, 0)
 
 
 @pytest.mark.parametrize("policy", ["s3fifo", "lru", "lfu", "ttl", "random"])
@@ -131,14 +135,14 @@ def test_the_first_evictions_cost_no_more_than_later_ones(policy: str) -> None:
     assert engine.evicted > 2_000
     assert engine.statistics().ghosts > 2_000
     assert most <= 2 * EVICT_COUNT, "a block of a queue and a dictionary that grow take the room of some entries"
-    assert engine.usage() == engine.recount()
+    assert engine.store.usage() == engine.store.recount()
 
 
 def test_what_is_evicted_keeps_its_place_in_the_tree_whatever_it_is() -> None:
     engine = engine_of(4, limit_bytes=60_000)
     gone: list[int] = []
-    engine.listen("test", departures(lambda partition, key, change: gone.append(partition)))
-    engine.collect(START_MS, 1)
+    engine.store.listen("test", departures(lambda partition, key, change: gone.append(partition)))
+    engine.cleanup.collect(START_MS, 1)
     for number in range(400):
         key = b"\x00\x02ab" + key_of(number) if number % 3 else key_of(number)
         old = value(20) if number % 5 == 0 else None
@@ -147,42 +151,42 @@ def test_what_is_evicted_keeps_its_place_in_the_tree_whatever_it_is() -> None:
             engine.put(number % 4, key, value(90, old=engine.peek(number % 4, key)))
     assert engine.evicted > 100
     assert len(gone) == engine.evicted
-    assert engine.usage() == engine.recount()
-    assert all(engine.check_trees(partition) for partition in range(4))
-    held = sum(len(engine.items(partition)) for partition in range(4))
+    assert engine.store.usage() == engine.store.recount()
+    assert all(engine.replica.check_trees(partition) for partition in range(4))
+    held = sum(len(engine.store.items(partition)) for partition in range(4))
     assert engine.statistics().ghosts + held == 400
-    tenant = engine.census.tenant(b"\x00\x02ab")
-    assert tenant.entries == sum(key[:1] == b"\0" for partition in range(4) for key, _ in engine.items(partition))
+    tenant = engine.store.census.tenant(b"\x00\x02ab")
+    assert tenant.entries == sum(key[:1] == b"\0" for partition in range(4) for key, _ in engine.store.items(partition))
 
 
 def test_with_a_reserve_a_turn_of_large_values_finds_room_that_was_made_before() -> None:
     """Three hundred small entries would have to go for this value at once."""
     engine = engine_of(limit_bytes=16 << 20)
     while not engine.evicted:
-        number = engine.held()[0]
+        number = engine.store.held()[0]
         engine.put(number % 4, key_of(number), value(20))
     before = engine.evicted
-    engine.make_reserve()
+    engine.evictor.make_reserve()
     assert 0 < engine.evicted - before <= RESERVE_COUNT, "a little every turn"
     for _ in range(100):
-        engine.make_reserve()
+        engine.evictor.make_reserve()
     before = engine.evicted
-    engine.make_reserve()
-    engine.put(0, b"large", value(engine.reserve_bytes * 3 // 4 - 2_000))
+    engine.evictor.make_reserve()
+    engine.put(0, b"large", value(engine.evictor.reserve_bytes * 3 // 4 - 2_000))
     assert engine.evicted == before
-    assert engine.usage() == engine.recount()
+    assert engine.store.usage() == engine.store.recount()
 
 
 def test_there_is_no_reserve_where_nothing_may_go_or_where_it_matters_for_whom_room_is_made() -> None:
     for engine in (engine_of(limit_bytes=400_000, eviction="noeviction"), engine_of(limit_bytes=400_000)):
         if engine.settings.eviction != "noeviction":
-            engine.set_groups([GroupSettings(prefix("web"), "", 0.1)])
+            engine.store.set_groups([GroupSettings(prefix("web"), "", 0.1)])
         number = 0
-        while engine.used_bytes + engine.promised_bytes < 399_000:
+        while engine.budget.used_bytes + engine.admission.promised_bytes < 399_000:
             engine.put(number % 4, key_of(number), value(300))
             number += 1
         before = snapshot(engine)
-        engine.make_reserve()
+        engine.evictor.make_reserve()
         assert snapshot(engine) == before
 
 
@@ -193,7 +197,7 @@ def test_an_insertion_that_evicts_takes_few_calls() -> None:
         for number in range(count):
             engine.insert(number % 4, keys[number], record)
             if not number % 32:
-                engine.make_reserve()
+                engine.evictor.make_reserve()
 
     insert(10_000)
     evicted = engine.evicted
@@ -207,18 +211,18 @@ def test_what_is_evicted_for_the_ghost_of_one_key_is_no_longer_there_for_the_nex
     engine = engine_of(1, limit_bytes=1 << 20)
     for number in range(100):
         engine.put(0, key_of(number), value())
-    engine.set_limit(engine.used_bytes - 5_000)
+    engine.store.set_limit(engine.budget.used_bytes - 5_000)
     newer = START_MS + 1 << 16
     keys = [b"new", *map(key_of, range(100))]
-    versions = [(engine.fingerprint(0, key), 4, newer, 0, False) for key in keys]
-    assert engine.witness_many(0, versions, superseding=True) == len(keys)
+    versions = [(engine.store.fingerprint(key), 4, newer, 0, False) for key in keys]
+    assert engine.replica.witness_many(0, versions, superseding=True) == len(keys)
     assert engine.evicted > 0
-    assert (engine.held()[0], engine.usage()) == (0, engine.recount())
-    assert engine.check_trees(0)
+    assert (engine.store.held()[0], engine.store.usage()) == (0, engine.store.recount())
+    assert engine.replica.check_trees(0)
 
 
 def hashes_touched(engine: Engine) -> list[int]:
-    return [place & 0xFFFF_FFFF for _, places in engine.take_touched() for place in places]
+    return [place & 0xFFFF_FFFF for _, places in engine.groups.take_reads() for place in places]
 
 
 @pytest.mark.parametrize("policy", ["s3fifo", "lfu"])
@@ -241,7 +245,7 @@ def test_with_lru_a_key_that_is_read_is_remembered_four_times_a_turnover() -> No
     for number in range(20_000):
         engine.put(number % 4, key_of(number), value())
         if number % 100 == 0:
-            turnovers += engine.take_turnovers()
+            turnovers += engine.groups.take_turnovers()
             assert engine.get(0, hot, START_MS) is not None
             told += key_hash(hot) in hashes_touched(engine)
     assert turnovers > 3
@@ -255,21 +259,21 @@ def test_turnovers_tell_how_long_an_unused_newcomer_stays(policy: str, share: fl
     while not engine.evicted:
         engine.put(number % 4, key_of(number), value())
         number += 1
-    engine.take_turnovers()
+    engine.groups.take_turnovers()
     before = engine.evicted
     for more in range(1_000):
         engine.put(more % 4, key_of(number + more), value())
     expected = (engine.evicted - before) / (share * engine.statistics().entries) if share else 0.0
-    assert engine.take_turnovers() == pytest.approx(expected)
-    assert engine.take_turnovers() == 0.0
+    assert engine.groups.take_turnovers() == pytest.approx(expected)
+    assert engine.groups.take_turnovers() == 0.0
 
 
 def test_the_group_that_evicts_fastest_tells_the_turnovers() -> None:
     engine, space = engine_of(limit_bytes=1 << 20), prefix("web")
-    engine.set_groups([GroupSettings(space, "", 0.1)])
+    engine.store.set_groups([GroupSettings(space, "", 0.1)])
     for number in range(100):
         engine.put(number % 4, key_of(number), value())
     for number in range(2_000):
         engine.put(number % 4, space + key_of(number), value())
     assert engine.evicted > 1_000
-    assert engine.take_turnovers() > 10
+    assert engine.groups.take_turnovers() > 10

@@ -52,14 +52,14 @@ def put(engine: Engine, number: int, kind: int, ttl_ms: int) -> None:
 
 
 def sound(engine: Engine) -> None:
-    assert engine.usage() == engine.recount()
-    assert engine.used_bytes == engine.usage().total_bytes
-    assert all(engine.check_trees(shard) for shard in range(SHARDS))
+    assert engine.store.usage() == engine.store.recount()
+    assert engine.budget.used_bytes == engine.store.usage().total_bytes
+    assert all(engine.replica.check_trees(shard) for shard in range(SHARDS))
 
 
 def told_of(engine: Engine) -> list[tuple[int, bytes, int]]:
     found: list[tuple[int, bytes, int]] = []
-    engine.listen("test", departures(lambda *given: found.append(given)))
+    engine.store.listen("test", departures(lambda *given: found.append(given)))
     return found
 
 
@@ -73,30 +73,30 @@ def test_slices_do_what_one_entry_after_the_other_does(
     engines = engine_of(SHARDS, eviction=policy), one_by_one(eviction=policy)
     heard = [told_of(engine) for engine in engines]
     for engine in engines:
-        engine.set_hash_seed(77)
+        engine.store.set_hash_seed(77)
         if grouped:
-            engine.set_groups([GroupSettings(WEB, "lru")])
-            engine.collect(START_MS)
+            engine.store.set_groups([GroupSettings(WEB, "lru")])
+            engine.cleanup.collect(START_MS)
         for number, (kind, ttl_ms) in enumerate(kinds):
             put(engine, number, kind, ttl_ms)
     for now_ms in (START_MS + 900, START_MS + 2_000, START_MS + 5_000, START_MS + 13_000):
         for engine in engines:
-            while engine.collect(now_ms, budget) >= budget:
+            while engine.cleanup.collect(now_ms, budget) >= budget:
                 pass
         sliced, single = engines
         sound(sliced)
-        assert [*map(sliced.items, range(SHARDS))] == [*map(single.items, range(SHARDS))]
-        assert sliced.roots == single.roots
+        assert [*map(sliced.store.items, range(SHARDS))] == [*map(single.store.items, range(SHARDS))]
+        assert sliced.replica.roots == single.replica.roots
         assert sliced.expired == single.expired
         assert sorted(heard[0]) == sorted(heard[1])
         assert [group.policy.count for group in sliced.store.groups.groups()] == [
             group.policy.count for group in single.store.groups.groups()
         ]
-        tenants = [{prefix: attrs.asdict(each) for prefix, each in e.census.tenants.items()} for e in engines]
+        tenants = [{prefix: attrs.asdict(each) for prefix, each in e.store.census.tenants.items()} for e in engines]
         assert tenants[0] == tenants[1]
         for number in range(len(kinds)):
             for key in (key_of(number), WEB + key_of(number)):
-                assert sliced.why_gone(number % SHARDS, key) == single.why_gone(number % SHARDS, key)
+                assert sliced.absence.why_gone(number % SHARDS, key) == single.absence.why_gone(number % SHARDS, key)
 
 
 def test_a_slice_takes_what_it_is_given_and_readers_see_none_of_the_rest() -> None:
@@ -104,19 +104,19 @@ def test_a_slice_takes_what_it_is_given_and_readers_see_none_of_the_rest() -> No
     heard = told_of(engine)
     for number in range(1_000):
         put(engine, number, 0, 1_000)
-    while engine.collect(START_MS, 1_000) >= 1_000:
+    while engine.cleanup.collect(START_MS, 1_000) >= 1_000:
         pass  # the trees take their level
     now_ms = START_MS + 1_000
-    assert engine.collect(now_ms, 100) == 100
+    assert engine.cleanup.collect(now_ms, 100) == 100
     assert (engine.statistics().entries, engine.expired, len(heard)) == (900, 100, 100)
     assert {change for _, _, change in heard} == {KeyChange.EXPIRE}
-    assert engine.due_count(now_ms) == 900
+    assert engine.store.wheel.due_count(now_ms) == 900
     assert all(engine.get(number % SHARDS, key_of(number), now_ms) is None for number in range(1_000))
     sound(engine)
-    while engine.collect(now_ms, 100) >= 100:
+    while engine.cleanup.collect(now_ms, 100) >= 100:
         pass
-    assert engine.statistics().entries == engine.due_count(now_ms) == 0
-    assert engine.why_gone(3, key_of(999)) == MissReason.EXPIRED
+    assert engine.statistics().entries == engine.store.wheel.due_count(now_ms) == 0
+    assert engine.absence.why_gone(3, key_of(999)) == MissReason.EXPIRED
     sound(engine)
 
 
@@ -128,33 +128,33 @@ def test_an_entry_of_any_life_goes_in_the_second_of_its_expiry(life_s: int, told
     heard, ends_ms = told_of(asleep), START_MS + 1_000 * life_s
     for engine in (asleep, awake):
         if told:
-            engine.collect(START_MS)
+            engine.cleanup.collect(START_MS)
         put(engine, 0, 0, 1_000 * life_s)
         put(engine, 1, 0, 1_000 * life_s + 1)
-    while (next_ms := awake.next_deadline_ms()) is not None and next_ms < ends_ms:
-        awake.collect(next_ms, 1)
+    while (next_ms := awake.cleanup.next_deadline_ms()) is not None and next_ms < ends_ms:
+        awake.cleanup.collect(next_ms, 1)
     assert next_ms == ends_ms
     for engine in (asleep, awake):
-        assert engine.sweep(ends_ms - 1)
+        assert engine.cleanup.sweep(ends_ms - 1)
         assert engine.statistics().entries == 2
-        assert engine.sweep(ends_ms)
+        assert engine.cleanup.sweep(ends_ms)
         assert engine.statistics().entries == 1
         sound(engine)
-    assert asleep.roots == awake.roots
+    assert asleep.replica.roots == awake.replica.roots
     assert heard == [(0, key_of(0), KeyChange.EXPIRE)]
 
 
 def test_a_full_store_keeps_its_limit_while_far_entries_come_near() -> None:
     """They take more room then, as each second has a bucket of its own."""
     engine = engine_of(SHARDS, limit_bytes=1_000_000)
-    engine.collect(START_MS)
+    engine.cleanup.collect(START_MS)
     for number in range(5_000):
         put(engine, number, 0, 40 * 86_400_000 + 500 * number)
     assert engine.evicted
     entries, budget, growth_of_trees = engine.statistics().entries, 1_000, 2_000
-    while (next_ms := engine.next_deadline_ms()) is not None and next_ms < START_MS + 40 * 86_400_000:
-        engine.collect(next_ms, budget)
-        assert engine.used_bytes <= engine.limit_bytes + growth_of_trees
+    while (next_ms := engine.cleanup.next_deadline_ms()) is not None and next_ms < START_MS + 40 * 86_400_000:
+        engine.cleanup.collect(next_ms, budget)
+        assert engine.budget.used_bytes <= engine.budget.limit_bytes + growth_of_trees
         assert entries - engine.statistics().entries <= budget // 2
         entries = engine.statistics().entries
     sound(engine)
@@ -166,15 +166,15 @@ def test_memory_follows_and_what_stays_can_be_evicted(policy: str) -> None:
     engine = engine_of(SHARDS, eviction=policy)
     for number in range(4_000):
         put(engine, number, 0, 500 if number % 40 else 0)
-    full = engine.usage()
-    assert engine.collect(START_MS + 1_000, 10_000) >= 3_900
-    left = engine.usage()
+    full = engine.store.usage()
+    assert engine.cleanup.collect(START_MS + 1_000, 10_000) >= 3_900
+    left = engine.store.usage()
     assert left.entries_bytes < full.entries_bytes / 8
     assert left.expiry_bytes == 0
     assert all(table.holes <= HOLES_FREE + len(table.entries) for table in engine.store.tables)
     sound(engine)
     for stayed in range(100, 0, -1):
         assert engine.statistics().entries == stayed
-        assert engine.evict_one()
+        assert engine.evictor.evict_one()
     assert engine.statistics().entries == 0
     sound(engine)

@@ -13,26 +13,26 @@ def records(count: int, size: int) -> list[tuple[bytes, bytes]]:
 
 def test_what_fits_together_is_stored_without_a_refusal() -> None:
     engine = engine_of(limit_bytes=1_000_000, eviction="noeviction")
-    free = engine.limit_bytes - engine.used_bytes
+    free = engine.budget.limit_bytes - engine.budget.used_bytes
     wanted = records(100, free // 130)
-    with engine.at_once(0, wanted):
+    with engine.admission.at_once(0, wanted):
         for key, record in wanted:
             engine.put(0, key, record)
-    assert engine.usage() == engine.recount()
-    assert engine.used_bytes <= engine.limit_bytes
+    assert engine.store.usage() == engine.store.recount()
+    assert engine.budget.used_bytes <= engine.budget.limit_bytes
 
 
 def test_what_does_not_fit_together_is_refused_before_anything_is_stored() -> None:
     engine = engine_of(limit_bytes=1_000_000, eviction="noeviction")
-    before, wanted = engine.usage(), records(10, engine.limit_bytes // 9)
-    with pytest.raises(OutOfMemory), engine.at_once(0, wanted):
+    before, wanted = engine.store.usage(), records(10, engine.budget.limit_bytes // 9)
+    with pytest.raises(OutOfMemory), engine.admission.at_once(0, wanted):
         raise AssertionError("the block is not entered")
-    assert engine.usage() == before
+    assert engine.store.usage() == before
     engine.put(0, *wanted[0])
-    limit = engine.limit_bytes
-    with pytest.raises(KeyError), engine.at_once(0, wanted[:1]):
+    limit = engine.budget.limit_bytes
+    with pytest.raises(KeyError), engine.admission.at_once(0, wanted[:1]):
         raise KeyError("the caller's own")
-    assert engine.limit_bytes == limit, "the limits are as they were"
+    assert engine.budget.limit_bytes == limit, "the limits are as they were"
 
 
 def test_others_are_evicted_for_them() -> None:
@@ -41,33 +41,33 @@ def test_others_are_evicted_for_them() -> None:
         engine.put(1, b"other %d" % number, value(300))
     wanted = records(50, 2_000)
     evicted = engine.evicted
-    with engine.at_once(0, wanted):
+    with engine.admission.at_once(0, wanted):
         told = engine.evicted
         for key, record in wanted:
             engine.put(0, key, record)
         assert engine.evicted == told, "room was made before"
     assert told > evicted
     assert all(engine.peek(0, key) is not None for key, _ in wanted)
-    assert engine.used_bytes <= engine.limit_bytes
-    assert engine.usage() == engine.recount()
+    assert engine.budget.used_bytes <= engine.budget.limit_bytes
+    assert engine.store.usage() == engine.store.recount()
 
 
 def test_tombstones_and_shares_have_limits_of_their_own() -> None:
     engine = engine_of(limit_bytes=1_000_000)
     dead = [(b"dead %d" % number, tombstone()) for number in range(5_000)]
-    with engine.at_once(0, dead):
+    with engine.admission.at_once(0, dead):
         for key, record in dead:
             engine.put(0, key, record)
-    assert engine.usage().tombstones_bytes <= engine.statistics().tombstone_limit_bytes
-    engine.set_groups([GroupSettings(b"\x00\x03web", memory_share=0.1)])
-    engine.collect(START_MS)
+    assert engine.store.usage().tombstones_bytes <= engine.statistics().tombstone_limit_bytes
+    engine.store.set_groups([GroupSettings(b"\x00\x03web", memory_share=0.1)])
+    engine.cleanup.collect(START_MS)
     web = [(b"\x00\x03web%d" % number, value(20_000)) for number in range(12)]
-    with pytest.raises(OutOfMemory, match="memory_share"), engine.at_once(0, web):
+    with pytest.raises(OutOfMemory, match="memory_share"), engine.admission.at_once(0, web):
         pass
 
 
 def test_a_value_that_is_too_large_is_named() -> None:
     engine = engine_of(limit_bytes=64_000_000, largest_value_bytes=1_000)
     wanted = [*records(2, 10), (b"large", value(1_001))]
-    with pytest.raises(InvalidRequest, match="1001 bytes"), engine.at_once(0, wanted):
+    with pytest.raises(InvalidRequest, match="1001 bytes"), engine.admission.at_once(0, wanted):
         pass

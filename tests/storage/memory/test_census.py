@@ -17,8 +17,8 @@ NAMES = (b"\x00\x03web", b"\x00\x01a", b"\x00\x00\x00", b"")
 
 def recount(engine: Engine) -> dict[bytes, tuple[int, int]]:
     found: dict[bytes, tuple[int, int]] = {}
-    for partition in range(engine.partition_count):
-        for key, record in engine.items(partition):
+    for partition in range(engine.store.partition_count):
+        for key, record in engine.store.items(partition):
             if key[0] == 0 and not (record[1] != packed.VALUE and packed_is_tombstone(record)):
                 start = key[: 2 + key[1]]
                 entries, size = found.get(start, (0, 0))
@@ -31,7 +31,7 @@ def packed_is_tombstone(record: bytes) -> bool:
 
 
 def counted(engine: Engine) -> dict[bytes, tuple[int, int]]:
-    tenants = engine.census.tenants.values()
+    tenants = engine.store.census.tenants.values()
     return {tenant.prefix: (tenant.entries, tenant.size_bytes) for tenant in tenants if tenant.entries}
 
 
@@ -56,14 +56,14 @@ def test_the_census_is_a_recount(seed: int) -> None:
                 other = value(draw.randrange(300), now_ms=now_ms, issuer=ActorIssuer(draw.randrange(2, 9)))
                 engine.merge(partition, key, packed.strip_local(other), now_ms)
             elif what < 0.9:
-                engine.remove(partition, key)
+                engine.store.remove(partition, key)
             else:
-                engine.collect(now_ms)
+                engine.cleanup.collect(now_ms)
         except OutOfMemory:
             continue
     assert engine.statistics().evicted > 0
     assert counted(engine) == recount(engine)
-    entries, size_bytes = engine.held()
+    entries, size_bytes = engine.store.held()
     assert entries >= sum(each[0] for each in counted(engine).values())
     assert size_bytes >= sum(each[1] for each in counted(engine).values())
 
@@ -73,19 +73,19 @@ def test_beyond_the_limit_namespaces_are_counted_together(monkeypatch: pytest.Mo
     engine = engine_of()
     for number in range(4):
         engine.put(0, b"\x00\x01%dkey" % number, value())
-    assert [tenant.entries for tenant in engine.census.tenants.values()] == [1, 1]
-    assert engine.census.other.entries == 2
-    engine.remove(0, b"\x00\x010key")
+    assert [tenant.entries for tenant in engine.store.census.tenants.values()] == [1, 1]
+    assert engine.store.census.other.entries == 2
+    engine.store.remove(0, b"\x00\x010key")
     engine.put(0, b"\x00\x013more", value())  # namespace 3 stays where it began
-    assert engine.census.other.entries == 3
+    assert engine.store.census.other.entries == 3
     for number in (2, 3):
-        engine.remove(0, b"\x00\x01%dkey" % number)
-    engine.remove(0, b"\x00\x013more")
+        engine.store.remove(0, b"\x00\x01%dkey" % number)
+    engine.store.remove(0, b"\x00\x013more")
     engine.put(0, b"\x00\x014key", value())  # nobody is left in the common place, and namespace 0 holds nothing
-    assert sorted(tenant.prefix for tenant in engine.census.tenants.values()) == [b"\x00\x011", b"\x00\x014"]
+    assert sorted(tenant.prefix for tenant in engine.store.census.tenants.values()) == [b"\x00\x011", b"\x00\x014"]
 
 
 def test_a_key_of_one_byte_is_survived() -> None:
     engine = engine_of()
     engine.put(0, b"\x00", value())
-    assert engine.census.tenant(b"\x00").entries == 1
+    assert engine.store.census.tenant(b"\x00").entries == 1

@@ -13,15 +13,15 @@ def test_a_leaf_that_waits_is_made_up_for_when_someone_compares_or_the_record_go
         engine.put(0, key_of(number), second)
         other.put(0, key_of(number), second)
     assert len(engine.store.index.pending) == 20
-    assert engine.usage().trees_bytes == engine.recount().trees_bytes
-    assert engine.store.trees.root(0) != other.root(0)
-    engine.remove(0, key_of(0))
-    other.remove(0, key_of(0))
+    assert engine.store.usage().trees_bytes == engine.store.recount().trees_bytes
+    assert engine.store.trees.root(0) != other.replica.root(0)
+    engine.store.remove(0, key_of(0))
+    other.store.remove(0, key_of(0))
     assert len(engine.store.index.pending) == 19
     assert not engine.store.index.settle(5)
-    assert engine.root(0) == other.root(0)
+    assert engine.replica.root(0) == other.replica.root(0)
     assert not engine.store.index.pending
-    assert engine.check_trees(0)
+    assert engine.replica.check_trees(0)
 
 
 def test_a_full_waiting_list_makes_updates_at_once() -> None:
@@ -33,12 +33,12 @@ def test_a_full_waiting_list_makes_updates_at_once() -> None:
         engine.put(0, key_of(number), first)
         engine.put(0, key_of(number), value(1, old=first))
         assert len(engine.store.index.pending) <= limit
-    assert engine.check_trees(0)
+    assert engine.replica.check_trees(0)
 
 
 def test_a_tree_that_grows_while_leaves_wait_leaves_the_account_right() -> None:
     engine = engine_of(1, limit_bytes=8 << 20)
     for number in [*range(1_000), *range(100)]:
         engine.put(0, key_of(number), value(old=engine.peek(0, key_of(number))))
-    engine.collect(START_MS)
-    assert engine.used_bytes == engine.usage().total_bytes
+    engine.cleanup.collect(START_MS)
+    assert engine.budget.used_bytes == engine.store.usage().total_bytes

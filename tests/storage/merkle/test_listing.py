@@ -3,7 +3,7 @@
 from pyroaring import BitMap
 
 from dynacache.storage.engine import Engine
-from dynacache.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT, TOMB, Listed, Listing
+from dynacache.storage.merkle.listing import GHOST, NEAR_MS, REAPED, RESIDENT, TOMBSTONE, Listed, Listing
 from dynacache.versioning import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
@@ -15,8 +15,8 @@ def engine() -> Engine:
 
 
 def listed(store: Engine, now_ms: int = START_MS) -> list[Listed]:
-    level = store.tree_level(1)
-    return store.leaf_entries(1, level, BitMap(range(1 << level)), now_ms)
+    level = store.trees.level(1)
+    return store.replica.leaf_entries(1, level, BitMap(range(1 << level)), now_ms)
 
 
 def test_each_kind_is_listed_with_its_hash_its_time_and_its_end() -> None:
@@ -34,33 +34,33 @@ def test_each_kind_is_listed_with_its_hash_its_time_and_its_end() -> None:
     assert len(hashes) == 5
     store.tombstones._reap_one(1, b"reaped", True)
     while store.peek(1, b"gone") is not None:
-        store.evict_one()
+        store.evictor.evict_one()
     for key in (b"held", b"brief"):
         store.put(1, key, records[key])
     found = {
-        entry[6] or next(key for key in records if store.fingerprint(1, key) == entry[1]): entry
+        entry[6] or next(key for key in records if store.store.fingerprint(key) == entry[1]): entry
         for entry in listed(store)
     }
     ends_ms = {b"brief": START_MS + 60_000, b"gone": START_MS + 61_000}
-    kinds = {b"held": RESIDENT, b"brief": RESIDENT, b"gone": GHOST, b"deleted": TOMB, b"reaped": REAPED}
+    kinds = {b"held": RESIDENT, b"brief": RESIDENT, b"gone": GHOST, b"deleted": TOMBSTONE, b"reaped": REAPED}
     for key, kind in kinds.items():
         leaf, number, version_hash, actual, time_ms, expire_ms, name = found[key]
         assert (actual, time_ms, version_hash) == (kind, START_MS, hashes[key])
         assert expire_ms == ends_ms.get(key, 0 if key == b"held" else START_MS + GRACE_MS)
-        assert name == (key if kind in (RESIDENT, TOMB) else None)
-        assert leaf == number >> (64 - store.tree_level(1))
+        assert name == (key if kind in (RESIDENT, TOMBSTONE) else None)
+        assert leaf == number >> (64 - store.trees.level(1))
 
 
 def test_only_the_leaves_asked_for_in_order_at_any_lower_level() -> None:
     store = engine()
     for number in range(300):
         store.put(1, key_of(number), value())
-    level = store.tree_level(1) - 1
+    level = store.trees.level(1) - 1
     wanted = BitMap([0, 2])
-    some = store.leaf_entries(1, level, wanted, START_MS)
+    some = store.replica.leaf_entries(1, level, wanted, START_MS)
     assert {entry[0] for entry in some} == {0, 2}
     assert [entry[:2] for entry in some] == sorted(entry[:2] for entry in some)
-    everything = store.leaf_entries(1, level, BitMap(range(1 << level)), START_MS)
+    everything = store.replica.leaf_entries(1, level, BitMap(range(1 << level)), START_MS)
     assert [entry for entry in everything if entry[0] in wanted] == some
     assert len(everything) == 300
 
@@ -72,9 +72,9 @@ def test_what_ends_within_two_seconds_is_left_out_but_not_what_leaves_a_tombston
     store.put(1, b"outlived", value(old=value(), ttl_ms=NEAR_MS))
     assert {entry[6] for entry in listed(store)} == {b"later", b"outlived"}
     before = next(entry for entry in listed(store) if entry[6] == b"outlived")
-    store.sweep(START_MS + 5_000)
+    store.cleanup.sweep(START_MS + 5_000)
     (after,) = listed(store, START_MS + 5_000)
-    assert (before[2], before[3], after[2], after[3]) == (after[2], RESIDENT, before[2], TOMB)
+    assert (before[2], before[3], after[2], after[3]) == (after[2], RESIDENT, before[2], TOMBSTONE)
     assert listed(store, START_MS + GRACE_MS + 1_000) == [], "the tombstone leaves soon"
 
 
@@ -85,7 +85,7 @@ def test_a_tombstone_that_a_stale_copy_keeps_beyond_its_time_is_listed_without_a
     ends_ms = START_MS + GRACE_MS
     assert listed(store, ends_ms - 1) == [], "others may be a little ahead, and without it"
     ((*_, kind, _, expire_ms, key),) = listed(store, ends_ms)
-    assert (kind, expire_ms, key) == (TOMB, 0, b"deleted")
+    assert (kind, expire_ms, key) == (TOMBSTONE, 0, b"deleted")
     store.stale.clear()
     assert listed(store, ends_ms) == [], "a complete copy has let it go"
 
