@@ -70,7 +70,7 @@ BUGS = (
             Patch(KeysInUse, "_check", lambda _: lambda self, partition, key: None),
             Patch(ReadOperation, "_reject", _always_evict),
         ),
-        _hot_keys_on_full_nodes,
+        _hot_keys_on_full_nodes, lambda scenario: scenario.options.hot_keys > 0,
     ),
     Bug(
         "extended version is not marked", "I21",
@@ -79,7 +79,7 @@ BUGS = (
             Patch(operation, "marked", lambda _: lambda record: record),
             Patch(updater, "lacks_mark", lambda _: lambda record: False),
         ),
-        _cut_off_during_touches,
+        _cut_off_during_touches, lambda scenario: scenario.options.touch_races,
     ),
 )  # fmt: skip
 """Bugs in eviction and expiry."""
