@@ -49,6 +49,12 @@ tests-marked marks:
 acceptance:
     {{python}} -m pytest --numprocesses 3 --dist loadgroup tests/acceptance
 
+# Run the quick tests of the clients, the caching patterns and `contrib`. CI repeats them on the newest Python.
+test-client:
+    {{python}} -m pytest -m 'not slow' --numprocesses 3 --dist loadgroup tests/client tests/patterns \
+        tests/processes/test_cached_functions.py tests/processes/test_cancellation.py tests/processes/test_django.py \
+        tests/processes/test_loading.py tests/processes/test_stores.py
+
 # Run 300 simulator seeds, or pass the arguments to `python -m sim` (`just sim --seed 17`).
 sim *arguments="run --seeds 300":
     {{python}} -m sim {{arguments}}
