@@ -147,7 +147,7 @@ def parse_token(token: object) -> SessionMemory:
     if len(token) > TOKEN_LIMIT:
         raise InvalidRequest(f"session token: got {len(token)} characters, expected at most {TOKEN_LIMIT}")
     try:
-        packed = base64.b64decode(token + "=" * (-len(token) % 4), altchars=b"-_", validate=True)
+        packed = base64.b64decode(token.replace("-", "+").replace("_", "/") + "=" * (-len(token) % 4), validate=True)
     except ValueError as error:
         raise InvalidRequest("session token: got invalid characters, or too few") from error
     count, rest = divmod(len(packed) - _HEAD.size - _CHECKSUM.size, _ENTRY.size)

@@ -92,7 +92,7 @@ class SQLiteStore(SqlStore):
         super().__init__(table, key, columns, ordered, connections)
 
     def _connect(self) -> sqlite3.Connection:
-        connection = sqlite3.connect(self._path, _LOCK_TIMEOUT_S, isolation_level=None, check_same_thread=False)
+        connection = sqlite3.connect(self._path, timeout=_LOCK_TIMEOUT_S, isolation_level=None, check_same_thread=False)
         connection.execute("PRAGMA foreign_keys = ON")
         return connection
 

@@ -165,7 +165,7 @@ def test_a_lock_stays_with_the_process_that_acquired_it(kind, monkeypatch):
     assert sent[2:] == [(sent[0][0], 0)]
 
 
-@pytest.mark.parametrize("ttl", [0, -1, "10s", None, math.inf, math.nan])
+@pytest.mark.parametrize("ttl", [0, -1, "soon", None, math.inf, math.nan])
 def test_a_bad_ttl_gets_advice_that_a_lock_accepts(ttl):
     with pytest.raises(InvalidRequest, match="expected a finite number of seconds above 0"):
         Lock(None, REQUESTS, "name", ttl, None, True)
