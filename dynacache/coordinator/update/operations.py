@@ -40,6 +40,7 @@ from dynacache.versioning.attachments import attach_life, join_tags
 from dynacache.versioning.context import Context, covers, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
 from dynacache.versioning.kernel import longest
+from dynacache.versioning.newest import keep_newest
 from dynacache.wire.messages import (
     CALL,
     DELETE,
@@ -214,11 +215,14 @@ class Operations:
         """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value."""
         blind = update.blind or update.context is None
         time = update.time or self.turn.timestamp()
-        if self._spares_value(update):
+        spares_value = self._spares_value(update)
+        if spares_value:
             time = packed.time_of(update.held or b"") - 1
-        records = packed.delete(update.held, self.local.issuer, time, self.turn.now_ms, update.context, blind)
+        stored, sent = packed.delete(update.held, self.local.issuer, time, self.turn.now_ms, update.context, blind)
+        if spares_value and stored[1] == packed.MANY:  # the tombstone has lost already, and only its clock is needed
+            stored, sent = keep_newest(stored)[0], keep_newest(sent)[0]
         self.local.count_resolved(update.held)
-        return Change(*records, (DONE, update.request.rid, update.found))
+        return Change(stored, sent, (DONE, update.request.rid, update.found))
 
     def _spares_value(self, update: Update) -> bool:
         """Return whether a delete of an older version must lose to the current value, where the last write wins."""

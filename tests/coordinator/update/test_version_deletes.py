@@ -2,6 +2,10 @@
 
 import pytest
 
+from dynacache.types import KeyChange
+from sim.planted.bug import Script
+from sim.recording.history import OperationKind
+from sim.runner.run import run_scenario
 from tests.strong.nodes import Nodes
 
 
@@ -18,3 +22,17 @@ def test_a_write_after_the_version_has_expired_stays(mode):
     assert [nodes.on(name).get("k", level="all") for name in nodes.nodes] == ["later"] * 3
     cache.invalidate_version("k", cache.fetch("k").version)
     assert cache.get("k", level="all") is None
+
+
+def test_a_delete_that_loses_to_the_last_write_is_no_key_event():
+    script = Script.of(subscribers=1)
+    script.at(0.0, OperationKind.SUBSCRIBE, key=b"", prefix=b"", changes=15)
+    script.at(0.5, OperationKind.CONFIGURE, key=b"", settings={"mode": "last_write_wins", "key_events": True})
+    script.set(1.0, ttl_s=1.0)
+    script.get(1.5)
+    script.set(5.0, client=1)
+    script.at(5.5, OperationKind.INVALIDATE_VERSION)
+    result = run_scenario(script.scenario(), keep=True)
+    assert result.violations == ()
+    changes = {each.change for each in result.evidence.happenings if each.key}
+    assert changes == {KeyChange.SET, KeyChange.EXPIRE}
