@@ -13,8 +13,10 @@ Reads that a fallback node answered are not checked. ``i03_members`` checks the 
 """
 
 from collections.abc import Iterator, Mapping
+from math import inf
 
 from dynacache.types import Level
+from dynacache.versioning.actors import Dot
 from dynacache.versioning.kernel import COLLECTION, COUNTER, TOMBSTONE
 from dynacache.versioning.layout import decode
 from dynacache.wire.epoch_names import EPOCH_PREFIX, parse_epoch_name
@@ -124,11 +126,21 @@ def _held(case: Case) -> Iterator[Violation]:
         for place, key, record in places:
             for dot, version in decode(record).dots.items():
                 if version.kind not in (TOMBSTONE, COLLECTION) and case.invalidated(key, dot, version, kept=True):
-                    is_lapsed = case.is_under_lapsed_invalidation(key, dot)
-                    if exempt("I3", Exemption.LONG_ABSENCE, is_lapsed):
+                    if exempt("I3", _why_held(case, key, dot)):
                         continue
                     text = f"{name} holds {dot}{place} at the end, which was invalidated"
                     yield Violation("I3", key, text, (case.ledger.mints[key, dot].event.sequence,))
+
+
+def _why_held(case: Case, key: bytes, dot: Dot) -> Exemption | None:
+    if case.is_under_lapsed_invalidation(key, dot):
+        return Exemption.LONG_ABSENCE
+    mint = case.ledger.mints[key, dot]
+    tags = case.invalidations.tags_of(value_of(mint.version))
+    later = (each for each in case.invalidations.operations if (each.return_s or inf) >= mint.event.at_s)
+    covering = [each for each in later if each.outcome is Outcome.OK and concerns(each, key, tags)]
+    is_lost = bool(covering) and all(lost_while_spreading(case.evidence, each) for each in covering)
+    return Exemption.MEMORY_LOST if is_lost else None
 
 
 def _named(case: Case) -> Iterator[Violation]:

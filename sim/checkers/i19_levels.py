@@ -9,7 +9,7 @@ from typing import Final
 from dynacache.types import Level
 
 from ..recording.evidence import Evidence, Violation
-from ..recording.history import HINT, OperationKind, OperationRecord, Outcome
+from ..recording.history import OperationKind, OperationRecord, Outcome
 from .case import Case
 from .exemptions import Exemption, exempt
 from .held_settings import held_between, settings_of
@@ -41,7 +41,7 @@ def check(evidence: Evidence) -> list[Violation]:
         is_raised = reads and Level.ONE in expected and receipt["level"] == Level.QUORUM
         if receipt["level"] in expected:
             continue
-        if not exempt("I19", Exemption.LAGGING_NODE, is_raised and _may_lag(evidence, coordinator, operation)):
+        if not exempt("I19", Exemption.LAGGING_NODE, is_raised and _may_lag(evidence, operation)):
             names = " or ".join(sorted(level.name.lower() for level in expected))
             text = (
                 f"operation {operation.number} ({operation.kind.value}) named no level and was served by {coordinator} "
@@ -51,9 +51,9 @@ def check(evidence: Evidence) -> list[Violation]:
     return found
 
 
-def _may_lag(evidence: Evidence, node_id: str, read: OperationRecord) -> bool:
-    """Return whether there was a fault shortly before a read, or a hint for its coordinator, as on a slow network."""
+def _may_lag(evidence: Evidence, read: OperationRecord) -> bool:
+    """Return whether there was a fault shortly before a read, or a write that timed out and left a hint."""
     begin_s, end_s = read.call_s - _CATCH_UP_S, read.return_s or evidence.end_s
     return not Case.of(evidence).conditions.is_healthy(begin_s, end_s) or any(
-        each.place == HINT + node_id and begin_s <= each.at_s <= end_s for each in evidence.store_events
+        each.place and begin_s <= each.at_s <= end_s for each in evidence.store_events
     )

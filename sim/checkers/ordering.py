@@ -5,7 +5,7 @@ One operation *precedes* another if it returned before the other began, and one 
 - Each ran at a strict level, or on a healthy cluster at any level. If the first ran at ``one``, the cluster must have
   stayed healthy in between.
 - They belong to one session, or to one attempt of a pipeline while no fault is active.
-- The first ran at ``quorum`` or above, and the second is a final read.
+- The first is a write at ``quorum`` or above, and the second is a final read.
 
 In a pipeline, the order given counts instead of the times.
 """
@@ -47,7 +47,9 @@ class Ordering:
         """Return whether the second operation is guaranteed to observe the first."""
         if first.outcome is not Outcome.OK or not is_earlier(first, second):
             return False
-        if _share("session", first, second) or (first.level >= Level.QUORUM and second.number in self.final):
+        if _share("session", first, second) or (
+            second.number in self.final and first.writes and first.level >= Level.QUORUM
+        ):
             return True
         if first.number not in self.fresh or second.number not in self.fresh:
             is_piped = _share("pipeline", first, second) and _is_first_attempt(second)

@@ -92,7 +92,7 @@ def _observe_services(node: Node, observer: Observer) -> None:
 
     @around(node.replica, "write")
     def write(original: Method, connection: int, message: Any) -> None:
-        if len(message) <= _PLAIN_FIELDS:
+        if len(message) <= _PLAIN_FIELDS or not message[_PLAIN_FIELDS]:
             original(connection, message)
             return
         begin_sequence = observer.recorder.next_sequence()

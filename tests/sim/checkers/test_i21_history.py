@@ -167,3 +167,8 @@ def test_an_evicting_cluster_refuses_nothing_for_room_even_while_a_node_is_down(
     assert not findings(refused, faults=(shrunk,), owners={b"k": ("a",)})
     assert "lack of room" in findings(refused, faults=(shrunk,), owners={b"k": ("b",)})
     assert "lack of room" in findings(OLD, NEW, refused, faults=(shrunk,), owners={b"k": ("a",)})
+
+
+def test_a_final_read_need_not_find_what_a_read_saw_during_a_partition():
+    weak, seen = attrs.evolve(NEW, level=Level.ONE), op("get", b"new", level=Level.QUORUM)
+    assert not findings(weak, seen, MISS, faults=PARTITION, final_reads=(attrs.evolve(MISS, number=30),))
