@@ -1,13 +1,6 @@
-"""What the repair cores need of the node around them, stated as protocols.
+"""The interfaces between the repair cores and their node, which ``node.repair_port`` implements.
 
-What: ``RepairPort`` is a core's whole view of the cluster and of time; ``Waiter`` is whoever waits for one answer;
-``Core`` is what the node drives.
-
-Invariant: packages of one rank never import each other; ``node.repair_port`` makes these of the real objects. A waiter
-hears exactly one of ``answered`` and ``failed``, once, and never before ``ask`` has returned.
-
-Why: exchange, transfer and ring change can then be tested against a port of thirty lines, and the coordinator can
-change without them.
+Packages of one rank cannot import each other. These also let a core be tested against a small fake.
 """
 
 from collections.abc import Mapping
@@ -18,34 +11,27 @@ from dynacache.cluster.placement.placement import Placement
 from dynacache.events import ConnectionId, Message
 from dynacache.types import NodeId
 
-__all__ = ["Core", "Handler", "RepairPort", "Waiter"]
-
 
 class Waiter(Protocol):
-    """Someone who has asked one peer one thing."""
+    """Waits for one reply. Exactly one of its methods is called, once, and never before ``ask`` returns."""
 
     def answered(self, message: Message) -> None:
-        """Take the answer: the whole message, kind first. Its fields are not checked yet."""
+        """Receive the whole reply message. Its fields are not validated yet."""
         ...
 
     def failed(self) -> None:
-        """Take note that no answer will come: the link ended, time is over, or the member tables differed (they have
-        been merged by then, so asking again later may work)."""
+        """No reply will come: the link closed, the request timed out, or the member tables differed and were merged."""
         ...
 
 
 class RepairPort(Protocol):
-    """The node as repair sees it; values are those of the present turn."""
+    """The node as repair sees it. Values are those of the current turn."""
 
     @property
-    def node_id(self) -> NodeId:
-        """This node."""
-        ...
+    def node_id(self) -> NodeId: ...
 
     @property
-    def random(self) -> Random:
-        """The node's generator."""
-        ...
+    def random(self) -> Random: ...
 
     @property
     def now_s(self) -> float:
@@ -59,68 +45,63 @@ class RepairPort(Protocol):
 
     @property
     def hybrid(self) -> int:
-        """The hybrid clock's 64-bit timestamp, as it travels in messages."""
+        """The hybrid clock's 64-bit timestamp."""
         ...
 
     @property
     def digest(self) -> int:
-        """The placement digest of our member table, as it travels in messages."""
+        """The placement digest of our member table."""
         ...
 
     @property
-    def placement(self) -> Placement:
-        """The owners under our member table."""
-        ...
+    def placement(self) -> Placement: ...
 
     @property
     def load(self) -> float:
-        """How busy this node is with clients, from 0 (idle) to 1 (it should do nothing else)."""
+        """The client load, from 0 (idle) to 1 (saturated)."""
         ...
 
     def is_up(self, node_id: NodeId) -> bool:
-        """Tell whether a peer can be asked now."""
+        """Return whether a peer is connected."""
         ...
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send ``(kind, request_id, hybrid, *fields)`` over the peer's bulk link; a peer that is away fails at once,
-        in the next turn."""
+        """Send ``(kind, request_id, hybrid, *fields)`` on a peer's bulk link. Without one, fail in the next turn."""
         ...
 
-    def reply(self, connection: ConnectionId, message: Message) -> None:
-        """Answer on the connection that a request came on."""
-        ...
+    def reply(self, connection: ConnectionId, message: Message) -> None: ...
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
-        """Emit a note for logs and traces."""
+        """Emit an event for logs and traces."""
         ...
 
 
 class Handler(Protocol):
-    """What serves one kind of message from a peer whose member table is ours."""
+    """Serves one kind of message from a peer that has our member table."""
 
     def __call__(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Serve it. IndexError, TypeError, ValueError or an error of the tree mean a malformed message."""
+        """Raises IndexError, TypeError, ValueError or a DynacacheError for a malformed message."""
         ...
 
 
 class Core(Protocol):
-    """One of the cores that keep replicas whole."""
+    """A repair core, as the node drives it."""
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """The kinds of request that this core answers."""
+        """The handler of each request kind that this core answers."""
         ...
 
     def tick(self) -> None:
-        """Do what is due; called at least every half second, more often while ``next_due_s`` asks for it."""
+        """Do what is due. Called at least every half second, and at ``next_due_s``."""
         ...
 
     def next_due_s(self) -> float:
-        """Return the monotonic second of the next thing to do, infinity for none."""
+        """Return the monotonic time of the next task, or infinity."""
         ...
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Take note of other owners."""
+        """Adopt a new placement."""
         ...
 
     def statistics(self) -> Mapping[str, object]:

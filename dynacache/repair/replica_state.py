@@ -1,29 +1,23 @@
-"""What a node says of its copies: which partitions are warming, which are stale.
+"""The ``state`` field of repair messages: the sender's warming and stale partitions.
 
-What: the field ``state`` of the messages between repair cores, a list of two sets of partitions as bytes; packed here
-and checked here. A set is a roaring bitmap, or a zero byte and one bit a partition if that is shorter; empty for none.
+Both sides must exclude the same incomplete replicas, or they would compare different things.
 
-Invariant: what is unpacked names only partitions that exist; anything else is a ``ValueError``.
-
-Why in every exchange: a copy that is not complete is no witness of what is missing elsewhere, and the two sides must
-leave out the same partitions, or they would compare different things. Why two forms: roaring takes two bytes for each
-of up to 4,096 scattered numbers, and a node that was away names hundreds in every message.
+A set of partitions is empty bytes, a roaring bitmap, or a zero byte and one bit per partition if that is shorter.
+Roaring takes two bytes for each scattered number, and a node that was down lists hundreds in every message.
 """
 
 from pyroaring import BitMap
 
-__all__ = ["STATE_LIMIT_BYTES", "pack_partitions", "pack_state", "unpack_partitions", "unpack_state"]
-
 STATE_LIMIT_BYTES = 16_384
-"""Longest bitmap that is read: 65,536 partitions take 8 KiB at worst."""
+"""The maximum size of an encoded set. 65,536 partitions take at most 8 KiB."""
 
 _PLAIN = b"\0"
-"""No roaring bitmap begins with it."""
+"""No roaring bitmap starts with this byte."""
 _BITS_OF = [[bit for bit in range(8) if byte >> bit & 1] for byte in range(256)]
 
 
 def pack_partitions(partitions: BitMap) -> bytes:
-    """Return a set of partitions as bytes, none of them for the empty set."""
+    """Encode a set of partitions."""
     if not partitions:
         return b""
     roaring, plain_bytes = bytes(partitions.serialize()), partitions.max() // 8 + 1
@@ -36,13 +30,13 @@ def pack_partitions(partitions: BitMap) -> bytes:
 
 
 def unpack_partitions(packed: object, partition_count: int) -> BitMap:
-    """Return a set of partitions from a message. Raises ValueError for anything that ``pack_partitions`` never made."""
+    """Decode a set of partitions. Raises ValueError if it is malformed or has one that does not exist."""
     if type(packed) is not bytes or len(packed) > STATE_LIMIT_BYTES:
         raise ValueError(f"partitions: got {packed!r:.80}, expected at most {STATE_LIMIT_BYTES} bytes")
     if not packed:
         return BitMap()
     if packed.startswith(_PLAIN):
-        partitions = BitMap([8 * place + bit for place, byte in enumerate(packed[1:]) for bit in _BITS_OF[byte]])
+        partitions = BitMap([8 * index + bit for index, byte in enumerate(packed[1:]) for bit in _BITS_OF[byte]])
     else:
         partitions = BitMap.deserialize(packed)
     if partitions and partitions.max() >= partition_count:
@@ -51,12 +45,12 @@ def unpack_partitions(packed: object, partition_count: int) -> BitMap:
 
 
 def pack_state(warming: BitMap, stale: BitMap) -> list[bytes]:
-    """Return the field ``state``."""
+    """Encode the ``state`` field."""
     return [pack_partitions(warming), pack_partitions(stale)]
 
 
 def unpack_state(state: object, partition_count: int) -> tuple[BitMap, BitMap]:
-    """Return (warming, stale) from the field ``state``; raises ValueError if it is malformed."""
+    """Decode the ``state`` field into (warming, stale). Raises ValueError."""
     if not isinstance(state, list | tuple) or len(state) != 2:
         raise ValueError(f"state: got {state!r:.80}, expected two bitmaps")
     return unpack_partitions(state[0], partition_count), unpack_partitions(state[1], partition_count)

@@ -1,4 +1,4 @@
-"""States of copies survive the wire, and nothing malformed gets through."""
+"""Encoding and validation of replica states."""
 
 import pytest
 from hypothesis import given
@@ -17,11 +17,11 @@ PARTITIONS = st.builds(BitMap, st.sets(st.integers(0, 1023)))
 
 
 @given(PARTITIONS, PARTITIONS)
-def test_what_is_packed_is_unpacked(warming: BitMap, stale: BitMap) -> None:
+def test_states_round_trip(warming: BitMap, stale: BitMap) -> None:
     assert unpack_state(pack_state(warming, stale), 1024) == (warming, stale)
 
 
-def test_nothing_costs_nothing_and_all_costs_little() -> None:
+def test_empty_and_full_sets_are_small() -> None:
     assert pack_state(BitMap(), BitMap()) == [b"", b""]
     assert len(pack_partitions(BitMap(range(65_536)))) < 100
     assert len(pack_partitions(BitMap(range(0, 65_536, 2)))) <= STATE_LIMIT_BYTES
@@ -48,7 +48,7 @@ def test_a_partition_that_does_not_exist_is_refused() -> None:
 
 
 def test_scattered_partitions_cost_a_bit_each() -> None:
-    """Seed 1247: most bytes of a repair were these lists."""
+    """Otherwise these lists are most of a repair's bytes."""
     scattered = BitMap(range(0, 1024, 3))
     assert len(pack_partitions(scattered)) == 1 + 1024 // 8
     assert unpack_partitions(pack_partitions(scattered), 1024) == scattered

@@ -1,13 +1,6 @@
-"""What both sides of an exchange stand on: the store, the peers, digests of nodes, records taken in.
+"""The state that the initiator and the responder of anti-entropy share: the store, the peers and the counters.
 
-What: ``ExchangeGround`` is shared by the sessions that this node drives, the answers it gives and the core that
-schedules them. It moves what changed in the store to every peer it concerns, computes digests of nodes, merges
-incoming records, and counts.
-
-Invariant: ``absorb`` comes before any digest and before any clearing, so that no change falls between the two. A record
-is merged only where this node is an owner, and only what was not superseded here.
-
-Why one object: asking and answering are two files with one state, as the parts of the coordinator are.
+Call ``absorb`` before computing a digest or clearing dirty marks, so that no change falls between the two.
 """
 
 from array import array
@@ -33,20 +26,18 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import KEY_LIMIT_BYTES
 
-__all__ = ["ExchangeCounters", "ExchangeGround", "Fresh", "size_of"]
-
 _IDS = 1 << PREFIX_BITS
 
 _ABSTENTION_MASK = (1 << 24) - 1
 _ABSTENTION_LIMIT = 1 << 20
 
 Fresh = Callable[[int, bytes, bytes], "bytes | None"]
-"""(partition, key, record) -> what of the record was not superseded by something remembered here, None for nothing."""
+"""(partition, key, record) -> the part of the record that no ghost here supersedes, or None."""
 
 
 @attrs.define(eq=False)
 class ExchangeCounters:
-    """Events since the start of the node."""
+    """Counts since the node started."""
 
     exchanges: int = 0
     exchanges_equal: int = 0
@@ -77,7 +68,7 @@ class ExchangeCounters:
 
 
 def size_of(value: object) -> int:
-    """Return about how many bytes a value takes in a message."""
+    """Estimate the encoded size of a message field."""
     if isinstance(value, bytes | str):
         return len(value) + 3
     if isinstance(value, list | tuple):
@@ -87,7 +78,7 @@ def size_of(value: object) -> int:
 
 @attrs.define(eq=False)
 class ExchangeGround:
-    """The state of the exchange core. ``owned`` are the partitions that writes of this node go to."""
+    """One node's anti-entropy state. ``owned`` has the partitions for which it receives writes."""
 
     port: RepairPort
     settings: RepairConfig
@@ -97,22 +88,22 @@ class ExchangeGround:
     sync: SyncTimes
     pace: Pace
     reconcile: Callable[[bytes], None] | None = None
-    """Brings a large collection together at all of its owners; None: it is sent whole."""
+    """Repairs a large collection on all owners by sending only differences. If None, it is sent whole."""
     verify: Callable[[bytes], bool] | None = None
     """Starts a read of all owners that fetches or evicts a key; returns False when busy."""
     has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
-    """Tells whether we know of every invalidation that a peer knew of at some time since then."""
+    """Returns whether we have every invalidation that a peer had at some point since a time."""
     owned: BitMap = attrs.field(factory=BitMap)
     peers: dict[NodeId, PeerView] = attrs.field(factory=dict)
     departing: BitMap = attrs.field(factory=BitMap)
     counters: ExchangeCounters = attrs.field(factory=ExchangeCounters)
 
     def follow(self, placement: Placement) -> None:
-        """Take the owners of another placement: peers are all who share a partition with us."""
+        """Adopt a new placement. The peers are the nodes that share a partition with this one."""
         me = self.port.node_id
         self.owned = placement.owned_by(me)
         forest = Forest.of(placement)
-        if forest != self.forest:  # further partitions: nothing that is known by the numbers of nodes holds any more
+        if forest != self.forest:  # new partitions renumber the tree nodes
             self.forest = forest
             self.peers.clear()
         self.sync.extend(placement.numbers_end, self.port.now_ms)
@@ -139,33 +130,33 @@ class ExchangeGround:
         return BitMap.union(BitMap(), *(view.shared for view in self.peers.values()))
 
     def absorb(self) -> None:
-        """Tell every peer's view what changed here."""
+        """Pass the store's changes on to every peer's dirty marks."""
         changed = self.engine.replica.take_changed()
         if changed:
             for view in self.peers.values():
                 view.note_changed(changed)
 
     def state_for(self, view: PeerView) -> list[bytes]:
-        """Return the field ``state`` for a peer."""
+        """Return the ``state`` field for a peer."""
         return pack_state(self.engine.warming & view.shared, self.engine.stale & view.shared)
 
     def excluded(self, view: PeerView) -> BitMap:
-        """Return the shared partitions that a digest over many leaves out: incomplete at either side."""
+        """Return the shared partitions that are incomplete on either side, which group digests leave out."""
         engine = self.engine
         if not (engine.warming or engine.stale or view.warming or view.stale):
             return BitMap()
         return (engine.warming | engine.stale | view.warming | view.stale) & view.shared
 
     def is_informed(self, view: PeerView) -> bool:
-        """Tell whether a stale copy of ours may end as complete because it has met this peer's.
+        """Return whether we have this peer's invalidations, so that a stale replica may become complete from it.
 
-        What the peer has let go for an invalidation that we never heard of looks like what its store has no room for.
-        As a complete copy we would keep it, and refuse the invalidation as one whose time is over (seed 3016).
+        A value that the peer dropped for an unknown invalidation looks like an eviction. A complete replica would keep
+        it, and then refuse the invalidation as too old.
         """
         return self.has_heard(view.node_id, self.port.now_ms - self.sync.limit_ms)
 
     def visited(self, partitions: BitMap) -> None:
-        """Take partitions off the list of those to visit first once no other owner may differ there."""
+        """Remove partitions from the store's priority list once no peer may differ in them."""
         dirty = self.engine.dirty
         if dirty:
             dirty &= self.owned
@@ -201,40 +192,38 @@ class ExchangeGround:
     # Digests
 
     def digests(self, nodes: Sequence[int], comparable: BitMap) -> "array[int]":
-        """Return the digests of nodes, none of them deeper than the tree it is in. Leaves of one partition are asked of
-        the store in one call if they stand together."""
+        """Return the digests of tree nodes, none deeper than its tree. Adjacent leaves are fetched in one call."""
         forest = self.forest
-        # The shallowest nodes have the lowest numbers; roots are brought up to date only when they are asked for.
+        # The shallowest nodes have the lowest numbers. Roots are recomputed only on request.
         roots = self.engine.replica.roots if nodes and forest.level(min(nodes)) <= 0 else array("Q")
         found = array("Q")
-        place, count = 0, len(nodes)
-        while place < count:
-            node = nodes[place]
+        index, count = 0, len(nodes)
+        while index < count:
+            node = nodes[index]
             level = forest.level(node)
             if level < 0:
                 found.append(_group_digest(roots, comparable, *forest.partitions(node)))
-                place += 1
+                index += 1
                 continue
             partition = (node >> level) - forest.partition_count
-            end = place + 1
+            end = index + 1
             while end < count and nodes[end] >> level == node >> level:
                 end += 1
             if level:
                 mask = (1 << level) - 1
-                found += self.engine.replica.leaf_digests(partition, level, [each & mask for each in nodes[place:end]])
+                found += self.engine.replica.leaf_digests(partition, level, [each & mask for each in nodes[index:end]])
             else:
-                found.extend([roots[partition]] * (end - place))
-            place = end
+                found.extend([roots[partition]] * (end - index))
+            index = end
         self.counters.nodes_compared += count
         return found
 
     # Records
 
     def take(self, key: object, record: object) -> tuple[int, bytes, bytes | None]:
-        """Merge a record that a peer sent; return (partition, key, what to give back: a record that is neither theirs
-        nor older, or None).
+        """Merge a peer's record, and return (partition, key, the merged record if it differs from theirs, or None).
 
-        Raises an error of the tree if it is refused; then nothing changed.
+        Raises a DynacacheError if the record is refused.
         """
         if type(key) is not bytes or not 0 < len(key) <= KEY_LIMIT_BYTES:
             raise InvalidRequest(f"key: got {key!r:.80}, expected 1 to {KEY_LIMIT_BYTES} bytes")
@@ -262,9 +251,9 @@ class ExchangeGround:
         return partition, key, packed.wire(after)
 
     def discard(self, partition: int, keys: Mapping[int, bytes | None], before_ms: int) -> tuple[set[int], set[int]]:
-        """Drop what is older of some entries (by fingerprint; the key, None for a ghost), with its context.
+        """Drop the versions before ``before_ms`` of some entries, given as {fingerprint: key, or None for a ghost}.
 
-        Return those that are as they were and those of which the younger part is left.
+        Returns the fingerprints of the unchanged records, and of those that lost only some versions.
         """
         engine = self.engine
         before = {number: engine.peek(partition, key) for number, key in keys.items() if key is not None}
@@ -279,7 +268,7 @@ class ExchangeGround:
         return kept, changed
 
     def remember(self, partition: int, witness: Sequence[Entry]) -> int:
-        """Keep ghosts of versions that we do not take; return how many were offered to the store."""
+        """Store a peer's entries as ghosts, and return how many were offered to the store."""
         engine = self.engine
         ghosts = [
             entry.ghost

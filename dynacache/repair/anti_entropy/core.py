@@ -1,18 +1,15 @@
-"""Merkle anti-entropy between owners: when to exchange with whom, and what is known from it.
+"""The anti-entropy core, which schedules sessions with peers.
 
-What: ``Exchange`` is the repair core that keeps owners' copies equal. It schedules exchanges (one peer after the other,
-a few at once, peers taking turns in asking), hands over partitions that this node has lost, marks copies that have not
-synced for too long as stale, and tells the reaper which tombstones every owner is known to hold.
+It also hands over partitions that this node no longer owns, marks replicas as stale, and reports which tombstones every
+owner has. A difference between two connected owners is repaired within two intervals. Equal replicas cost one round
+trip per session.
 
-Invariant: what differs between two owners that can reach each other is repaired within two intervals without a client
-touching it; what is equal costs one message pair an exchange; eviction and expiry cost nothing. No mark of a
-change is lost whatever messages are (``exchange_peer``).
-
-Why peers take turns: both learn of equality from either's question, so asking twice as often would find nothing more;
-but each must ask now and then, since only the asker repairs and settles.
+Peers take turns as initiator. Both learn of equality from either's request, so asking twice as often would find nothing
+more. Each must still ask sometimes, because only the initiator repairs and settles leaves.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 import attrs
 from pyroaring import BitMap
@@ -33,18 +30,16 @@ from dynacache.repair.ports import Handler, RepairPort
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 
-__all__ = ["REFUSAL_DOUBLINGS", "STALE_REFUSAL_DOUBLINGS", "Exchange"]
-
 REFUSAL_DOUBLINGS = 6
-"""Times that the interval doubles while exchanges with a peer see more records refused than taken."""
+"""How often the interval may double while more records are refused than accepted."""
 
 STALE_REFUSAL_DOUBLINGS = 2
-"""The same while a copy that is shared with the peer is stale here."""
+"""The same limit while a replica shared with the peer is stale here."""
 
 _CLOCK_BACK_MS = 1_000
-"""The hybrid clock never goes back but when a node's quarantine ends after its clock had run ahead."""
+"""The hybrid clock only goes back when a node leaves quarantine after its clock ran ahead."""
 
-_AWAY_RETRY_S = 1.0
+_UNREACHABLE_RETRY_S = 1.0
 _FAILED_RETRY_S = 2.0
 _MORE_S = 0.1
 _URGENT_SHARE = 0.2
@@ -52,8 +47,7 @@ _URGENT_SHARE = 0.2
 
 @attrs.define(eq=False)
 class Exchange:
-    """The exchange core of one node. ``now_ms`` is the hybrid clock at its start, ``grace_ms`` the age at which every
-    complete copy drops a tombstone."""
+    """One node's anti-entropy. ``grace_ms`` is the age at which every complete replica drops a tombstone."""
 
     port: RepairPort
     settings: RepairConfig
@@ -68,14 +62,13 @@ class Exchange:
     runner: Runner = attrs.field(init=False)
     answers: ExchangeAnswers = attrs.field(init=False)
     _handed_over: dict[int, list[NodeId]] = attrs.field(init=False, factory=dict)
-    """Departing partitions, and the present owners that have all we had of them."""
+    """For each departing partition, the current owners that have received it."""
 
     _seen_ms: int = attrs.field(init=False, default=0)
     _requests: int = attrs.field(init=False, default=0)
     _strays_due_s: float = attrs.field(init=False, default=0.0)
 
     def __attrs_post_init__(self) -> None:
-        """Begin with every peer never compared."""
         port, settings = self.port, self.settings
         placement = port.placement
         pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s)
@@ -88,15 +81,14 @@ class Exchange:
         self.answers = ExchangeAnswers(self.ground)
         self.ground.follow(placement)
 
-    # The core
+    # The ``Core`` interface
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """COMPARE, ENTRIES and RECORDS."""
         return self.answers.handlers
 
     def tick(self) -> None:
-        """Go on with what is under way, begin what is due."""
+        """Continue running sessions, and start those that are due."""
         now_ms = self.port.now_ms
         if now_ms < self._seen_ms - _CLOCK_BACK_MS:
             self.ground.sync.set_back(now_ms)
@@ -104,8 +96,8 @@ class Exchange:
         if now_ms >= self.stale_due_ms:
             self.mark_stale()
         if self.engine.stale:
-            self._trust_the_last()
-        self._visit_first()
+            self._clear_stale_sole_replicas()
+        self._expedite_priority()
         self.runner.tick()
         self.answers.tick()
         if self.port.now_s >= self._strays_due_s:
@@ -116,17 +108,16 @@ class Exchange:
             self._begin()
 
     def next_due_s(self) -> float:
-        """Return when ``tick`` has something to do."""
         due_s = min(self.runner.next_due_s(), self.answers.next_due_s())
         if len(self.runner.running) < self.settings.session_limit:
             due_s = min(due_s, *(view.due_s for view in self._idle_peers()), float("inf"))
         return due_s
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Follow other owners. Exchanges under way end; what this node lost is handed over."""
+        """Adopt a new placement: stop all sessions, and schedule the handover of lost partitions."""
         me, ground = self.port.node_id, self.ground
         self.runner.stop_all()
-        # Who was the only owner has missed nothing until now.
+        # A sole owner has missed nothing so far.
         ground.sync.synced_all(ground.owned - ground.shared, self.port.now_ms)
         ground.follow(after)
         lost = before.owned_by(me) - ground.owned
@@ -138,7 +129,6 @@ class Exchange:
         self.engine.dirty &= ground.owned
 
     def statistics(self) -> Mapping[str, object]:
-        """Return counters, and gauges of what is left to do."""
         ground = self.ground
         return {
             **attrs.asdict(ground.counters),
@@ -149,21 +139,23 @@ class Exchange:
             "stale_partitions": len(self.engine.stale & ground.owned),
         }
 
-    # What others ask
+    # Queries and commands
 
     @property
     def departing(self) -> BitMap:
-        """Partitions that this node owns no more and has not handed over yet."""
+        """Partitions that this node no longer owns and has not yet handed over."""
         return self.ground.departing
 
     @property
     def stale_due_ms(self) -> int:
-        """The hybrid millisecond from which ``mark_stale`` must be called before anything is served or reaped."""
+        """The hybrid millisecond from which ``mark_stale`` must run before anything is served or reaped."""
         return self.ground.sync.next_due_ms
 
     def mark_stale(self) -> None:
-        """Mark copies stale that have not synced for too long, those too that wait to be handed over: meanwhile their
-        owners forget deletes that were never seen here."""
+        """Mark replicas that have not synchronized for too long as stale.
+
+        This includes departing ones, whose new owners may forget deletes that this node never saw.
+        """
         ground, engine = self.ground, self.engine
         overdue = ground.sync.overdue(ground.shared | ground.departing, engine.warming | engine.stale, self.port.now_ms)
         if overdue:
@@ -173,19 +165,19 @@ class Exchange:
             for view in ground.peers.values():
                 view.due_s = min(view.due_s, self.port.now_s)
 
-    def _trust_the_last(self) -> None:
-        """A copy without any other owner has nobody to catch up with: nothing is known beside it."""
+    def _clear_stale_sole_replicas(self) -> None:
+        """A sole owner cannot be stale."""
         engine, ground = self.engine, self.ground
         for partition in (engine.stale & ground.owned) - ground.shared - engine.warming:
             engine.stale.discard(partition)
             ground.sync.completed(partition, self.port.now_ms)
 
     def synced(self, partition: int, since_ms: int) -> None:
-        """Take note that a copy is complete as of a hybrid millisecond: it was filled from others."""
+        """Record that state transfer made a replica complete as of a hybrid millisecond."""
         self.ground.sync.completed(partition, since_ms)
 
     def last_sync_ms(self, partition: int) -> int:
-        """Return when a copy last agreed with another complete one, in hybrid milliseconds."""
+        """Return the hybrid millisecond at which a replica last agreed with a complete one."""
         return self.ground.sync.times_ms[partition]
 
     def is_repaired(self, peer: NodeId, written_ms: int) -> bool:
@@ -198,7 +190,7 @@ class Exchange:
         return False
 
     def is_clean(self, partition: int, prefix: int) -> bool:
-        """Tell whether every other owner is known to have witnessed what stands in the leaf around a prefix."""
+        """Return whether every other owner is known to have seen the contents of a prefix's leaf."""
         ground, engine = self.ground, self.engine
         if partition in engine.warming or partition in engine.stale or partition not in ground.owned:
             return False
@@ -217,7 +209,7 @@ class Exchange:
         return min(times, default=self.port.now_ms + 1)
 
     def repair_now(self, partitions: BitMap | None = None) -> None:
-        """Exchange with every peer at once, walking all (or some) shared partitions whatever is known of them."""
+        """Start a session with every peer now, and compare all or some partitions in full."""
         self._requests += 1
         for view in self.ground.peers.values():
             wanted = view.shared if partitions is None else view.shared & partitions
@@ -227,7 +219,7 @@ class Exchange:
                 view.due_s = self.port.now_s
 
     def progress(self) -> dict[str, object]:
-        """Return how repair stands: one row for each peer, and what is left of the last request."""
+        """Return the state of repair with each peer, and what remains of the last ``repair_now``."""
         ground = self.ground
         now_ms, now_s = self.port.now_ms, self.port.now_s
         rows = [
@@ -260,9 +252,8 @@ class Exchange:
         running = [each.node_id for each in self.runner.running]
         return [view for view in self.ground.peers.values() if view.node_id not in running]
 
-    def _visit_first(self) -> None:
-        """Bring exchanges forward that concern partitions marked as to be visited first, where both copies can be
-        compared now."""
+    def _expedite_priority(self) -> None:
+        """Bring forward the sessions that can compare partitions on the store's priority list."""
         dirty, ground = self.engine.dirty, self.ground
         if not dirty:
             return
@@ -272,13 +263,13 @@ class Exchange:
                 view.due_s = soon_s
 
     def _begin(self) -> None:
-        """Begin exchanges that are due, the longest overdue first."""
+        """Start the sessions that are due, longest overdue first."""
         port = self.port
         due = sorted((view.due_s, view.node_id) for view in self._idle_peers() if view.due_s <= port.now_s)
         for _, node_id in due:
             view = self.ground.peers[node_id]
             if not port.is_up(node_id):
-                view.due_s = port.now_s + _AWAY_RETRY_S
+                view.due_s = port.now_s + _UNREACHABLE_RETRY_S
                 continue
             if len(self.runner.running) >= self.settings.session_limit:
                 return
@@ -286,10 +277,10 @@ class Exchange:
                 return
             session = Session(self.ground, view, port.now_ms)
             self.ground.counters.exchanges += 1
-            self.runner.start(node_id, exchange(session), _End(self, session))
+            self.runner.start(node_id, exchange(session), partial(self.ended, session))
 
     def ended(self, session: Session, finished: bool) -> None:
-        """Decide when the next exchange with a peer is due."""
+        """Schedule the next session with the peer."""
         port, view, result = self.port, session.view, session.result
         interval_s = self.settings.exchange_interval_s * (0.9 + 0.2 * port.random.random())
         if not finished:
@@ -303,7 +294,7 @@ class Exchange:
         if (result.was_walk and not result.more) or result.is_equal:
             view.walk = False
             view.walk_due_s = port.now_s + self.settings.walk_interval_s
-        # A stale copy answers no miss, so it tries more often whether there is room by now.
+        # A stale replica cannot confirm a miss, so it retries sooner in case there is room now.
         most = REFUSAL_DOUBLINGS if self.engine.stale.isdisjoint(view.shared) else STALE_REFUSAL_DOUBLINGS
         doubled_s = 2 * interval_s * 2 ** min(view.refusals, most)
         pause_s = _MORE_S if result.more and result.gained else doubled_s
@@ -319,14 +310,14 @@ class Exchange:
             self.ground.departing.update([each for each in others if roots[each]])
 
     def _hand_over(self) -> None:
-        """Push what present owners lack of partitions that we lost; drop those that enough of them have."""
+        """Push departing partitions to their owners, and drop those that enough owners have."""
         ground, port = self.ground, self.port
         placement = port.placement
-        wanting: dict[NodeId, list[int]] = {}
+        missing: dict[NodeId, list[int]] = {}
         for partition in ground.departing:
             owners = placement.new(partition)
             done = self._handed_over.setdefault(partition, [])
-            # So many of those who will own it that every write quorum of the past meets one of them.
+            # Enough new owners to overlap every past write quorum.
             needed = witnesses(placement.factor_of(partition), len(owners))
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
                 self.engine.replica.clear(partition)
@@ -336,12 +327,12 @@ class Exchange:
                 continue
             for node_id in owners:
                 if node_id not in done and node_id != port.node_id:
-                    wanting.setdefault(node_id, []).append(partition)
-        for node_id in sorted(wanting):
+                    missing.setdefault(node_id, []).append(partition)
+        for node_id in sorted(missing):
             if len(self.runner.running) >= self.settings.session_limit:
                 return
             if port.is_up(node_id) and not self.runner.is_running(node_id) and self.engine.cleanup.sweep(port.now_ms):
-                self._push(node_id, BitMap(wanting[node_id]))
+                self._push(node_id, BitMap(missing[node_id]))
 
     def _push(self, node_id: NodeId, partitions: BitMap) -> None:
         ground = self.ground
@@ -358,15 +349,3 @@ class Exchange:
                 self._handed_over.get(partition, []).append(node_id)
 
         self.runner.start(node_id, hand_over(session, batch, done), ended)
-
-
-@attrs.define(eq=False)
-class _End:
-    """Tells the core how a session ended."""
-
-    exchange: Exchange
-    session: Session
-
-    def __call__(self, finished: bool) -> None:
-        """Take note."""
-        self.exchange.ended(self.session, finished)

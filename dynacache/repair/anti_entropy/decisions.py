@@ -1,14 +1,8 @@
-"""The asker's part: what to do about each entry in which the two sides differ, and doing our share of it.
+"""The initiator decides about each differing entry (``differences``), and collects what to send and request.
 
-What: ``Decisions`` takes both sides' entries of some leaves, decides about every key (``differences``), and gathers
-what goes to the peer: records it lacks, keys of records we lack, ghosts to remember. What concerns
-our own ghosts it does at once.
-
-Invariant: what is young or about to go on either side is left alone and its leaf is not finished. To a peer that owns
-the partition while we do not, we only bring, what is ours and settled here; nothing changes here, and what is written
-there meanwhile holds nothing up.
-
-Why ghosts here and there need not change together: a lost message leaves a difference that the next exchange finds.
+An entry that is young or about to expire on either side is skipped, and its leaf stays unfinished. A handover only
+sends: it changes nothing here, and does not wait for writes at the receiver. Local ghosts are stored at once, because a
+lost message only leaves a difference for the next session.
 """
 
 from collections import deque
@@ -35,34 +29,32 @@ from dynacache.storage.merkle.listing import REAPED, RESIDENT
 from dynacache.versioning import packed
 from dynacache.versioning.sketches import is_large
 
-__all__ = ["Decisions", "Side"]
-
 Side = dict[int, tuple[Entry, bytes | None]]
-"""By fingerprint: what one side has, and the key of what it holds."""
+"""One side's entries by fingerprint, each with its key unless it is a ghost."""
 
 
 @attrs.define(eq=False)
 class Decisions:
-    """What follows from one comparison. ``later`` gathers the leaves that are not finished."""
+    """The outcome of one comparison. ``later`` collects the unfinished leaves."""
 
     session: Session
     their_room: object
-    """As ``differences.has_room`` takes it."""
+    """See ``differences.has_room``."""
     later: set[int]
     records: deque[tuple[int, bytes, bytes]] = attrs.field(factory=deque)
     """(leaf, key, record) to send."""
 
     wanted: deque[bytes] = attrs.field(factory=deque)
-    """Keys of records to ask for."""
+    """The keys of records to request."""
 
     _returned: set[bytes] = attrs.field(factory=set)
-    """Keys whose third version was sent back: once, or two sides that cannot agree would go on for ever."""
+    """Keys whose merged record was sent back. This happens once, or two sides that cannot agree would loop."""
 
     _levels: dict[int, int] = attrs.field(factory=dict)
-    _tell: dict[int, list[Entry]] = attrs.field(factory=dict)
+    _peer_ghosts: dict[int, list[Entry]] = attrs.field(factory=dict)
 
     def decide(self, partition: int, level: int, mine: Side, theirs: Side, their_watermark: int = 0) -> None:
-        """Decide about the entries of one partition that are not the same on both sides."""
+        """Decide about the differing entries of one partition."""
         session = self.session
         ground = session.ground
         now_ms, our_room = ground.port.now_ms, ground.engine.admission.room()
@@ -86,13 +78,15 @@ class Decisions:
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
                     self._verify(partition, leaf, key, our)
                 elif only.kind == RESIDENT and our is None and self._goes_to_last_owner(partition):
-                    self._tell.setdefault(partition, []).append(Entry(fingerprint, 0, only.time_ms + 1, 0, REAPED))
+                    self._peer_ghosts.setdefault(partition, []).append(
+                        Entry(fingerprint, 0, only.time_ms + 1, 0, REAPED)
+                    )
                 continue
             ground.counters.differences += 1
             sides = [entry for entry in (our, their) if entry is not None]
             if session.one_way:
-                # What clients overwrite over there all the time is always young there, and nothing to wait for: ours
-                # is brought once, also where theirs is younger, since it may be concurrent, and is done with.
+                # A hot key is always young at the receiver, so do not wait for it. Send ours once, even if theirs is
+                # newer, because it may be concurrent.
                 sides = [our] if our is not None else []
                 action = SEND if action in (WANT, BOTH) and our_key is not None else action
             is_young = any(entry.time_ms > young_ms or 0 < entry.expire_s <= soon_s for entry in sides)
@@ -101,7 +95,7 @@ class Decisions:
             elif action in (SEND, BOTH):
                 self._send(partition, leaf, our_key)
             elif action == TELL and our is not None:
-                self._tell.setdefault(partition, []).append(our)
+                self._peer_ghosts.setdefault(partition, []).append(our)
             elif session.one_way:
                 continue
             elif action == WANT and their_key is not None:
@@ -113,20 +107,19 @@ class Decisions:
         session.result.gained += ground.remember(partition, witness)
 
     def orders(self) -> list[list[object]]:
-        """Return, once, the ghosts that the peer should remember. The third field is unused since protocol 2."""
-        told, self._tell = self._tell, {}
-        return [[partition, pack_entries(told[partition]), b""] for partition in sorted(told)]
+        """Return and clear the ghosts for the peer to store. The third field is unused since protocol 2."""
+        ghosts, self._peer_ghosts = self._peer_ghosts, {}
+        return [[partition, pack_entries(ghosts[partition]), b""] for partition in sorted(ghosts)]
 
     def take(self, payload: object) -> None:
-        """Merge records that the peer sent; what became of one is sent back if it is a third version. Who hands over
-        has done its part when an owner has merged what it brought, whatever became of it there."""
+        """Merge the peer's records, and queue each result that differs from theirs. A handover ignores them."""
         if not isinstance(payload, list) or len(payload) & 1:
             raise ValueError(f"records: got {payload!r:.80}, expected keys and records in turn")
         if self.session.one_way:
             return
         ground, result = self.session.ground, self.session.result
-        for place in range(0, len(payload), 2):
-            key, record = payload[place], payload[place + 1]
+        for index in range(0, len(payload), 2):
+            key, record = payload[index], payload[index + 1]
             try:
                 _, _, back = ground.take(key, record)
             except DynacacheError:
@@ -172,9 +165,9 @@ class Decisions:
                 self.later.add(leaf)
 
     def _is_reconciled(self, partition: int, key: bytes | None, their_key: bytes | None) -> bool:
-        """Leave a large collection that both sides hold to a read of all owners, which brings only what differs.
+        """Hand a large collection that both sides hold to a read of all owners, which sends only differences.
 
-        Not between two stale copies: where all are stale, a read believes none of them enough to mend another.
+        This does not work between two stale replicas, because a read trusts neither.
         """
         ground, view = self.session.ground, self.session.view
         if key is None or their_key is None or ground.reconcile is None or self.session.one_way:
@@ -191,6 +184,6 @@ class Decisions:
         assert key is not None
         record = self.session.ground.engine.peek(partition, key)
         if record is None:
-            self.later.add(leaf)  # gone since it was listed
+            self.later.add(leaf)  # removed since it was listed
         else:
             self.records.append((leaf, key, packed.wire(record)))

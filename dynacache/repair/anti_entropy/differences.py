@@ -1,11 +1,11 @@
-"""What anti-entropy does about one key that two owners hold differently.
+"""What anti-entropy does about a key that differs between two owners.
 
-An ``Entry`` is what one side has of a key. ``decide`` speaks for the asker: *ours* is its own entry. After a decision
-has been carried out, both sides contribute the same to their trees, or a second visit decides ``LEAVE``.
+"Ours" is the initiator's entry. After the action, both sides contribute the same to their trees, or a second visit
+decides ``LEAVE``.
 
-The newer of two records travels. Its receiver returns the merged record if that is a third version, so a missed update
-costs one record and concurrent writes cost two. A full node gets a ghost in place of a value, so that eviction causes
-no traffic. A value that is older than the other side's ghost is evicted.
+The newer of two records is sent. The receiver returns the merged record if that differs, so a missed update costs one
+record and concurrent writes cost two. A full node gets a ghost instead of a value, so eviction causes no traffic. A
+value that is older than the other side's ghost is evicted.
 """
 
 import struct
@@ -15,35 +15,18 @@ import attrs
 
 from dynacache.storage.merkle.listing import GHOST, REAPED, RESIDENT, TOMBSTONE, Listed, ListedGhost
 
-__all__ = [
-    "BOTH",
-    "ENTRY_BYTES",
-    "EVICT",
-    "LEAVE",
-    "SEND",
-    "TELL",
-    "WANT",
-    "WITNESS",
-    "Entry",
-    "decide",
-    "has_room",
-    "pack_entries",
-    "unpack_entries",
-]
-
 LEAVE, SEND, WANT, BOTH, TELL, WITNESS, EVICT = range(7)
-"""Nothing to do; our record to them; their record to us; both; they remember ours as a ghost; we theirs; we evict
-our value."""
+"""Do nothing; send ours; request theirs; both; they store ours as a ghost; we store theirs as one; evict ours."""
 
 _ENTRY = struct.Struct(">QQQIB")
 
 ENTRY_BYTES = _ENTRY.size
-"""Fingerprint, version hash, time in milliseconds, second at which it goes, kind."""
+"""Fingerprint, version hash, time in milliseconds, expiry second, kind."""
 
 
 @attrs.frozen
 class Entry:
-    """What one side has of one key."""
+    """One side's record or ghost of a key."""
 
     fingerprint: int
     version_hash: int
@@ -58,24 +41,24 @@ class Entry:
 
     @property
     def ghost(self) -> ListedGhost:
-        """The entry as the other side would remember it."""
+        """The entry as a ghost for the other side."""
         deleted = self.kind in (TOMBSTONE, REAPED)
         return self.fingerprint, self.version_hash, self.time_ms << 16, self.expire_s, deleted
 
     @classmethod
     def of(cls, listed: Listed) -> "Entry":
-        """Return a listed entry without its place."""
+        """Convert an entry that the store listed."""
         return cls(listed[1], listed[2], listed[4], listed[5] // 1000, listed[3])
 
 
 def pack_entries(entries: Iterable[Entry]) -> bytes:
-    """Return entries as they travel."""
+    """Encode entries for a message."""
     pack = _ENTRY.pack
     return b"".join(pack(e.fingerprint, e.version_hash, e.time_ms, e.expire_s, e.kind) for e in entries)
 
 
 def unpack_entries(packed: object) -> list[Entry]:
-    """Return entries from a message; raises ValueError for anything that ``pack_entries`` never made."""
+    """Decode entries from a message. Raises ValueError."""
     if type(packed) is not bytes or len(packed) % ENTRY_BYTES:
         raise ValueError(f"entries: got {packed!r:.80}, expected bytes in steps of {ENTRY_BYTES}")
     entries = [Entry(*fields) for fields in _ENTRY.iter_unpack(packed)]
@@ -85,9 +68,9 @@ def unpack_entries(packed: object) -> list[Entry]:
 
 
 def decide(ours: Entry | None, theirs: Entry | None, we_admit: bool, they_admit: bool) -> int:
-    """Return what to do about a key of which at least one side has something.
+    """Return the action for a key that at least one side has.
 
-    ``we_admit`` and ``they_admit`` say who has room for values that nobody asked for.
+    ``we_admit`` and ``they_admit`` say who has room for unrequested values.
     """
     if ours is None:
         assert theirs is not None
@@ -107,30 +90,29 @@ def decide(ours: Entry | None, theirs: Entry | None, we_admit: bool, they_admit:
     if theirs.is_held:
         return _against_ghost(theirs, ours, we_admit, WANT, WITNESS, TELL)
     if ours.time_ms == theirs.time_ms:
-        return LEAVE  # a store keeps the ghost it has unless another's version is newer
+        return LEAVE  # a store replaces a ghost only with a newer one
     return TELL if ours.time_ms > theirs.time_ms else WITNESS
 
 
 def has_room(room: object, key: bytes | None) -> bool:
-    """Return whether a side has room for a key: ``room`` is True, False, or the prefixes of keys that it has none for,
-    as it comes in a message."""
+    """Return whether a side has room for a key. ``room`` is a bool, or the key prefixes that have no room."""
     if isinstance(room, list):
         return key is None or not any(type(prefix) is bytes and key.startswith(prefix) for prefix in room)
     return room is True
 
 
-def _of_one(entry: Entry, admitted: bool, travel: int, witness: int) -> int:
-    """Return what to do about what only one side has."""
+def _of_one(entry: Entry, admitted: bool, send: int, witness: int) -> int:
+    """Return the action for an entry that only one side has."""
     if entry.kind == TOMBSTONE:
-        return travel
+        return send
     if entry.kind == RESIDENT:
-        return travel if admitted else witness
+        return send if admitted else witness
     assert entry.kind in (GHOST, REAPED)
     return LEAVE
 
 
-def _against_ghost(held: Entry, ghost: Entry, admitted: bool, travel: int, witness: int, bury: int) -> int:
-    """Return what to do about a record on one side and the ghost of another version on the other."""
+def _against_ghost(held: Entry, ghost: Entry, admitted: bool, send: int, witness: int, drop: int) -> int:
+    """Return the action for a record on one side and the ghost of another version on the other."""
     if held.time_ms >= ghost.time_ms:
-        return travel if admitted or held.kind == TOMBSTONE else witness
-    return bury if held.kind == RESIDENT and ghost.kind == REAPED else LEAVE
+        return send if admitted or held.kind == TOMBSTONE else witness
+    return drop if held.kind == RESIDENT and ghost.kind == REAPED else LEAVE

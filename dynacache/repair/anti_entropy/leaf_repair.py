@@ -1,15 +1,11 @@
-"""From leaves that differ to records that travel, as the asker drives it.
+"""The initiator repairs differing leaves.
 
-What: tags of what stands in the leaves go to the peer in bounded batches; it answers with its entries that we have not
-and says which of ours it has not. We decide (``exchange_decisions``), send records that it lacks and what it shall
-remember, and ask for records that we lack; it answers with those.
+It sends the tags of their entries (ENTRIES), and the peer answers with the differences. It then decides
+(``decisions``), and sends and requests records (RECORDS). Both sides only merge, so a repeated, late or lost batch is
+harmless.
 
-Invariant: what is young or about to go is left alone, what is refused is not settled. No message is larger than
-``MESSAGE_LIMIT_BYTES`` unless one record is; a record above ``LARGE_RECORD_BYTES`` travels alone. Each side merges and
-nothing else, so a repeated, late or lost batch does no harm.
-
-Why leaves of few partitions at a time: listing leaves is one pass over their partition's keys, half a millisecond for a
-thousand of them, and no turn of the node may take more than a few.
+A message lists few partitions, because listing is a pass over a partition's keys. That takes half a millisecond per
+thousand keys, and a turn must stay within a few milliseconds.
 """
 
 from collections import Counter, deque
@@ -27,34 +23,23 @@ from dynacache.repair.anti_entropy.tree_nodes import pack_numbers, unpack_number
 from dynacache.storage.merkle.listing import RESIDENT, TOMBSTONE, Listed
 from dynacache.wire.messages import ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WHOLE_GROUP
 
-__all__ = [
-    "LARGE_RECORD_BYTES",
-    "LEAVES_LIMIT",
-    "MESSAGE_LIMIT_BYTES",
-    "ROUNDS_LIMIT",
-    "SCAN_LIMIT",
-    "WANTED_LIMIT",
-    "repair_leaves",
-    "take_batch",
-]
-
 LEAVES_LIMIT = 256
-"""Leaves listed in one message."""
+"""The maximum number of leaves listed in one message."""
 
 SCAN_LIMIT = 4
-"""Partitions listed in one message."""
+"""The maximum number of partitions listed in one message."""
 
 MESSAGE_LIMIT_BYTES = 1024 * 1024
-"""Records in one message, unless a single one is larger."""
+"""The maximum size of the records in one message, unless a single one is larger."""
 
 LARGE_RECORD_BYTES = 256 * 1024
-"""A record above this travels alone."""
+"""A larger record is sent alone."""
 
 WANTED_LIMIT = 512
-"""Records asked for in one message."""
+"""The maximum number of records requested in one message."""
 
 ROUNDS_LIMIT = 64
-"""Times that leaves are listed again in one exchange because their records did not fit one answer."""
+"""How often a session lists leaves again because their differences did not fit in one reply."""
 
 _STARVED_PAUSE_S = 0.25
 
@@ -63,7 +48,7 @@ _Part = tuple[int, int, list[int]]
 
 
 def repair_leaves(session: Session, nodes: list[int]) -> Steps[set[int]]:
-    """Repair leaves; return those of them that are not finished: young, refused, or in want of room."""
+    """Repair leaves, and return those left unfinished because entries were young, refused or did not fit."""
     later: set[int] = set()
     todo = nodes
     for _ in range(ROUNDS_LIMIT):
@@ -82,8 +67,7 @@ def repair_leaves(session: Session, nodes: list[int]) -> Steps[set[int]]:
 
 
 def take_batch(records: deque[tuple[int, bytes, bytes]], limit_bytes: int) -> list[tuple[int, bytes, bytes]]:
-    """Take records off the front: at most ``limit_bytes`` (and ``MESSAGE_LIMIT_BYTES``) of them but at least one, and a
-    large one alone."""
+    """Remove and return the next batch: at least one record, within the size limits, and a large one alone."""
     limit_bytes = min(limit_bytes, MESSAGE_LIMIT_BYTES)
     batch: list[tuple[int, bytes, bytes]] = []
     size_bytes = 0
@@ -100,7 +84,7 @@ def take_batch(records: deque[tuple[int, bytes, bytes]], limit_bytes: int) -> li
 
 
 def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
-    """Group leaves by partition, and partitions into messages; what a node was told to visit first goes first."""
+    """Group leaves by partition and partitions into messages, with priority partitions first."""
     forest, dirty = session.ground.forest, session.ground.engine.dirty
     leaves: dict[tuple[bool, int, int], list[int]] = {}
     for node in nodes:
@@ -109,8 +93,8 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
     chunk: list[_Part] = []
     count = 0
     for (_, partition, level), group in sorted(leaves.items()):
-        for place in range(0, len(group), LEAVES_LIMIT):
-            part = group[place : place + LEAVES_LIMIT]
+        for index in range(0, len(group), LEAVES_LIMIT):
+            part = group[index : index + LEAVES_LIMIT]
             if chunk and (len(chunk) >= SCAN_LIMIT or count + len(part) > LEAVES_LIMIT):
                 yield chunk
                 chunk, count = [], 0
@@ -121,11 +105,11 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
 
 
 def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: set[int]) -> Steps[None]:
-    """Compare what stands in some leaves and do what follows."""
+    """Compare and repair the entries of some leaves."""
     ground = session.ground
     forest, engine, now_ms = ground.forest, ground.engine, ground.port.now_ms
     multiplier = ground.port.random.getrandbits(64) | 1
-    questions: list[list[object]] = []
+    requests: list[list[object]] = []
     listings: dict[int, tuple[int, list[Listed]]] = {}
     for partition, level, leaves in parts:
         if level > engine.trees.level(partition) or partition in listings:
@@ -137,17 +121,17 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
         counts = Counter(each[0] for each in listed)
         tags = pack_numbers("I", tags_of(listed, multiplier))
         counted = pack_numbers("I", [counts[leaf] for leaf in leaves])
-        questions.append([partition, level, pack_numbers("H", leaves), counted, tags])
-    if not questions:
+        requests.append([partition, level, pack_numbers("H", leaves), counted, tags])
+    if not requests:
         return
-    answer = yield Ask(ENTRIES, (multiplier, questions))
+    answer = yield Ask(ENTRIES, (multiplier, requests))
     later.update(unpack_numbers("I", answer[5], LEAVES_LIMIT))
     more.update(unpack_numbers("I", answer[6], LEAVES_LIMIT))
     decisions = Decisions(session, answer[3], later)
     watermarks = answer[7] if len(answer) > 7 else [0] * len(answer[4])
     for (partition, missing, entries, keys), watermark in zip(answer[4], watermarks, strict=True):
         level, listed = listings.pop(partition)
-        missing_here = [listed[place] for place in unpack_numbers("I", missing, len(listed))]
+        missing_here = [listed[index] for index in unpack_numbers("I", missing, len(listed))]
         mine: Side = {each[1]: (Entry.of(each), each[6]) for each in missing_here}
         theirs = _side(entries, keys)
         if partition in session.outdated:
@@ -155,14 +139,16 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
             more.update(forest.node(partition, level, number >> 64 - level) for number in changed)
             theirs = {number: entry for number, entry in theirs.items() if number not in changed}
         decisions.decide(partition, level, mine, theirs, watermark)
-    yield from _carry_out(session, decisions)
+    yield from _exchange_records(session, decisions)
 
 
 def _discard_old(session: Session, partition: int, mine: Side, theirs: Side) -> set[int]:
-    """Discard what is too old of our entries that the peer has not. They leave ``mine``, and so do those of which a
-    part is left; these are returned."""
+    """Discard the old versions of a stale replica's differing entries, and remove those entries from ``mine``.
+
+    Returns the fingerprints of the entries that lost only some versions.
+    """
     ghosts = {number for number, (entry, key) in mine.items() if key is None and entry.time_ms >= session.keep_from_ms}
-    # However old it is, a tombstone is needed while the peer holds a value from before it.
+    # Even an old tombstone is needed while the peer holds an older value.
     needed = {
         number
         for number, (entry, _) in mine.items()
@@ -179,7 +165,7 @@ def _discard_old(session: Session, partition: int, mine: Side, theirs: Side) -> 
 
 
 def _side(packed_entries: object, keys: object) -> Side:
-    """Return the peer's entries from its answer."""
+    """Decode the peer's entries."""
     entries = unpack_entries(packed_entries)
     if not isinstance(keys, list) or len(keys) != len(entries):
         raise ValueError(f"differences: got keys {keys!r:.80}, expected one for each of {len(entries)} entries")
@@ -189,8 +175,8 @@ def _side(packed_entries: object, keys: object) -> Side:
     return {entry.fingerprint: (entry, key) for entry, key in zip(entries, keys, strict=True)}
 
 
-def _carry_out(session: Session, decisions: Decisions) -> Steps[None]:
-    """Send what the peer lacks, ask for what we lack, until nothing of either is left."""
+def _exchange_records(session: Session, decisions: Decisions) -> Steps[None]:
+    """Send and request records until none are left."""
     ground = session.ground
     orders = decisions.orders()
     while orders or decisions.records or decisions.wanted:

@@ -1,40 +1,32 @@
-"""How fast repair may go: a bucket of bytes, and patience while clients are busy.
+"""The rate limit of anti-entropy: a token bucket, and a pause while clients keep the node busy.
 
-What: ``Pace`` says when the next step of an exchange may be taken, and is told of every byte that repair sends or
-receives.
-
-Invariant: over any stretch of time repair moves no more than its rate times that stretch plus one second's worth plus
-one message. A node that clients keep busy takes one step each ``busy_pause_s``, never none.
-
-Why a debt and not a refusal: a message is never cut, so that any limit admits at least one item; the next one waits.
+The burst is one second's worth plus one message. Messages are never split, so the bucket can go into debt. A busy node
+still takes one step every ``busy_pause_s``.
 """
 
 import attrs
 
-__all__ = ["Pace"]
-
 
 @attrs.define(eq=False)
 class Pace:
-    """One node's pace. Times are monotonic seconds."""
+    """One node's rate limiter. Times are monotonic seconds."""
 
     bytes_per_s: int
     pause_load: float
     busy_pause_s: float
     moved_bytes: int = 0
     pauses: int = 0
-    """Steps that waited for clients or for the rate."""
+    """The number of steps that had to wait."""
 
     _room_bytes: float = attrs.field(init=False)
     _counted_s: float = 0.0
     _stepped_s: float = float("-inf")
 
     def __attrs_post_init__(self) -> None:
-        """Start with a full bucket."""
         self._room_bytes = float(self.bytes_per_s)
 
     def ready_s(self, now_s: float, load: float) -> float:
-        """Return when the next step may be taken: ``now_s`` or earlier if at once."""
+        """Return the earliest time of the next step."""
         self._fill(now_s)
         ready_s = now_s if self._room_bytes > 0 else now_s - self._room_bytes / self.bytes_per_s
         if load >= self.pause_load:
@@ -43,16 +35,15 @@ class Pace:
         return ready_s
 
     def room_bytes(self, now_s: float) -> int:
-        """Return how many bytes may be moved now, 0 while there is a debt."""
+        """Return the bytes available now, or 0 in debt."""
         self._fill(now_s)
         return max(0, int(self._room_bytes))
 
     def stepped(self, now_s: float) -> None:
-        """Take note of a step."""
         self._stepped_s = now_s
 
     def moved(self, size_bytes: int, now_s: float) -> None:
-        """Take note of bytes sent or received."""
+        """Count bytes sent or received."""
         self._fill(now_s)
         self.moved_bytes += size_bytes
         self._room_bytes -= size_bytes

@@ -1,16 +1,8 @@
-"""What this node knows of one other owner: where their copies may differ.
+"""What this node knows about one peer: where their replicas may differ, and when to compare them next.
 
-What: ids (partition and prefix) that may differ from the peer's, as one bitmap; what is settled; what the peer said of
-its copies; when to ask it next.
-
-Invariant: an id leaves ``dirty`` only when the two sides' digests over it were found equal (but for what is settled)
-and nothing under it changed here since the digest was made; what is settled no longer becomes dirty. So a lost message,
-a dead link or a peer that dies loses no mark, and nothing is ever put back. A partition that begins to be shared, or
-whose copy at the peer was incomplete, is dirty as a whole: a handful of runs in a roaring bitmap, not millions of
-numbers.
-
-Why ``fresh``: between my digest and the peer's answer writes go on. What changed since the question is kept apart and
-survives the clearing that the answer allows.
+An id (partition and prefix) leaves ``dirty`` only when the digests over it were equal, apart from settled differences,
+and it has not changed since they were computed. A lost message or a dead peer therefore loses no mark. A partition that
+is newly shared, or was incomplete at the peer, is dirty as a whole, which is one run in a roaring bitmap.
 """
 
 import attrs
@@ -20,15 +12,13 @@ from dynacache.repair.anti_entropy.settled import Settled
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, Forest
 from dynacache.types import NodeId
 
-__all__ = ["DOUBTED_LIMIT", "PeerView"]
-
-DOUBTED_LIMIT = 1 << 16
-"""Leaves toward one peer that wait for a second repair before they are settled; beyond, the wait begins anew."""
+UNSETTLED_LIMIT = 1 << 16
+"""The maximum number of leaves waiting for a second repair. At the limit, all start again."""
 
 
 @attrs.define(eq=False)
 class PeerView:
-    """One peer. ``shared`` are the partitions that writes of both sides go to."""
+    """One peer. ``shared`` has the partitions for which both nodes receive writes."""
 
     node_id: NodeId
     forest: Forest
@@ -36,14 +26,14 @@ class PeerView:
     settled: Settled = attrs.field(init=False)
     dirty: BitMap = attrs.field(factory=BitMap)
     fresh: BitMap = attrs.field(factory=BitMap)
-    """Ids changed here since the question that is under way was asked."""
+    """Ids changed since the current request was sent. Its reply does not clear them."""
 
     warming: BitMap = attrs.field(factory=BitMap)
     stale: BitMap = attrs.field(factory=BitMap)
-    """The peer's copies among ``shared``, as it said last."""
+    """The state of the peer's shared replicas, as last reported."""
 
-    doubted: dict[int, int] = attrs.field(factory=dict)
-    """Leaves that a repair left different, and by what; they are settled when the next repair leaves the same."""
+    unsettled: dict[int, int] = attrs.field(factory=dict)
+    """The difference that a repair left in each leaf. It is settled if the next repair leaves the same."""
 
     abstentions: BitMap = attrs.field(factory=BitMap)
     """Hashes of our values that the peer lacked and that were below its watermark."""
@@ -53,48 +43,47 @@ class PeerView:
     """The peer has received all deletes in these partitions that we had before ``replicated_ms``."""
 
     requested: BitMap = attrs.field(factory=BitMap)
-    """Partitions that someone asked to have repaired now."""
+    """Partitions that ``repair_now`` asked for."""
 
     due_s: float = 0.0
     walk_due_s: float = 0.0
     reopen_due_s: float = 0.0
-    """From when on settled differences are looked at again, if there is room."""
+    """When settled differences are retried, if there is room."""
 
     walk: bool = False
-    """Whether the next exchange looks at everything."""
+    """Whether the next session walks the whole tree."""
 
     unexplained: int = 0
-    """Exchanges in a row whose tops differed for no reason that was found."""
+    """Consecutive sessions in which the top digests differed but no leaf did."""
 
     refusals: int = 0
-    """Exchanges in a row in which more records were refused than taken."""
+    """Consecutive sessions in which more records were refused than accepted."""
 
     repaired_ms: int = 0
-    """When the last exchange began that visited every difference."""
+    """The start of the last session that visited every difference."""
 
     finished_ms: int = 0
-    """When an exchange with it last ended well; 0 never."""
+    """The end of the last successful session, or 0."""
 
     _mask: BitMap = attrs.field(factory=BitMap)
 
     def __attrs_post_init__(self) -> None:
-        """Begin with nothing settled."""
         self.settled = Settled(self.forest)
 
     def share(self, shared: BitMap) -> None:
-        """Take note of the partitions that both own now."""
+        """Set the shared partitions."""
         gained, lost = shared - self.shared, self.shared - shared
         self.shared = shared
         self._mask = self.forest.mask(shared)
         self.dirty &= self._mask
         self.fresh &= self._mask
         self.requested &= shared
-        self.distrust(gained)
+        self.mark_dirty(gained)
         self.settled.forget_all(lost)
         self.warming &= shared
         self.stale &= shared
 
-    def distrust(self, partitions: BitMap) -> None:
+    def mark_dirty(self, partitions: BitMap) -> None:
         """Treat partitions as never compared."""
         self.replicated -= partitions
         for partition in partitions:
@@ -103,25 +92,25 @@ class PeerView:
         self.settled.forget_all(partitions)
 
     def note_changed(self, changed: BitMap) -> None:
-        """Take note of ids that changed here, of whatever partition."""
+        """Mark the shared ones of these ids as dirty."""
         concerned = changed & self._mask
         if concerned:
             self.dirty |= concerned
             self.fresh |= concerned
 
     def note_state(self, warming: BitMap, stale: BitMap) -> None:
-        """Take note of what the peer says of its copies; what was incomplete and is not any more is compared anew."""
+        """Record the peer's replica states. A partition that became complete or incomplete is compared again."""
         warming, stale = warming & self.shared, stale & self.shared
         if warming == self.warming and stale == self.stale:
             return
         before, after = self.warming | self.stale, warming | stale
         self.warming, self.stale = warming, stale
-        self.distrust(before ^ after)
+        self.mark_dirty(before ^ after)
 
     def clear(self, nodes: list[int], comparable: BitMap, *, asked: bool) -> None:
-        """Take ids below nodes that were found equal out of ``dirty``, but of ``comparable`` partitions only.
+        """Clear the dirty marks under equal tree nodes, in ``comparable`` partitions only.
 
-        ``asked`` says that our digest was made when the question was asked; else it was made just now.
+        ``asked`` means that our digest dates from the request, so later changes stay dirty.
         """
         if not self.dirty:
             return
@@ -139,28 +128,28 @@ class PeerView:
             self.dirty |= kept
 
     def expected(self, node: int, digest: int) -> int:
-        """Return the digest that the peer must have if ours is ``digest`` and nothing differs but what is settled."""
+        """Return the digest that the peer has if only settled leaves differ from our ``digest``."""
         if not self.settled.fits(node):
             self._reopen(self.forest.partition(node))
         return digest ^ self.settled.under(node)
 
     def settle(self, leaf: int, difference: int) -> bool:
-        """Settle a leaf if its digests have differed by as much at the end of the last repair too; False if not yet.
+        """Settle a leaf if the previous repair left the same difference, and return whether it is settled.
 
-        Once is not enough: what goes by its expiry within two seconds is in digests and in no list. What was settled at
-        another level of the tree is open again.
+        One repair is not enough: entries that expire within two seconds are in digests but not in listings. Leaves
+        settled at another tree level are reopened.
         """
-        if difference and self.doubted.pop(leaf, 0) != difference:
-            if len(self.doubted) >= DOUBTED_LIMIT:
-                self.doubted.clear()
-            self.doubted[leaf] = difference
+        if difference and self.unsettled.pop(leaf, 0) != difference:
+            if len(self.unsettled) >= UNSETTLED_LIMIT:
+                self.unsettled.clear()
+            self.unsettled[leaf] = difference
             return False
         if not self.settled.fits(leaf, exactly=True):
             self._reopen(self.forest.partition(leaf))
         return self.settled.settle(leaf, difference)
 
     def reopen(self) -> None:
-        """Treat everything as never settled: there is room again for what had none."""
+        """Retry all settled leaves, now that there is room."""
         for partition in self.shared:
             self._reopen(partition)
 
@@ -170,7 +159,7 @@ class PeerView:
             self.fresh.add_range(*self.forest.ids(leaf))
 
     def is_clean(self, partition: int, prefix: int, level: int) -> bool:
-        """Tell whether the leaf around a prefix has been equal on both sides since it last changed here."""
+        """Return whether a prefix's leaf was found equal since it last changed here."""
         if partition in self.warming or partition in self.stale:
             return False
         leaf = self.forest.node(partition, level, prefix >> PREFIX_BITS - level)

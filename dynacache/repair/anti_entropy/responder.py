@@ -1,14 +1,9 @@
-"""The answering side of an exchange: compare digests, say which entries differ, merge and give records.
+"""The responder of anti-entropy: handlers for COMPARE, ENTRIES and RECORDS.
 
-What: handlers of COMPARE, ENTRIES and RECORDS. They keep nothing between two messages but what every view of a peer
-keeps anyway, so a session that breaks off leaves nothing behind.
+It keeps no session state, so a dead initiator or a ring change leaves nothing to clean up. A warming replica is never
+compared, and a stale one responds only to a stale initiator. A former owner may push records, but receives none.
 
-Invariant: only partitions that both own are compared, and only copies that may meet: none that is warming, a stale one
-only with a stale asker or as the one that asks. Someone who is no owner any more may push what it has, and gets
-nothing. An answer holds at most ``MESSAGE_LIMIT_BYTES`` of records unless one alone is larger, and waits while this
-node's rate is used up; each asker has at most one question on the way, so few answers wait.
-
-Why nothing is kept: an asker that dies, or a table that changes in between, leaves nothing to clean up.
+Replies wait for the rate limit. Each initiator has only one request in flight, so few can wait.
 """
 
 from collections import deque
@@ -35,31 +30,28 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import COMPARE, COMPARED, DIFFERENCES, ENTRIES, GROUP_LIMIT_KEYS, RECORDS, WRITE_ACK
 
-__all__ = ["ExchangeAnswers"]
-
 _Body = tuple[bytes, bytes, list[list[int]], bytes | None]
-"""Positions that differ, their digests, levels of less deep trees, changed leaves."""
+"""The differing positions, their digests, the levels of shallower trees, and the dirty leaves."""
 
 _NOTHING: _Body = (b"", b"", [], None)
 
 
 @attrs.define(eq=False)
 class ExchangeAnswers:
-    """Answers peers' exchanges. ``asked`` is called with the view of a peer that has begun one."""
+    """Answers the requests of initiators."""
 
     ground: ExchangeGround
     waiting: deque[tuple[ConnectionId, Message]] = attrs.field(factory=deque)
-    """Answers that wait for the rate."""
+    """Replies that wait for the rate limit."""
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """The kinds answered here."""
         return {COMPARE: self.compare, ENTRIES: self.entries, RECORDS: self.records}
 
     # COMPARE
 
     def compare(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Say which of the asker's digests are not ours."""
+        """Report which of the initiator's digests differ from ours."""
         ground = self.ground
         engine, forest = ground.engine, ground.forest
         _, request_id, clock, _, state, excluded, packed_nodes, packed_digests = message[:8]
@@ -72,7 +64,7 @@ class ExchangeAnswers:
         view.note_state(*unpack_state(state, ground.port.placement.numbers_end))
         left_out = unpack_partitions(excluded, ground.port.placement.numbers_end)
         if nodes[:1] == [TOP]:
-            self._begun(view)
+            self._yield_turn(view)
         outcome, body = WAS_COMPARED, _NOTHING
         if not engine.cleanup.sweep(ground.port.now_ms):
             outcome = NOT_NOW
@@ -92,30 +84,30 @@ class ExchangeAnswers:
             level = forest.level(node)
             if level > 0 and level > (own := engine.trees.level(forest.partition(node))):
                 deeper[forest.partition(node)] = own
-        places = [
-            place
-            for place, node in enumerate(nodes)
+        indexes = [
+            index
+            for index, node in enumerate(nodes)
             if forest.level(node) <= 0 or forest.level(node) <= deeper.get(forest.partition(node), PREFIX_BITS)
         ]
-        ours = ground.digests([nodes[place] for place in places], comparable)
-        unequal = [(place, our) for place, our in zip(places, ours, strict=True) if our != digests[place]]
-        differing = {place for place, _ in unequal}
-        equal = [nodes[place] for place in places if place not in differing]
+        ours = ground.digests([nodes[index] for index in indexes], comparable)
+        unequal = [(index, our) for index, our in zip(indexes, ours, strict=True) if our != digests[index]]
+        differing = {index for index, _ in unequal}
+        equal = [nodes[index] for index in indexes if index not in differing]
         view.clear(equal, comparable, asked=False)
-        self._agreed(view, equal, comparable, at_ms)
+        self._record_equal(view, equal, comparable, at_ms)
         dirty = None
         if nodes == [TOP] and unequal:
             leaves = list(islice(forest.leaves(view.dirty, comparable, engine.trees.level), DIRECT_LIMIT + 1))
             dirty = pack_numbers("I", leaves) if len(leaves) <= DIRECT_LIMIT else None
         return (
-            pack_numbers("H", [place for place, _ in unequal]),
+            pack_numbers("H", [index for index, _ in unequal]),
             pack_numbers("Q", [our for _, our in unequal]),
             [[partition, level] for partition, level in deeper.items()],
             dirty,
         )
 
-    def _agreed(self, view: PeerView, nodes: list[int], comparable: BitMap, at_ms: int) -> None:
-        """Take note of partitions found equal; two stale copies that are equal are stale no longer."""
+    def _record_equal(self, view: PeerView, nodes: list[int], comparable: BitMap, at_ms: int) -> None:
+        """Record equal partitions. Two equal stale replicas both become complete."""
         ground = self.ground
         forest, engine = ground.forest, ground.engine
         for node in nodes:
@@ -131,7 +123,7 @@ class ExchangeAnswers:
                 ground.sync.completed(first, at_ms)
 
     def _comparable(self, view: PeerView, nodes: list[int], left_out: BitMap) -> bool:
-        """Tell whether the asker and we mean the same partitions and may compare them."""
+        """Return whether both sides mean the same partitions and may compare them."""
         ground = self.ground
         forest = ground.forest
         for node in nodes:
@@ -143,7 +135,7 @@ class ExchangeAnswers:
         return True
 
     def _may_meet(self, view: PeerView, partition: int) -> bool:
-        """Tell whether our copy of a partition may be compared with the asker's, or is being handed over to us."""
+        """Return whether a partition may be compared with the initiator's, or is being handed over to us."""
         ground = self.ground
         engine = ground.engine
         if partition not in view.shared:
@@ -152,9 +144,8 @@ class ExchangeAnswers:
             return False
         return partition not in engine.stale or partition in view.stale
 
-    def _begun(self, view: PeerView) -> None:
-        """The peer has asked, so it is not our turn before the next interval; the peers take turns. But a stale copy
-        only we can catch up, however often the peer asks."""
+    def _yield_turn(self, view: PeerView) -> None:
+        """Postpone our next session, because peers take turns. A stale replica can only catch up as the initiator."""
         ground = self.ground
         ground.counters.answered += 1
         if not view.requested and not view.walk and ground.engine.stale.isdisjoint(view.shared):
@@ -164,7 +155,7 @@ class ExchangeAnswers:
     # ENTRIES
 
     def entries(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Say in which entries of some leaves the two sides differ."""
+        """Report the differing entries of some leaves."""
         ground = self.ground
         _, request_id, _, _, multiplier, questions = message[:6]
         if not isinstance(questions, list) or len(questions) > SCAN_LIMIT:
@@ -181,7 +172,7 @@ class ExchangeAnswers:
             leaves_left -= len(leaves)
             counts = unpack_numbers("I", packed_counts, LEAVES_LIMIT)
             tags = unpack_numbers("I", packed_tags, len(packed_tags))
-            self._check_place(partition, level, leaves)
+            self._check_leaves(partition, level, leaves)
             if self._may_meet(view, partition) and level <= ground.engine.trees.level(partition):
                 listing = Listing(ground, partition, level)
                 listing.compare(leaves, counts, tags, multiplier, budget)
@@ -200,7 +191,7 @@ class ExchangeAnswers:
         )
         self._reply(connection, message, answer)
 
-    def _check_place(self, partition: object, level: object, leaves: list[int]) -> None:
+    def _check_leaves(self, partition: object, level: object, leaves: list[int]) -> None:
         if type(partition) is not int or not self.ground.port.placement.has(partition):
             raise ValueError(f"entries: got partition {partition!r:.40}, expected one that there is")
         if type(level) is not int or not 0 <= level <= PREFIX_BITS or any(leaf >> level for leaf in leaves):
@@ -209,7 +200,7 @@ class ExchangeAnswers:
     # RECORDS
 
     def records(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
-        """Merge records, remember ghosts, and give what is wanted and what became a third version."""
+        """Merge records and store ghosts. Reply with the requested records, and merged ones that differ."""
         ground = self.ground
         _, request_id, _, _, payload, wanted, orders = message[:7]
         if not isinstance(payload, list) or len(payload) & 1 or len(payload) > 2 * GROUP_LIMIT_KEYS:
@@ -217,34 +208,38 @@ class ExchangeAnswers:
         if not isinstance(wanted, list) or len(wanted) > WANTED_LIMIT or not all(type(key) is bytes for key in wanted):
             raise ValueError(f"records: got {wanted!r:.80}, expected at most {WANTED_LIMIT} keys")
         view = ground.peers.get(node_id) or PeerView(node_id, ground.forest)
-        self._obey(view, orders)
+        self._store_ghosts(view, orders)
         budget = Budget(min(MESSAGE_LIMIT_BYTES, ground.pace.bytes_per_s))
-        given: list[bytes] = []
-        exceptions = self._merge(view, payload, budget, given)
-        served = self._give(view, wanted, budget, given)
-        answer = (WRITE_ACK, request_id, ground.port.hybrid, exceptions or None, given, served)
+        outgoing: list[bytes] = []
+        exceptions = self._merge(view, payload, budget, outgoing)
+        served = self._serve_requested(view, wanted, budget, outgoing)
+        answer = (WRITE_ACK, request_id, ground.port.hybrid, exceptions or None, outgoing, served)
         self._reply(connection, message, answer)
 
-    def _merge(self, view: PeerView, payload: list[object], budget: Budget, given: list[bytes]) -> list[list[int]]:
-        """Merge records; return [position, error code] of those refused. What does not fit the answer is found to
-        differ by the next exchange; a sender that owns the partition no longer has no use for it."""
+    def _merge(self, view: PeerView, payload: list[object], budget: Budget, outgoing: list[bytes]) -> list[list[int]]:
+        """Merge records, and return [position, error code] for each refused one.
+
+        A merged record that does not fit in the reply is left to the next session.
+        """
         ground = self.ground
         exceptions: list[list[int]] = []
-        for place in range(0, len(payload), 2):
+        for index in range(0, len(payload), 2):
             try:
-                partition, key, back = ground.take(payload[place], payload[place + 1])
+                partition, key, back = ground.take(payload[index], payload[index + 1])
             except DynacacheError as error:
                 ground.counters.refused += 1
-                exceptions.append([place >> 1, error.code])
+                exceptions.append([index >> 1, error.code])
                 continue
             if back is not None and partition in view.shared and budget.admits(len(key) + len(back)):
-                given += (key, back)
+                outgoing += (key, back)
                 ground.counters.records_sent += 1
         return exceptions
 
-    def _give(self, view: PeerView, wanted: list[bytes], budget: Budget, given: list[bytes]) -> int:
-        """Add the records of keys, in order, while there is room; return how many keys were served. One that is gone
-        meanwhile, or of a copy that may not be compared any more, is served with nothing."""
+    def _serve_requested(self, view: PeerView, wanted: list[bytes], budget: Budget, outgoing: list[bytes]) -> int:
+        """Add the requested records in order while they fit, and return how many keys were served.
+
+        A key that is gone or may no longer be compared counts as served.
+        """
         ground = self.ground
         for served, key in enumerate(wanted):
             partition = partition_of_key(key, ground.port.placement.shift)
@@ -253,29 +248,28 @@ class ExchangeAnswers:
                 continue
             if not budget.admits(len(key) + len(record)):
                 return served
-            given += (key, packed.wire(record))
+            outgoing += (key, packed.wire(record))
             ground.counters.records_sent += 1
         return len(wanted)
 
-    def _obey(self, view: PeerView, orders: object) -> None:
-        """Remember the ghosts that the asker sends."""
+    def _store_ghosts(self, view: PeerView, orders: object) -> None:
+        """Store the ghosts that the initiator sends."""
         if not isinstance(orders, list) or len(orders) > SCAN_LIMIT:
             raise ValueError(f"records: got {orders!r:.80}, expected at most {SCAN_LIMIT} partitions")
         for partition, entries in [(partition, unpack_entries(ghosts)) for partition, ghosts, _ in orders]:
-            self._check_place(partition, 0, [])
+            self._check_leaves(partition, 0, [])
             if self._may_meet(view, partition):
                 self.ground.remember(partition, entries)
 
     # Sending
 
     def tick(self) -> None:
-        """Send answers that have waited for the rate."""
+        """Send replies that waited for the rate limit."""
         ground = self.ground
         while self.waiting and ground.pace.room_bytes(ground.port.now_s):
             self._send(*self.waiting.popleft())
 
     def next_due_s(self) -> float:
-        """Return when the next waiting answer may go, infinity if none waits."""
         return self.ground.pace.ready_s(self.ground.port.now_s, 0.0) if self.waiting else float("inf")
 
     def _reply(self, connection: ConnectionId, question: Message, answer: Message) -> None:

@@ -1,18 +1,12 @@
-"""The three kinds of exchange: between complete owners, of a stale copy with others, of one who has lost a partition.
+"""The three kinds of anti-entropy: between complete replicas, catching up a stale one, and handing over.
 
-What: ``exchange`` compares and repairs all shared partitions that are complete on both sides, then catches up the stale
-ones; ``hand_over`` brings what this node has of partitions that it no longer owns to one present owner.
+A stale replica that meets a complete one first discards its differing entries older than ``STALE_SHARE`` of the grace
+limit. It keeps equal ones, because a full store would decline to take them back. It must be the initiator, because only
+it knows that it has discarded. It becomes complete once all leaves are equal or settled, and its node has the peer's
+invalidations.
 
-Invariant: what a stale copy holds otherwise than a complete owner, and is older than ``STALE_SHARE`` of the grace
-limit, it discards with its context before anything else is done about it; what is equal would be brought right back,
-and a full store would decline to take it. It serves as complete only after it found itself equal to that owner, or
-settled.
-Two stale copies discard nothing and both end as complete when their digests meet, so that a cluster that was cut apart
-or suspended as a whole loses nothing. No stale copy ends as complete before its node has heard of the peer's
-invalidations. A warming copy takes part in none of it.
-
-Why the stale side must ask: only it knows that it has discarded; a complete owner never lets a stale copy's entries in
-before that.
+Two stale replicas discard nothing, and both become complete when their digests match. A cluster that was partitioned or
+suspended as a whole thus loses nothing.
 """
 
 from pyroaring import BitMap
@@ -22,19 +16,17 @@ from dynacache.repair.anti_entropy.scheduler import Pause, Steps
 from dynacache.repair.anti_entropy.session import SUSPECT_LIMIT, Session
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS
 
-__all__ = ["CATCH_UP_LIMIT", "HAND_OVER_LEAVES", "exchange", "hand_over", "hand_over_batch"]
-
 CATCH_UP_LIMIT = 512
-"""Stale partitions caught up in one exchange."""
+"""The maximum number of stale partitions caught up in one session."""
 
 HAND_OVER_LEAVES = 1 << PREFIX_BITS
-"""Leaves of the partitions handed over in one exchange."""
+"""The maximum number of leaves handed over in one session."""
 
 _HAND_OVER_ROUNDS = 10
 
 
 def exchange(session: Session) -> Steps[None]:
-    """Run one exchange."""
+    """Run one session: repair the complete replicas, then catch up the stale ones."""
     ground, view, result = session.ground, session.view, session.result
     now_s = ground.port.now_s
     if view.settled.count and now_s >= view.reopen_due_s and ground.engine.admission.admits():
@@ -48,7 +40,7 @@ def exchange(session: Session) -> Steps[None]:
         frontier = session.frontier(opened.dirty)
         result.is_explained = result.was_walk
         if frontier:
-            unfinished = yield from _mend(session, frontier)
+            unfinished = yield from _repair_below(session, frontier)
     if not result.more:
         resolved = session.comparable - unfinished
         ground.sync.synced_all(resolved, session.started_ms)
@@ -62,7 +54,7 @@ def exchange(session: Session) -> Steps[None]:
 
 
 def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]:
-    """Push to one present owner what it lacks of partitions that we do not own; those finished join ``done``."""
+    """Push what an owner lacks of partitions that we no longer own. Finished ones are added to ``done``."""
     ground = session.ground
     frontier = [ground.forest.node(partition, 0, 0) for partition in partitions]
     nodes = yield from session.narrow(frontier)
@@ -79,7 +71,7 @@ def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]
 
 
 def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
-    """Return the first of some partitions whose trees together have a bounded number of leaves; at least one."""
+    """Return the first partitions that have at most HAND_OVER_LEAVES leaves together, and at least one."""
     batch = BitMap()
     leaves = 0
     for partition in partitions:
@@ -90,20 +82,20 @@ def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
     return batch
 
 
-def _mend(session: Session, frontier: list[int]) -> Steps[BitMap]:
-    """Find what differs below ``frontier``, repair it, settle what remains; return the partitions not finished.
+def _repair_below(session: Session, frontier: list[int]) -> Steps[BitMap]:
+    """Find, repair and settle the differences below ``frontier``, and return the unfinished partitions.
 
-    It goes on in rounds to the end of the tree. On a busy, full cache most leaves differ all the time, so starting
-    again from the top would never reach the last partitions.
+    It continues in rounds to the end of the tree. On a busy, full cache most leaves always differ, so restarting from
+    the top would never reach the last partitions.
     """
     unfinished = BitMap()
     while frontier:
         nodes, frontier = yield from session.search(frontier, SUSPECT_LIMIT)
-        unfinished |= yield from _mend_leaves(session, sorted(nodes))
+        unfinished |= yield from _repair_and_settle(session, sorted(nodes))
     return unfinished
 
 
-def _mend_leaves(session: Session, nodes: list[int]) -> Steps[BitMap]:
+def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
     ground, view, result = session.ground, session.view, session.result
     forest, counters = ground.forest, ground.counters
     if nodes:
@@ -124,7 +116,7 @@ def _mend_leaves(session: Session, nodes: list[int]) -> Steps[BitMap]:
 
 
 def _catch_up(session: Session) -> Steps[None]:
-    """Bring our stale copies up to date with the peer's, as far as that one's are not warming."""
+    """Catch up our stale replicas from the peer's, unless those are warming."""
     ground, view = session.ground, session.view
     engine, forest = ground.engine, ground.forest
     stale = (engine.stale & view.shared) - engine.warming - view.warming
@@ -135,10 +127,10 @@ def _catch_up(session: Session) -> Steps[None]:
     session.outdated = stale - view.stale
     roots = [forest.node(partition, 0, 0) for partition in stale]
     session.result.more = False
-    unfinished = yield from _mend(session, roots)
+    unfinished = yield from _repair_below(session, roots)
     if session.result.more:
         return
-    # The peer, if it is stale too, learns here that both are equal now.
+    # A peer that is stale too learns from this that both are now equal.
     yield from session.differing(roots)
     if not ground.is_informed(view):
         return

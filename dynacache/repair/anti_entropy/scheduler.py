@@ -1,15 +1,8 @@
-"""Runs exchanges step by step: one question at a time, at the pace that repair is allowed.
+"""Runs anti-entropy sessions, one request at a time and within the rate limit.
 
-What: an exchange is a generator that yields ``Ask`` (a question to its peer, answered by sending the message in) or
-``Pause``. ``Runner`` drives the generators that are under way, waits for answers, and holds a question back while the
-rate or busy clients say so.
-
-Invariant: an exchange has at most one question on the wire. It ends exactly once, with its ``ended`` callback told
-whether it came to its end; when the peer falls silent, refuses our member table or answers nonsense, the generator is
-closed where it stands and nothing has to be undone (see ``exchange_peer``).
-
-Why generators: an exchange is a conversation of a dozen turns with loops in it; as a table of states the loops would
-be torn apart. A generator is sans-IO all the same: it awaits nothing and knows no clock.
+A session is a dozen round trips with loops, so it is a generator and not a state table. It yields ``Ask`` or ``Pause``
+and does no I/O. If the peer times out, refuses our member table or sends a malformed reply, the generator is closed,
+and nothing needs undoing (see ``peer``). The ``ended`` callback runs exactly once.
 """
 
 from collections.abc import Callable, Generator
@@ -22,14 +15,12 @@ from dynacache.events import Message
 from dynacache.repair.anti_entropy.context import ExchangeGround, size_of
 from dynacache.types import NodeId
 
-__all__ = ["Ask", "GaveUp", "Pause", "Runner", "Steps"]
-
 _T = TypeVar("_T")
 
 
 @attrs.frozen
 class Ask:
-    """A question to the peer: its kind and the fields that follow our table's digest."""
+    """A request to the peer: its kind, and the fields after the table digest."""
 
     kind: int
     fields: tuple[object, ...]
@@ -37,22 +28,22 @@ class Ask:
 
 @attrs.frozen
 class Pause:
-    """Nothing to do for so many seconds."""
+    """A delay before the next step."""
 
     seconds: float
 
 
 Steps = Generator[Ask | Pause, Any, _T]
-"""An exchange, or a part of one; an ``Ask`` is sent the answer, a list, kind first."""
+"""A session or part of one. An ``Ask`` is resumed with the reply message."""
 
 
 class GaveUp(Exception):
-    """This exchange cannot go on now; the next one may."""
+    """The session cannot continue now. The next one retries."""
 
 
 @attrs.define(eq=False)
 class _Running:
-    """One exchange under way."""
+    """A running session, and the ``Waiter`` for its replies."""
 
     runner: "Runner"
     node_id: NodeId
@@ -60,10 +51,9 @@ class _Running:
     ended: Callable[[bool], None]
     held: Ask | None = None
     wake_s: float = float("-inf")
-    """When to go on; infinity while an answer is waited for."""
+    """When to continue, or infinity while waiting for a reply."""
 
     def answered(self, message: Message) -> None:
-        """Go on with the answer."""
         size_bytes = size_of(message)
         ground = self.runner.ground
         ground.counters.bytes_received += size_bytes
@@ -71,29 +61,27 @@ class _Running:
         self.runner.proceed(self, message)
 
     def failed(self) -> None:
-        """End: no answer will come."""
         self.runner.end(self, False)
 
 
 @attrs.define(eq=False)
 class Runner:
-    """Exchanges under way, oldest first."""
+    """The running sessions, oldest first."""
 
     ground: ExchangeGround
     running: list[_Running] = attrs.field(factory=list)
 
     def start(self, node_id: NodeId, steps: Steps[None], ended: Callable[[bool], None]) -> None:
-        """Begin an exchange with a peer."""
+        """Start a session. ``ended`` receives whether it ran to completion."""
         running = _Running(self, node_id, steps, ended)
         self.running.append(running)
         self.proceed(running, None)
 
     def is_running(self, node_id: NodeId) -> bool:
-        """Tell whether an exchange with a peer is under way."""
         return any(each.node_id == node_id for each in self.running)
 
     def tick(self) -> None:
-        """Go on with whatever has waited long enough."""
+        """Continue the sessions whose delay has passed."""
         now_s = self.ground.port.now_s
         for running in list(self.running):
             if running.wake_s <= now_s:
@@ -103,16 +91,14 @@ class Runner:
                     self.proceed(running, None)
 
     def next_due_s(self) -> float:
-        """Return when the next exchange goes on by itself, infinity for none."""
         return min((running.wake_s for running in self.running), default=float("inf"))
 
     def stop_all(self) -> None:
-        """End every exchange, as when owners change."""
         for running in list(self.running):
             self.end(running, False)
 
     def proceed(self, running: _Running, answer: Message | None) -> None:
-        """Let an exchange take its next step."""
+        """Run a session's next step."""
         if running not in self.running:
             return
         try:
@@ -132,7 +118,6 @@ class Runner:
             self._ask(running, step)
 
     def end(self, running: _Running, finished: bool) -> None:
-        """Take an exchange off the list and say how it ended."""
         if running not in self.running:
             return
         self.running.remove(running)

@@ -1,17 +1,12 @@
-"""One exchange as its asker drives it: find leaves that differ, make sure, repair, settle.
+"""The initiator's search for differing leaves.
 
-What: the conversation in four parts. *Open*: one digest over all shared partitions; equal ends it (one message pair).
-*Narrow*: digests of leaves that either side knows as changed, or a walk down the tree where those are many or explain
-nothing. *Repair*: after a second comparison ``confirm_s`` later, what stands in the leaves (``exchange_repair``).
-*Settle*: a leaf that still differs although nothing was postponed is settled.
+A session first compares one digest over all shared partitions, and stops if it is equal. Otherwise it compares the
+leaves that either side has marked as dirty. If those are many or explain nothing, it walks down from the top. Under
+load, tens of thousands of leaves are dirty but nearly all are equal again, whereas a walk costs a few dozen bytes per
+leaf that really differs.
 
-Invariant: the asker sends the digests that it *expects* of the other side, its own but for what is settled; both sides
-clear marks only for digests that agree. A partition counts as synced from the start of an exchange in which every leaf
-found to differ was resolved or settled.
-
-Why a walk that starts at the top rather than a list of dirty leaves: under load ten seconds change tens of thousands
-of leaves, nearly all of them equal again by the time they are looked at; digests from the top down cost a few dozen
-bytes for each leaf that differs *now*. A short list of dirty leaves is cheaper still, so that is tried first.
+The initiator sends the digests that it expects: its own, adjusted for settled leaves. Both sides clear dirty marks only
+for digests that agree.
 """
 
 import sys
@@ -28,33 +23,20 @@ from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, WALK_LEVE
 from dynacache.repair.replica_state import pack_partitions, unpack_state
 from dynacache.wire.messages import COMPARE
 
-__all__ = [
-    "DEEPER_LIMIT",
-    "DIRECT_LIMIT",
-    "NODES_LIMIT",
-    "NOT_NOW",
-    "OTHER_SET",
-    "SUSPECT_LIMIT",
-    "WAS_COMPARED",
-    "Compared",
-    "Session",
-    "SessionResult",
-]
-
 NODES_LIMIT = 512
-"""Digests in one message."""
+"""The maximum number of digests in one message."""
 
 DIRECT_LIMIT = 1024
-"""Leaves known as changed, on either side, up to which they are compared directly; a walk is cheaper beyond."""
+"""With more dirty leaves on either side, a walk is cheaper than comparing them directly."""
 
 SUSPECT_LIMIT = 4096
-"""Leaves that one round of an exchange repairs."""
+"""The number of leaves that one round of a session repairs."""
 
 DEEPER_LIMIT = NODES_LIMIT
-"""Partitions in one answer whose tree is less deep than was asked."""
+"""The maximum number of shallower trees reported in one reply."""
 
 WAS_COMPARED, OTHER_SET, NOT_NOW = range(3)
-"""Outcomes of a question: compared; the two sides leave out different partitions, state told; expiry is behind."""
+"""Outcomes of COMPARE: compared; the sides exclude different partitions; the responder is behind on expiry."""
 
 _OPEN_TRIES = 3
 _NOT_NOW_TRIES = 100
@@ -64,8 +46,11 @@ _UNEXPLAINED_LIMIT = 2
 
 @attrs.frozen
 class Compared:
-    """What an answer says: nodes that differ as (node, our digest, theirs), the levels of trees less deep than ours,
-    and, asked of the top, the leaves that the peer knows as changed (None for many)."""
+    """A decoded COMPARED reply.
+
+    ``unequal`` has (node, our digest, theirs). ``deeper`` has the peer's level for each tree in which we asked too
+    deep. For the top node, ``dirty`` has the peer's dirty leaves, or None if there are many.
+    """
 
     outcome: int
     unequal: list[tuple[int, int, int]]
@@ -75,36 +60,35 @@ class Compared:
 
 @attrs.define(eq=False)
 class SessionResult:
-    """How an exchange went, for whoever schedules the next."""
+    """The outcome of a session, for scheduling the next."""
 
     is_equal: bool = False
     is_explained: bool = True
     was_walk: bool = False
     more: bool = False
-    """Whether there was more to repair than one exchange does."""
+    """Whether there was more to repair than one session handles."""
 
     refused: int = 0
     gained: int = 0
-    """Records refused, and records and ghosts taken, on either side."""
+    """Records refused, and records and ghosts accepted, on either side."""
 
 
 @attrs.define(eq=False)
 class Session:
-    """One exchange with one peer."""
+    """One anti-entropy session with one peer."""
 
     ground: ExchangeGround
     view: PeerView
     started_ms: int
     comparable: BitMap = attrs.field(factory=BitMap)
     levels: dict[int, int] = attrs.field(factory=dict)
-    """Levels of the peer's trees, where they turned out lower than ours."""
+    """The levels of the peer's trees that are shallower than ours."""
 
     one_way: bool = False
-    """We are no owner of what is compared: we bring what the peer lacks and take nothing."""
+    """This is a handover: we send what the peer lacks and take nothing."""
 
     outdated: BitMap = attrs.field(factory=BitMap)
-    """Stale partitions of ours that are brought up to date: what differs there and is older than ``keep_from_ms`` is
-    discarded first."""
+    """Our stale partitions being caught up. Their differing entries older than ``keep_from_ms`` are discarded."""
 
     keep_from_ms: int = 0
     result: SessionResult = attrs.field(factory=SessionResult)
@@ -112,7 +96,7 @@ class Session:
     # Comparing
 
     def open(self) -> Steps[Compared]:
-        """Compare the top; agree with the peer on the partitions that are compared."""
+        """Agree on the comparable partitions, and compare the top digest."""
         for _ in range(_OPEN_TRIES):
             self.comparable = self.view.shared - self.ground.excluded(self.view)
             compared = yield from self._compare([TOP])
@@ -130,7 +114,7 @@ class Session:
         return found
 
     def search(self, frontier: Iterable[int], limit: int) -> Steps[tuple[dict[int, int], list[int]]]:
-        """As ``differing``, but stop at about ``limit`` leaves and also return the nodes that were not visited."""
+        """Like ``differing``, but stop at about ``limit`` leaves and also return the unvisited nodes."""
         ground, view = self.ground, self.view
         stack = sorted(frontier, reverse=True)
         found: dict[int, int] = {}
@@ -156,7 +140,7 @@ class Session:
         return found, stack
 
     def frontier(self, theirs: list[int] | None) -> list[int]:
-        """Return where to look after the tops differed: leaves known as changed, or the first step of a walk."""
+        """Return where to look after the top digests differed: the dirty leaves, or the first step of a walk."""
         ground, view = self.ground, self.view
         now_s = ground.port.now_s
         walk = view.walk or view.unexplained >= _UNEXPLAINED_LIMIT or now_s >= view.walk_due_s
@@ -171,7 +155,7 @@ class Session:
         return self._below(TOP)
 
     def _compare(self, nodes: list[int]) -> Steps[Compared]:
-        """Ask whether nodes have the digests that we expect; clear marks where they have."""
+        """Compare tree nodes with the peer, and clear the dirty marks under equal ones."""
         ground, view = self.ground, self.view
         engine, comparable = ground.engine, self.comparable
         for _ in range(_NOT_NOW_TRIES):
@@ -202,7 +186,7 @@ class Session:
         raise GaveUp
 
     def _read(self, nodes: list[int], mine: Iterable[int], answer: list[object]) -> Compared:
-        """Take an answer apart, and clear what was found equal."""
+        """Decode a reply, and clear the dirty marks under equal nodes."""
         ground, view = self.ground, self.view
         positions = unpack_numbers("H", answer[5], NODES_LIMIT)
         theirs = unpack_numbers("Q", answer[6], NODES_LIMIT)
@@ -235,13 +219,13 @@ class Session:
             found[partition] = level
         return found
 
-    # Shapes
+    # Tree levels
 
     def _limit(self, partition: int) -> int:
-        """Return the level at which both sides' trees of a partition can be compared.
+        """Return the level at which both trees of a partition can be compared.
 
-        Where leaves are settled one level higher up it is that level: the other side's tree was less deep then, and to
-        ask as deep as ours would open again what is settled, at every exchange.
+        If leaves were settled one level up, the peer's tree was shallower then. Asking deeper would reopen them in
+        every session.
         """
         level = min(self.ground.engine.trees.level(partition), self.levels.get(partition, PREFIX_BITS))
         return level - 1 if self.view.settled.level(partition) == level - 1 else level
@@ -258,7 +242,7 @@ class Session:
         return bool(deeper) and level > 0 and level > deeper.get(forest.partition(node), PREFIX_BITS)
 
     def _below(self, node: int) -> list[int]:
-        """Return the next nodes of a walk below one that differs; none below a leaf."""
+        """Return the next nodes of a walk below a differing one. A leaf has none."""
         forest = self.ground.forest
         level = forest.level(node)
         if level < 0:

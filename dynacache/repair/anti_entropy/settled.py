@@ -1,15 +1,11 @@
-"""Differences that a finished repair could not remove, so that nobody visits them again.
+"""Settled leaves: differences from one peer that repair could not remove, and that sessions skip.
 
-What: for one peer, leaves whose two digests differ for a known reason (a full node that has forgotten an eviction and
-has no room to remember it; an evicted version newer than the other's copy), each with the XOR of both digests.
+An example is a value that a full node has evicted and has no room to keep a ghost of. A missing tombstone is never
+settled.
 
-Invariant: ``under(node)`` is the XOR of the differences of all settled leaves below the node. What is settled never
-involves a tombstone that one side lacks.
-
-Why the XOR and not the two digests: a write that reaches both sides changes both digests by the same amount and leaves
-their XOR as it was. The asker therefore sends, for any node of the tree, the digest that it expects of the other side,
-its own XOR what is settled below; where the other side agrees, everything else below is equal, at any load, and even
-the top needs no second look. A settled leaf costs ten bytes here and none on the wire.
+Each leaf stores the XOR of both digests, which a write that reaches both sides leaves unchanged. The initiator can thus
+compute the digest it expects for any tree node, under any load. A settled leaf costs ten bytes here and none on the
+wire.
 """
 
 from array import array
@@ -20,10 +16,8 @@ from pyroaring import BitMap
 
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, Forest
 
-__all__ = ["SETTLED_LIMIT", "Settled"]
-
 SETTLED_LIMIT = 1 << 20
-"""Leaves settled toward one peer; one more stays a difference that every exchange looks at."""
+"""The maximum number of settled leaves per peer. Further differences are visited by every session."""
 
 
 @attrs.define(eq=False)
@@ -46,7 +40,7 @@ class Settled:
     _trees: dict[int, _Tree] = attrs.field(factory=dict)
 
     def under(self, node: int) -> int:
-        """Return the XOR of what is settled below a node, 0 for nothing. The node ``fits``."""
+        """Return the XOR of the settled differences below a node, which must satisfy ``fits``."""
         trees = self._trees
         if not trees:
             return 0
@@ -67,8 +61,7 @@ class Settled:
         return _range_total(found, leaf << found.level - level, leaf + 1 << found.level - level)
 
     def fits(self, node: int, *, exactly: bool = False) -> bool:
-        """Tell whether what is settled in a node's partition is of a level at which it can be told apart there
-        (``exactly``: of the node's own)."""
+        """Return whether the node's partition is settled at the node's level or, unless ``exactly``, a deeper one."""
         forest = self.forest
         if not self._trees or forest.level(node) < 0:
             return True
@@ -76,13 +69,12 @@ class Settled:
         return tree is None or (tree.level == forest.level(node) if exactly else tree.level >= forest.level(node))
 
     def level(self, partition: int) -> int | None:
-        """Return the level at which leaves of a partition are settled, None if none is."""
+        """Return the level of a partition's settled leaves, or None."""
         tree = self._trees.get(partition)
         return None if tree is None else tree.level
 
     def settle(self, node: int, difference: int) -> bool:
-        """Record what a leaf's digests differ by, 0 for nothing any more; False if there is no room for another. The
-        leaf ``fits`` exactly."""
+        """Record a leaf's difference, or remove it with 0. Returns False at the limit. The leaf must fit exactly."""
         partition, level, leaf = self.forest.locate(node)
         assert level <= PREFIX_BITS
         tree = self._trees.get(partition)
@@ -91,19 +83,19 @@ class Settled:
             if not difference:
                 return True
             tree = self._trees[partition] = _Tree(level)
-        place = bisect_left(tree.leaves, leaf)
-        known = place < len(tree.leaves) and tree.leaves[place] == leaf
+        index = bisect_left(tree.leaves, leaf)
+        known = index < len(tree.leaves) and tree.leaves[index] == leaf
         if not known and difference and self.count >= SETTLED_LIMIT:
             return False
-        before = tree.differences[place] if known else 0
+        before = tree.differences[index] if known else 0
         if known and difference:
-            tree.differences[place] = difference
+            tree.differences[index] = difference
         elif known:
-            del tree.leaves[place], tree.differences[place]
+            del tree.leaves[index], tree.differences[index]
             self.count -= 1
         elif difference:
-            tree.leaves.insert(place, leaf)
-            tree.differences.insert(place, difference)
+            tree.leaves.insert(index, leaf)
+            tree.differences.insert(index, difference)
             self.count += 1
         tree.total ^= before ^ difference
         self.total ^= before ^ difference
@@ -112,7 +104,7 @@ class Settled:
         return True
 
     def forget(self, partition: int) -> list[int]:
-        """Forget what is settled in a partition; return the leaves that were."""
+        """Remove and return a partition's settled leaves."""
         tree = self._trees.pop(partition, None)
         if tree is None:
             return []
@@ -121,7 +113,6 @@ class Settled:
         return [self.forest.node(partition, tree.level, leaf) for leaf in tree.leaves]
 
     def forget_all(self, partitions: BitMap) -> None:
-        """Forget what is settled in some partitions."""
         if self._trees:
             for partition in partitions:
                 self.forget(partition)
@@ -129,6 +120,6 @@ class Settled:
 
 def _range_total(tree: _Tree, first: int, end: int) -> int:
     total = 0
-    for place in range(bisect_left(tree.leaves, first), bisect_left(tree.leaves, end)):
-        total ^= tree.differences[place]
+    for index in range(bisect_left(tree.leaves, first), bisect_left(tree.leaves, end)):
+        total ^= tree.differences[index]
     return total

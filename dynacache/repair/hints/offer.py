@@ -23,8 +23,6 @@ from dynacache.types import Level, NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import WHOLE_GROUP, WRITE
 
-__all__ = ["Offer", "Offered", "OfferedHint"]
-
 
 @attrs.frozen(eq=False)
 class OfferedHint:
@@ -39,14 +37,14 @@ class OfferedHint:
 class Offered(Protocol):
     """Receives the result of an offer."""
 
-    def offered(self, hint: OfferedHint, reached: bool, baseless: bool) -> None:
-        """Take note whether a quorum holds the record, and whether it is a delta that no owner can apply."""
+    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
+        """Report whether a quorum holds the record, and whether it is a delta that no owner can apply."""
         ...
 
 
 @attrs.define(eq=False)
 class Offer(Pending):
-    """Hints on their way to the owners that one route names."""
+    """Hints in flight to the owners of one route."""
 
     turn: Turn
     cluster: ClusterView
@@ -64,7 +62,7 @@ class Offer(Pending):
     def start(self) -> None:
         """Send the records."""
         if self.route.is_owner:
-            self._take_own()
+            self._merge_locally()
         timeout_ms = timeout_class_ms(self.in_flight.settings.write_timeout_ms)
         request_id = self.in_flight.add(self, timeout_ms)
         payload = [part for each in self.hints for part in (each.key, packed.wire(each.record))]
@@ -103,7 +101,7 @@ class Offer(Pending):
         owners = {owner for each in self.route.owner_sets for owner in each}
         for position, each in enumerate(hints):
             tally = Tally.at_level(Level.QUORUM, self.route.owner_sets)
-            # An owner that has evicted the collection can never take the change, so nothing more can be done for it.
+            # An owner that has evicted the collection can never apply the delta.
             settled = set(self._lacking.get(position, ()))
             for target, left_out in self._taken:
                 if position not in left_out and WHOLE_GROUP not in left_out:
@@ -111,7 +109,7 @@ class Offer(Pending):
                     settled.add(target.node_id)
             self.asker.offered(each, tally.won(), position in self._lacking and settled >= owners)
 
-    def _take_own(self) -> None:
+    def _merge_locally(self) -> None:
         """Merge the records into the local replica. Those without room are left to anti-entropy."""
         left_out: set[int] = set() if self.route.counts_self else {WHOLE_GROUP}
         for position, each in enumerate(self.hints):

@@ -32,8 +32,6 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
-__all__ = ["HintReplay"]
-
 _FINAL = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
 """Answers after which sending a hint again would change nothing."""
 _OFFERS_PER_TICK = 200
@@ -43,13 +41,13 @@ _OFFERED_SHARE = 0.25
 """The final share of its lifetime in which a hint is offered to all owners."""
 _SETTLINGS_BEFORE_OFFER = 2
 """Multiples of ``settle_s`` before a refused delta is offered. By then a hint with the whole collection has arrived."""
-_OFFERS_PER_LIFE = 10
+_OFFER_ATTEMPTS = 10
 """How often a failed offer is repeated in that share."""
 
 
 @attrs.define(eq=False)
 class _Delivery(Pending):
-    """One batch on its way to its target."""
+    """One batch in flight to its target."""
 
     replay: "HintReplay"
     target: NodeId
@@ -184,10 +182,10 @@ class HintReplay:
         self.ended(delivery)
 
     def ended(self, delivery: _Delivery) -> None:
-        """Let the target have its next batch."""
+        """Allow the target's next batch."""
         self._busy.pop(delivery.target, None)
 
-    def offered(self, hint: OfferedHint, reached: bool, baseless: bool) -> None:
+    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
         """Remove a hint that a quorum holds or that no owner can apply. Otherwise offer it again later."""
         self._offers -= 1
         current = self.hints.get(hint.target, hint.key)
@@ -198,10 +196,10 @@ class HintReplay:
             self.turn.counters.hints_offered += 1
         elif self._is_stopping and not reached and self._keeps_hints:
             current.queued = True  # not offered again by this process
-        elif (self._is_stopping and not reached) or (baseless and current.record == hint.record):
+        elif (self._is_stopping and not reached) or (inapplicable and current.record == hint.record):
             self._end_unheld(hint.target, hint.key, current)
         else:
-            pause_s = self.settings.lifetime_ms * _OFFERED_SHARE / 1000 / _OFFERS_PER_LIFE
+            pause_s = self.settings.lifetime_ms * _OFFERED_SHARE / 1000 / _OFFER_ATTEMPTS
             self._enqueue(hint.target, hint.key, current, 0.0 if reached else pause_s)
 
     def _due_s(self, target: NodeId) -> float:
@@ -261,9 +259,7 @@ class HintReplay:
             self.turn.counters.hints_expired += 1
 
     def _check(self) -> None:
-        """After a change of owners, offer the hints of former owners and merge those of keys that this node now
-        owns.
-        """
+        """After a ring change, offer the hints for former owners, and merge those whose keys this node now owns."""
         left = _CHECKS_PER_TICK
         while self._to_check and left:
             target, keys = self._to_check[-1]

@@ -1,17 +1,12 @@
-"""Transfers: fill the partitions whose content this node lacks, and give others what they lack.
+"""The state transfer core, which serves restarts, joins and replacements.
 
-What: ``Transfer`` is the repair core behind warming, joining and replacing. It marks partitions as warming, asks other
-owners for them page by page (``PULL``, ``PAGE``), merges what comes, and ends each as ``warming.decide`` says; as a
-source it answers the pulls of others through ``transfer_serve.Server``.
+It marks partitions as warming, pulls them page by page from other owners (PULL, PAGE), and completes each by the rules
+in ``warming``. A gained partition is marked before anything else happens under the new table. Pages are only merged, so
+they may be repeated, late or reordered while writes continue. The rate falls as client load rises.
 
-Invariant: what this node gains by a new table is warming before anything else happens under that table. A copy counts
-only if it began behind the fence: under the present owners of its partition, and, after a start without memory, not
-before ``settle_s`` have passed, since a restart changes no owners and a write that this node's earlier process has
-acknowledged may be on its way to another owner for so long. A page is merged as a whole or, when malformed, not at all.
-Bytes keep to the rate, which sinks as the node gets busy with clients.
-
-Why merging only: nothing is ever replaced by a transfer, so pages may come twice, late or in any order, and writes go
-on meanwhile.
+A transfer counts only if it started behind the fence, that is, under the partition's current owners. A restart changes
+no owners, so the node instead waits ``settle_s`` for the writes that its previous process acknowledged to reach the
+others.
 """
 
 from collections.abc import Mapping, Sequence
@@ -31,7 +26,7 @@ from dynacache.repair.transfer.merge import Merger
 from dynacache.repair.transfer.messages import Outcome, Page, Part, read_page
 from dynacache.repair.transfer.rate import TokenBucket
 from dynacache.repair.transfer.serve import Server
-from dynacache.repair.transfer.source import Asked, Begun, Source
+from dynacache.repair.transfer.source import PartialTransfer, PendingPull, Source
 from dynacache.repair.transfer.warming import Ending, owner_sets
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from dynacache.storage.engine import Engine
@@ -39,41 +34,38 @@ from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.wire.messages import PULL
 
-__all__ = ["Transfer"]
-
 _PROBE_S = 1.0
-"""Pause between two questions after the state of a source that is waited for."""
+"""The interval between state probes of a source that is awaited."""
 _TURN_S = 0.05
-"""Pause between two looks while there is something to take: a tenth of a second's tokens are never left unused."""
+"""The polling interval while there is something to pull. It is shorter than the token bucket's burst."""
 _BUSY_S = 0.1
-"""Pause after a source said that it is busy."""
+"""The pause after a source reports that it is busy."""
 _FULL_S = 5.0
-"""Pause after a page did not fit into memory."""
-_LEAST_BYTES = 1_024
-"""Size of the smallest page, where the rate is so small that it allows no other."""
-_LEAST_SHARE = 0.05
-"""Part of the rate that is used however busy the node is, so that every transfer ends."""
+"""The pause after a page did not fit in memory."""
+_MIN_PAGE_BYTES = 1_024
+"""The smallest page requested, however low the rate."""
+_MIN_SHARE = 0.05
+"""The share of the rate that even a busy node uses, so that every transfer finishes."""
 _WAITING_S = 60.0
-"""Pause between two notes that partitions wait for a node that is away."""
+"""The interval between warnings that partitions are waiting for an unreachable node."""
 _MALFORMED = (DynacacheError, LookupError, TypeError, ValueError, ArithmeticError, AttributeError)
 
 
-def _nobody(partition: int, since_ms: int) -> None:
-    """Nobody asked to be told."""
+def _ignore(partition: int, since_ms: int) -> None: ...
 
 
 def _since(records: list[bytes], time: int) -> list[bytes]:
-    """Return what can be believed of a stale source. What is older and missing here may have been deleted."""
+    """Return the trustworthy versions from a stale source. An older one that is missing here may have been deleted."""
     pairs = zip(records[::2], [packed.since(each, time, with_context=True) for each in records[1::2]], strict=True)
     return [field for key, record in pairs if record is not None for field in (key, packed.wire(record))]
 
 
 @attrs.define(eq=False)
 class Transfer:
-    """The transfer core of one node.
+    """One node's state transfer.
 
-    ``settle_s``: how long a write of a failed process may still be under way. ``keep_ms``: for how long no delete is
-    forgotten by the owners of a partition. ``stale_after_ms``: for how long none is forgotten that one of them lacks.
+    ``settle_s`` is how long a write of a failed process can stay in flight. Owners keep every delete for ``keep_ms``,
+    and one that another owner lacks for ``stale_after_ms``.
     """
 
     port: RepairPort
@@ -84,8 +76,8 @@ class Transfer:
     settle_s: float = 0.0
     keep_ms: int = 3_600_000
     stale_after_ms: int = 69_120_000
-    ended: Ended = _nobody
-    """Called with each partition that is complete, and since when by the hybrid clock."""
+    ended: Ended = _ignore
+    """Called with each completed partition, and the hybrid millisecond as of which it is complete."""
     sources: dict[NodeId, Source] = attrs.field(init=False, factory=dict)
     plan: WarmingPlan = attrs.field(init=False)
     server: Server = attrs.field(init=False)
@@ -97,11 +89,11 @@ class Transfer:
     begun_again: int = attrs.field(init=False, default=0)
     _bucket: TokenBucket = attrs.field(init=False)
     _not_before_s: float = attrs.field(init=False, default=float("-inf"))
-    _memory_ms: int = attrs.field(init=False, default=0)  # what was born before, an earlier process may have held
+    _memory_ms: int = attrs.field(init=False, default=0)  # a previous process may have held anything older
     _bytes_before: int = attrs.field(init=False, default=0)
-    _no_room_told: int = attrs.field(init=False, default=0)
+    _no_room_logged: int = attrs.field(init=False, default=0)
     _begun: list[tuple[int, str]] = attrs.field(init=False, factory=list)
-    """What began to be filled and was not noted yet: the node has no effects before its first turn."""
+    """Started transfers that are not logged yet, because a node has no effects before its first turn."""
     _waiting_noted_s: float = attrs.field(init=False, default=float("-inf"))
 
     def __attrs_post_init__(self) -> None:
@@ -114,13 +106,12 @@ class Transfer:
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """What this core answers."""
         return {PULL: self.server.serve}
 
-    # What others ask of it
+    # Queries and commands
 
     def start_empty(self) -> None:
-        """This process began without memory: nothing that it owns is complete."""
+        """Mark every owned partition as warming, because the process started without data."""
         self._start(self.port.placement.owned_by(self.port.node_id), "the node started without memory")
 
     def resume(self, partitions: BitMap, recent: BitMap, synced_ms: Sequence[int]) -> None:
@@ -136,7 +127,7 @@ class Transfer:
         self.begin(partitions, reason)
 
     def begin(self, partitions: BitMap, reason: str) -> None:
-        """Distrust what this node holds of these partitions, and fill them from the other owners."""
+        """Mark partitions as warming, and fetch them from the other owners."""
         mine = partitions & self.port.placement.owned_by(self.port.node_id)
         if not mine:
             return
@@ -147,17 +138,17 @@ class Transfer:
         self._waiting_noted_s = self.port.now_s
 
     def is_complete(self, partition: int) -> bool:
-        """Tell whether this node's copy is whole: neither being filled nor out of touch for too long."""
+        """Return whether a replica is neither warming nor stale."""
         return partition not in self.store.warming and partition not in self.store.stale
 
     def set_limit(self, bytes_per_s: int) -> None:
-        """Change the rate in force, both as a puller and as a source, until the process ends."""
+        """Set the rate limit for pulling and serving, until the process exits."""
         if type(bytes_per_s) is not int or bytes_per_s <= 0:
             raise InvalidOption(f"handoff limit: got {bytes_per_s!r}, expected a number of bytes a second above 0")
         self._bucket.rate_per_s = self.server.bucket.rate_per_s = bytes_per_s
 
     def progress(self) -> dict[str, object]:
-        """Return how far the filling of this node has come."""
+        """Return the progress of the current transfer."""
         plan, left = self.plan, len(self.store.warming)
         elapsed_s = self.port.now_s - plan.started_s if left else 0.0
         return {
@@ -174,10 +165,10 @@ class Transfer:
             "pullers": self.server.open_count,
         }
 
-    # What drives it
+    # The ``Core`` interface
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Mark what is gained, drop what is lost, and begin anew where the owners are others."""
+        """Start on gained partitions, drop lost ones, and restart those whose owners changed."""
         node_id = self.port.node_id
         had, owned = before.owned_by(node_id), after.owned_by(node_id)
         self.plan.table_changed(before, after)
@@ -191,11 +182,10 @@ class Transfer:
         new = gained(before, after, node_id, self._memory_ms)
         for partition in new:
             if partition not in had or node_id in before.old(partition):
-                self._distrust_remains(partition)
+                self._discard_old_data(partition)
         self.begin(new, "new partitions")
 
     def tick(self) -> None:
-        """Follow the links, give up what nobody asks for, and go on."""
         self.server.tick()
         for source in self.sources.values():
             up = self.port.is_up(source.node_id)
@@ -203,10 +193,9 @@ class Transfer:
                 source.linked(up)
                 self.plan.linked(source)
         self._advance()
-        self._tell()
+        self._log_progress()
 
     def next_due_s(self) -> float:
-        """Return when there will be something to do."""
         due_s = self.server.next_due_s()
         if not self.store.warming:
             return due_s
@@ -215,7 +204,6 @@ class Transfer:
         return min(due_s, self.port.now_s + self._pause_s())
 
     def statistics(self) -> Mapping[str, object]:
-        """Return counters and gauges."""
         endings = self.plan.endings
         return {
             "partitions_left": len(self.store.warming),
@@ -237,14 +225,14 @@ class Transfer:
             "records_left_out": self.merger.left_out,
         }
 
-    # Asking
+    # Requests
 
     def _advance(self) -> None:
         if not self.store.warming:
             return
         self.plan.step()
         active = sum(1 for source in self.sources.values() if source.asked is not None and source.asked.named)
-        share = max(_LEAST_SHARE, 1.0 - self.port.load)
+        share = max(_MIN_SHARE, 1.0 - self.port.load)
         self._bucket.share = share
         for source in self.sources.values():
             if source.asked is not None or not source.is_up or self.port.now_s < source.not_before_s:
@@ -256,15 +244,15 @@ class Transfer:
                 self._ask(source, chosen, limit_bytes)
 
     def _choose(self, source: Source) -> tuple[list[int], int]:
-        """Return what to ask a source for now, and for how much of it."""
+        """Return the partitions to pull from a source now, and the size limit."""
         now_s = self.port.now_s
-        if now_s < self._not_before_s or not source.is_heard:
+        if now_s < self._not_before_s or not source.has_reported:
             return [], 0
         limit = source.page_bytes(self.settings.page_bytes)
         room, cost = min(self._bucket.available(now_s), source.bucket.available(now_s)), source.cost_bytes(limit)
         if self._bucket.wait_s(cost) or source.bucket.wait_s(cost):
             return [], 0
-        limit = max(_LEAST_BYTES, min(limit, limit * room // cost))
+        limit = max(_MIN_PAGE_BYTES, min(limit, limit * room // cost))
         busy = BitMap()
         for other in self.sources.values():
             if other is not source and (other.asked is not None or other.begun):
@@ -272,7 +260,7 @@ class Transfer:
         return source.choose(busy), limit
 
     def _is_probe_due(self, source: Source) -> bool:
-        if not source.is_heard:
+        if not source.has_reported:
             return bool(source.owned & self.store.warming) or self.plan.waits_for_hints
         awaited = bool(source.waited) or self.plan.waits_for_hints
         return awaited and self.port.now_s >= source.heard_s + _PROBE_S
@@ -284,9 +272,9 @@ class Transfer:
         leaves = self._leaves(source, partitions) if self.plan.loaded else []
         partitions = partitions[: len(leaves)] if leaves else partitions
         named = frozenset(partitions), BitMap(partitions)
-        source.asked = asked = Asked(source, *named, cost, now_ms, now_s, self._on_page, self._on_failure)
+        source.asked = asked = PendingPull(source, *named, cost, now_ms, now_s, self._on_page, self._on_failure)
         begun, store = source.begun, self.store
-        # Who remembers values that it does not hold has the root of one that holds them: it asks for everything.
+        # A replica with ghosts has the same root as one with the values, so it sends 0 to ask for everything.
         roots = {p: 0 if p in begun or store.ghosts.has_values(p) else store.replica.root(p) for p in partitions}
         wanted = [[p, begun[p].cursor if p in begun else 0, roots[p]] for p in partitions]
         fields = (self.port.digest, wanted, max(1, limit_bytes))
@@ -306,9 +294,9 @@ class Transfer:
             found.append(digests)
         return found
 
-    # Hearing
+    # Replies
 
-    def _on_page(self, asked: Asked, message: Message) -> None:
+    def _on_page(self, asked: PendingPull, message: Message) -> None:
         source = asked.source
         if self.sources.get(source.node_id) is not source:
             self._settle(asked, 0)
@@ -325,22 +313,22 @@ class Transfer:
             self._take(source, asked, page)
         self._advance()
 
-    def _on_failure(self, asked: Asked) -> None:
+    def _on_failure(self, asked: PendingPull) -> None:
         self.failures += 1
         self._fail(asked)
 
-    def _fail(self, asked: Asked) -> None:
+    def _fail(self, asked: PendingPull) -> None:
         self._settle(asked, 0)
         asked.source.failed(self.port.now_s)
         if not asked.source.is_usable:
             self.plan.linked(asked.source)
 
-    def _settle(self, asked: Asked, cost_bytes: int) -> None:
-        """Give back the tokens of what did not come."""
+    def _settle(self, asked: PendingPull, cost_bytes: int) -> None:
+        """Correct the reserved tokens to the actual cost."""
         self._bucket.take(cost_bytes - asked.reserved_bytes)
         asked.source.bucket.take(cost_bytes - asked.reserved_bytes)
 
-    def _take(self, source: Source, asked: Asked, page: Page) -> None:
+    def _take(self, source: Source, asked: PendingPull, page: Page) -> None:
         self._settle(asked, page.cost_bytes)
         if asked.named:
             source.took(self.port.now_s - asked.asked_s, self.port.now_s)
@@ -353,7 +341,7 @@ class Transfer:
             if part.partition in asked.counted:
                 self._take_part(source, asked, page, part)
 
-    def _take_part(self, source: Source, asked: Asked, page: Page, part: Part) -> None:
+    def _take_part(self, source: Source, asked: PendingPull, page: Page, part: Part) -> None:
         partition = part.partition
         if part.outcome is Outcome.LOST:
             self.begun_again += 1
@@ -365,7 +353,7 @@ class Transfer:
         begun = source.begun.pop(partition, None)
         if begun is None:
             complete = partition not in page.warming and partition not in page.stale
-            begun = Begun(0, complete, asked.since_ms)
+            begun = PartialTransfer(0, complete, asked.since_ms)
         if partition in page.stale and partition in self.plan.recent and partition not in self.store.stale:
             part = attrs.evolve(part, records=_since(part.records, self.port.now_ms - self.stale_after_ms << 16))
         refused = self.merger.refused
@@ -381,7 +369,7 @@ class Transfer:
         else:
             self.plan.merged(source, partition, begun)
 
-    # Inside
+    # Housekeeping
 
     def _follow(self, placement: Placement) -> None:
         """Keep one source for each other member."""
@@ -399,22 +387,21 @@ class Transfer:
             else:
                 known.owned = owned
 
-    def _distrust_remains(self, partition: int) -> None:
-        """Something may be left of an earlier time as an owner. Meanwhile the others may have forgotten deletes that
-        this node has missed, but none of what is younger than the least time for which deletes are kept."""
+    def _discard_old_data(self, partition: int) -> None:
+        """Discard old data from an earlier period of ownership, whose deletes the other owners may have forgotten."""
         if self.store.replica.root(partition):
             self.store.replica.discard_older(partition, self.port.now_ms - self.keep_ms)
 
-    def _tell(self) -> None:
-        """Note what began, and now and then for whom partitions wait."""
+    def _log_progress(self) -> None:
+        """Log started transfers and, periodically, the unreachable nodes that partitions are waiting for."""
         for partitions, reason in self._begun:
             self.port.note("memory.warming", partitions=partitions, reason=reason)
         self._begun.clear()
         if self.store.warming and self.port.now_s >= self._waiting_noted_s + _WAITING_S:
             self._waiting_noted_s = self.port.now_s
-            away = {name: count for name, count in self.plan.waiting_for().items() if not self.port.is_up(name)}
-            if away:
-                self.port.note("memory.waiting", "warning", partitions_by_node=away)
+            unreachable = {name: count for name, count in self.plan.waiting_for().items() if not self.port.is_up(name)}
+            if unreachable:
+                self.port.note("memory.waiting", "warning", partitions_by_node=unreachable)
 
     def _ended(self, partition: int, since_ms: int) -> None:
         self.ended(partition, since_ms)
@@ -428,13 +415,12 @@ class Transfer:
             bytes=self.bytes_in - self._bytes_before,
             memory_lost=plan.lost,
         )
-        if entries := self.merger.no_room - self._no_room_told:
-            self._no_room_told += entries
+        if entries := self.merger.no_room - self._no_room_logged:
+            self._no_room_logged += entries
             self.port.note("transfer.no_room", "warning", entries=entries)
 
     def _pause_s(self) -> float:
-        """Return how long nothing will be due. While a page is out there may be tokens or another source to ask before
-        it comes, so that the pause is that between two turns of housekeeping."""
+        """Return the time until the next tick. Even with a pull in flight, another source may become ready."""
         now_s, pause_s = self.port.now_s, _PROBE_S
         for source in self.sources.values():
             if source.todo and source.is_up:

@@ -13,15 +13,13 @@ from pyroaring import BitMap
 from dynacache.storage.engine import Engine
 from dynacache.storage.snapshot import Snapshot
 
-__all__ = ["LEAVES_PER_PULL", "LEVEL_LIMIT", "EqualLeaves", "leaf_digests"]
-
 LEVEL_LIMIT = 11
 LEAVES_PER_PULL = 1 << LEVEL_LIMIT
 """Bounds a pull's size, and the number of keys that the source examines in one turn."""
 
 
 def leaf_digests(store: Engine, partition: int) -> bytes:
-    """Return a partition's leaves as they travel."""
+    """Return a partition's packed leaf digests."""
     level = min(LEVEL_LIMIT, store.trees.level(partition))
     return struct.pack(f">{1 << level}Q", *store.replica.leaf_digests(partition, level, range(1 << level)))
 
@@ -46,7 +44,7 @@ class EqualLeaves:
         )
 
     def select(self, store: Engine, partition: int, *, equal: bool) -> Snapshot:
-        """Return what a store has in the equal leaves, or in the others."""
+        """Return a snapshot of the equal leaves, or of the others."""
         pages, shift = store.replica.snapshot(partition), 64 - self.level
         pages.restrict(store.store.fingerprint, lambda number: (number >> shift in self.leaves) == equal)
         return pages

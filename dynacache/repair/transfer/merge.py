@@ -13,10 +13,8 @@ from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.transfer.callbacks import Fresh
 from dynacache.repair.transfer.messages import Outcome, Part
-from dynacache.repair.transfer.source import Begun
+from dynacache.repair.transfer.source import PartialTransfer
 from dynacache.storage.engine import REFUSED, Engine
-
-__all__ = ["Merger"]
 
 _ASSUMED_AGE_MS = 6_000
 """Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
@@ -24,7 +22,7 @@ _ASSUMED_AGE_MS = 6_000
 
 @attrs.define(eq=False)
 class Merger:
-    """The way of what a transfer brings into the store."""
+    """Merges transferred records into the store."""
 
     port: RepairPort
     store: Engine
@@ -34,22 +32,22 @@ class Merger:
     no_room: int = 0
     """Values of each partition's first source that were not stored for lack of memory."""
     refused: int = 0
-    """Those of them for whose ghosts there was no room either."""
+    """Those of them that had no room for a ghost either."""
 
-    def merge(self, part: Part, begun: Begun, *, is_first: bool = True) -> bool:
-        """Merge a part; False when memory is too full even for the memory of a delete: then it must come again."""
+    def merge(self, part: Part, begun: PartialTransfer, *, is_first: bool = True) -> bool:
+        """Merge a part. Returns False if not even a tombstone fits, and the part must be pulled again."""
         partition, records, now_ms = part.partition, part.records, self.port.now_ms
         fresh, merge = self.fresh, self.store.merge_cold
         if part.ghosts:
             self.store.replica.take_ghosts(partition, part.ghosts, is_first)
         begun.keys.update(records[::2])
         begun.ghosts.extend(part.ghosts)
-        for place in range(0, len(records), 2):
-            key = records[place]
-            if not is_first and self.store.absence.doubts(partition, key, records[place + 1]):
+        for index in range(0, len(records), 2):
+            key = records[index]
+            if not is_first and self.store.absence.doubts(partition, key, records[index + 1]):
                 continue
             try:
-                record = fresh(partition, key, records[place + 1])
+                record = fresh(partition, key, records[index + 1])
                 if record is not None and (outcome := merge(partition, key, record, now_ms)):
                     self.no_room += is_first
                     self.refused += outcome == REFUSED
@@ -63,7 +61,7 @@ class Merger:
             self._take_watermark(part, begun)
         return True
 
-    def _take_watermark(self, part: Part, begun: Begun) -> None:
+    def _take_watermark(self, part: Part, begun: PartialTransfer) -> None:
         if part.watermark is None:
             self.store.absence.inherit_watermark(part.partition, self.port.now_ms - _ASSUMED_AGE_MS << 16)
         elif part.watermark:

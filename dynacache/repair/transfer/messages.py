@@ -1,15 +1,11 @@
-"""PULL and PAGE, from and to the lists that travel.
+"""Encoding and validation of PULL and PAGE.
 
-What: a PULL names partitions, each with the cursor to go on from and the root of what the puller holds already; a PAGE
-carries the state of the source, how many hints it keeps for the puller, and a part for the first few of the partitions,
-as many as fit the limit in bytes. Partitions without a part are asked for again.
+A PULL lists partitions, each with a cursor and the puller's Merkle root. A PAGE has the source's replica states, its
+number of hints for the puller, and a part for as many of the partitions as fit. Most partitions of a small cluster are
+empty or equal, so one message covers many.
 
-Invariant: a page is checked as a whole before anything of it is merged: every part belongs to a partition that was
-asked for, every key to its part's partition, every record is well-formed. Malformed messages raise ``ValueError``.
-
-Why many partitions in one message: most partitions of a small cluster are empty or equal, and a thousand of them must
-not cost a thousand round trips. A cursor is the source's own number, 0 to begin; it names the source's snapshot too, so
-that a source that was restarted recognises a cursor that is not its own.
+A cursor is 0 at first. It includes the source's snapshot number, so a restarted source recognises an old one. A page is
+fully validated before any of it is merged.
 """
 
 import enum
@@ -29,38 +25,22 @@ from dynacache.repair.transfer.leaves import LEAVES_PER_PULL, LEVEL_LIMIT, Equal
 from dynacache.versioning import packed
 from dynacache.wire.messages import KEY_LIMIT_BYTES
 
-__all__ = [
-    "GHOST_BYTES",
-    "PARTITIONS_PER_PULL",
-    "RECORD_COST_BYTES",
-    "Outcome",
-    "Page",
-    "Part",
-    "Pull",
-    "Wanted",
-    "part_bytes",
-    "read_page",
-    "read_pull",
-]
-
 PARTITIONS_PER_PULL = 256
-"""Partitions that one PULL may name."""
 
 RECORD_COST_BYTES = 1_024
-"""What a record counts for beside its size where a rate is kept: reading, checking and merging it takes as long as
-copying so many bytes, and time is what clients lack."""
+"""Added to each record's size for the rate limit. Processing a record takes as long as copying this many bytes."""
 
 GHOST_BYTES = 28
-"""Bytes of one ghost on the wire: fingerprint, hybrid time, version hash, expiry second."""
+"""A ghost on the wire: fingerprint, hybrid time, version hash, expiry second."""
 
 
 class Outcome(enum.IntEnum):
-    """How a part ends. The numbers travel on the wire."""
+    """How a part ends. The numbers are part of the wire protocol."""
 
     MORE = 0  # ask again with the cursor
     LAST = 1  # the whole partition was sent, or was equal to the puller's
-    LOST = 2  # the cursor means nothing to this source: begin again
-    BUSY = 3  # not now
+    LOST = 2  # the source does not know the cursor: start again
+    BUSY = 3  # retry later
 
 
 @attrs.frozen
@@ -76,7 +56,7 @@ class Wanted:
 
 @attrs.frozen
 class Pull:
-    """A PULL as its source reads it."""
+    """A decoded PULL."""
 
     wanted: list[Wanted]
     limit_bytes: int
@@ -99,7 +79,6 @@ class Part:
     """The leaves that were left out, sent with the watermark."""
 
     def to_wire(self) -> list[object]:
-        """Return the list that travels."""
         fields = [self.partition, int(self.outcome), self.cursor, self.records, self.ghosts]
         if not self.watermark:
             return fields
@@ -109,7 +88,7 @@ class Part:
 
 @attrs.frozen
 class Page:
-    """A PAGE as its puller reads it."""
+    """A decoded PAGE."""
 
     warming: BitMap
     stale: BitMap
@@ -119,12 +98,11 @@ class Page:
 
     @property
     def record_count(self) -> int:
-        """How many records there are."""
         return sum(len(part.records) for part in self.parts) >> 1
 
     @property
     def cost_bytes(self) -> int:
-        """What the page counts for where a rate is kept."""
+        """The page's cost for the rate limit."""
         return self.size_bytes + RECORD_COST_BYTES * self.record_count
 
 
@@ -134,7 +112,7 @@ def part_bytes(part: Part) -> int:
 
 
 def read_pull(message: Message, placement: Placement) -> Pull:
-    """Return what a PULL asks for; raises ``ValueError`` for a malformed one."""
+    """Decode a PULL. Raises ValueError."""
     fields = sequence(message, "PULL", 6, 64)
     wanted = []
     items = sequence(fields[4], "partitions", 0, PARTITIONS_PER_PULL)
@@ -157,7 +135,7 @@ def read_pull(message: Message, placement: Placement) -> Pull:
 
 
 def read_page(message: Message, asked: Collection[int], placement: Placement) -> Page:
-    """Return a PAGE that answers a pull of ``asked``; raises ``ValueError`` for a malformed one."""
+    """Decode the PAGE that answers a pull of ``asked``. Raises ValueError."""
     fields = sequence(message, "PAGE", 6, 64)
     warming, stale = unpack_state(fields[3], placement.numbers_end)
     hints_left = integer(fields[4], "hints", 0, U64_MAX)
@@ -190,13 +168,13 @@ def _part(item: object, shift: int) -> Part:
         skipped = EqualLeaves(level, unpack_partitions(fields[9], 1 << level))
     if type(records) is not list or len(records) & 1:
         raise WireValueError(f"records: got {shown(records)}, expected pairs of key and record")
-    for place in range(0, len(records), 2):
-        key = records[place]
+    for index in range(0, len(records), 2):
+        key = records[index]
         if type(key) is not bytes or not 0 < len(key) <= KEY_LIMIT_BYTES:
             raise WireValueError(f"key: got {shown(key)}, expected 1 to {KEY_LIMIT_BYTES} bytes")
         if partition_of_key(key, shift) != partition:
             raise WireValueError(f"key: got {shown(key)}, expected one of partition {shown(partition)}")
-        if not packed.is_well_formed(records[place + 1]):
+        if not packed.is_well_formed(records[index + 1]):
             raise WireValueError(f"record of {shown(key)}: malformed")
     if type(ghosts) is not bytes or len(ghosts) % GHOST_BYTES:
         raise WireValueError(f"ghosts: got {shown(ghosts)}, expected bytes in multiples of {GHOST_BYTES}")

@@ -1,15 +1,10 @@
-"""The giving side of a transfer: answer PULLs, a page at a time, clients first.
+"""The source side of state transfer: answers PULLs, one page at a time.
 
-What: ``Server`` walks through the partitions that a PULL names until the page is full. A partition that is equal to the
-puller's (same root) or that fits is finished at once; the last one may go on in the next page, from a snapshot that is
-kept until then.
+It adds the requested partitions until the page is full. The last one may continue in the next page, from a snapshot.
+There is one snapshot per puller, and an idle one is dropped. The node has already checked that the member tables match.
 
-Invariant: one snapshot a puller and at most ``snapshot_limit`` in all; one that is not asked for within
-``snapshot_idle_s`` is dropped. Only owners are served from and only behind the fence: the node has compared the member
-tables before. Nothing here changes the store.
-
-Why equal roots end a partition: a root is the XOR of the hashes of everything that a copy has witnessed, so equal roots
-mean that there is nothing to learn. The second source of a restarted node then costs a few bytes a partition.
+A partition whose root equals the puller's is finished at once, so a restarted node's second source costs a few bytes
+per partition.
 """
 
 import attrs
@@ -28,16 +23,14 @@ from dynacache.storage.snapshot import Snapshot
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
 
-__all__ = ["Server"]
-
 _LEAST_PAGE_BYTES = 4_096
-"""A page is at least as large, however busy the node is, so that every transfer ends."""
+"""The minimum page size on a busy node, so that every transfer finishes."""
 _POSITION_BITS = 32
 
 
 @attrs.define(eq=False)
 class _Open:
-    """A snapshot between two pages."""
+    """A snapshot kept between pages."""
 
     partition: int
     number: int
@@ -64,21 +57,21 @@ class Server:
     _number: int = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Begin the numbers of snapshots where no earlier process of this node is likely to have been."""
+        """Start the snapshot numbers at random, to avoid those of a previous process."""
         self._number = self.port.random.getrandbits(30)
         self.owners_changed()
 
     def owners_changed(self) -> None:
-        """Follow a new table: only what this node owns is served."""
+        """Update the partitions that may be served."""
         self._owned = self.port.placement.owned_by(self.port.node_id)
 
     @property
     def open_count(self) -> int:
-        """How many snapshots are kept."""
+        """The number of open snapshots."""
         return len(self._open)
 
     def serve(self, connection: int, node_id: NodeId, message: Message) -> None:
-        """Answer a PULL; raises ``ValueError`` for a malformed one."""
+        """Answer a PULL. Raises ValueError if it is malformed."""
         pull = read_pull(message, self.port.placement)
         unowned = [each.partition for each in pull.wanted if each.partition not in self._owned]
         if unowned:
@@ -93,14 +86,13 @@ class Server:
         self.port.reply(connection, (PAGE, message[1], self.port.hybrid, state, self.hints_for(node_id), listed))
 
     def tick(self) -> None:
-        """Drop snapshots whose pullers have not come back."""
+        """Drop idle snapshots."""
         oldest_s = self.port.now_s - self.settings.snapshot_idle_s
         for node_id in [node_id for node_id, each in self._open.items() if each.used_s < oldest_s]:
             del self._open[node_id]
             self.snapshots_lost += 1
 
     def next_due_s(self) -> float:
-        """Return when a snapshot may be dropped."""
         return min((each.used_s for each in self._open.values()), default=float("inf")) + self.settings.snapshot_idle_s
 
     def _parts(self, node_id: NodeId, pull: Pull) -> list[Part]:

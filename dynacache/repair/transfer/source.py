@@ -1,14 +1,11 @@
-"""What a puller knows of one source: what it said of its state, what was taken from it, what is to come.
+"""The puller's state for one source.
 
-What: ``Source`` holds, for one other owner, its last heard state, the partitions that are to be taken from it, those
-that were, and the one that is under way; ``Asked`` is the single PULL that may be out to it.
+A source has at most one PULL in flight and one partly transferred partition. Its reported state is forgotten when its
+link drops, because it may return empty. State is kept in bitmaps, because there are thousands of partitions and few
+peers.
 
-Invariant: of one source at most one PULL is out and at most one partition begun. What a source said is forgotten when
-it goes away, since it may come back without memory; what was taken from it stays taken.
-
-Why it is left alone after an answer that took longer than others did: then one of the two nodes is busy, with clients
-most likely, and a transfer can wait (as in LEDBAT, RFC 6817, where growing delay is the sign of someone else's load).
-Why bitmaps by source and not objects by partition: a node has thousands of partitions and few peers.
+The puller backs off after a slower reply than usual, which suggests that one of the nodes is busy with clients (as in
+LEDBAT, RFC 6817).
 """
 
 from collections.abc import Callable
@@ -19,32 +16,30 @@ from pyroaring import BitMap
 from dynacache.events import Message
 from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, RECORD_COST_BYTES, Page
 from dynacache.repair.transfer.rate import TokenBucket
-from dynacache.repair.transfer.warming import Standing
+from dynacache.repair.transfer.warming import ReplicaState
 from dynacache.types import NodeId
-
-__all__ = ["Asked", "Begun", "Source"]
 
 _LEAST_WINDOW = 8
 _RECORDS_PER_PAGE = 64
-"""Records that a page is made to hold: merging so many takes about a millisecond, however small they are."""
+"""The target number of records per page. Merging them takes about a millisecond, however small they are."""
 _FIRST_RECORD_BYTES = 128
 _LEAST_PAGE_BYTES = 4_096
-_PATIENCE_S = 0.02
-"""Delay beyond the usual that is put down to chance."""
-_YIELD = 2.0
-"""Times that delay for which a source is then left alone."""
-_YIELD_LONGEST_S = 1.0
-_USUAL_GROWTH = 1.002
-"""By how much the usual delay is held to grow from one page to the next, so that a lasting change is believed."""
+_JITTER_S = 0.02
+"""Extra delay that is treated as noise."""
+_BACKOFF_FACTOR = 2.0
+"""The back-off, as a multiple of the extra delay."""
+_BACKOFF_LIMIT_S = 1.0
+_BASELINE_GROWTH = 1.002
+"""The baseline delay grows by this factor per page, so that it adapts to a lasting change."""
 _RETRY_FIRST_S = 0.1
 _RETRY_LONGEST_S = 5.0
-_FAILURES_TRUSTED = 3
-"""Failures in a row after which a source is treated as away, though its link is up."""
+_FAILURE_LIMIT = 3
+"""After this many consecutive failures, a source is treated as unreachable."""
 
 
 @attrs.frozen
-class Begun:
-    """A partition of which a part was taken: where to go on, and what its source was when the copy began."""
+class PartialTransfer:
+    """A partly transferred partition: the cursor, and the source's state when the transfer started."""
 
     cursor: int
     complete: bool
@@ -69,42 +64,42 @@ class Source:
     stale: BitMap = attrs.field(factory=BitMap)
     hints_left: int = 0
     todo: BitMap = attrs.field(factory=BitMap)
-    """To be taken from it."""
+    """Partitions to pull from it."""
     waited: BitMap = attrs.field(factory=BitMap)
-    """What cannot end before something is heard of it."""
+    """Partitions that are waiting for its state to change."""
     merged: BitMap = attrs.field(factory=BitMap)
-    """Taken from it, whatever its state was."""
+    """Partitions merged from it, in any state."""
     complete: BitMap = attrs.field(factory=BitMap)
-    """Taken from it while it was complete."""
-    begun: dict[int, Begun] = attrs.field(factory=dict)
-    asked: "Asked | None" = None
+    """Partitions merged from it while it was complete."""
+    begun: dict[int, PartialTransfer] = attrs.field(factory=dict)
+    asked: "PendingPull | None" = None
     failures: int = 0
     not_before_s: float = float("-inf")
     bytes_in: int = 0
     _window: int = PARTITIONS_PER_PULL
     _record_bytes: float = _FIRST_RECORD_BYTES
-    _usual_s: float = float("inf")
+    _baseline_s: float = float("inf")
 
     @property
-    def is_heard(self) -> bool:
-        """Whether it has said what state it is in since its link came up."""
+    def has_reported(self) -> bool:
+        """Whether it has reported its state since its link came up."""
         return self.heard_s != float("-inf")
 
     @property
     def is_usable(self) -> bool:
-        """Whether it is worth planning with: linked, and not failing again and again."""
-        return self.is_up and self.failures < _FAILURES_TRUSTED
+        """Whether it is connected and not failing repeatedly."""
+        return self.is_up and self.failures < _FAILURE_LIMIT
 
-    def standing(self, partition: int) -> Standing:
-        """Return what it last said of its copy."""
-        if not self.is_heard:
-            return Standing.UNHEARD
+    def replica_state(self, partition: int) -> ReplicaState:
+        """Return the last reported state of its replica."""
+        if not self.has_reported:
+            return ReplicaState.UNHEARD
         if partition in self.warming:
-            return Standing.WARMING
-        return Standing.STALE if partition in self.stale else Standing.COMPLETE
+            return ReplicaState.WARMING
+        return ReplicaState.STALE if partition in self.stale else ReplicaState.COMPLETE
 
     def linked(self, up: bool) -> None:
-        """Take note that its link came up or went down."""
+        """Record that its link came up or went down."""
         self.is_up = up
         self.heard_s = float("-inf")
         if up:
@@ -112,11 +107,10 @@ class Source:
             self.not_before_s = float("-inf")
 
     def heard(self, page: Page, now_s: float) -> tuple[BitMap, BitMap]:
-        """Take its state; return the partitions that are complete or not otherwise than before, and those of them that
-        are complete now."""
+        """Record its state. Returns the partitions whose state changed, and those of them that are now complete."""
         before = self.warming | self.stale
         after = page.warming | page.stale
-        changed = before ^ after if self.is_heard and self.is_usable else BitMap(self.owned)
+        changed = before ^ after if self.has_reported and self.is_usable else BitMap(self.owned)
         changed |= (self.warming ^ page.warming) & after
         self.warming, self.stale, self.hints_left = page.warming, page.stale, page.hints_left
         self.heard_s = now_s
@@ -124,7 +118,7 @@ class Source:
         return changed, changed - after
 
     def forget(self, partition: int) -> None:
-        """Begin a partition anew: what was taken of it counts no more."""
+        """Restart a partition: what was merged no longer counts."""
         for each in (self.todo, self.waited, self.merged, self.complete):
             each.discard(partition)
         self.begun.pop(partition, None)
@@ -133,33 +127,33 @@ class Source:
 
     @property
     def taking(self) -> BitMap:
-        """The partitions that nobody else need be asked for at present."""
+        """The partitions in progress, which no other source needs to be asked for."""
         begun = self.todo & BitMap(self.begun)
         return begun if self.asked is None else begun | self.asked.counted
 
     def choose(self, busy: BitMap) -> list[int]:
-        """Return the partitions for the next PULL, the one under way first; ``busy`` are those taken from others."""
+        """Return the partitions for the next PULL, the partly transferred one first. ``busy`` ones are skipped."""
         begun = [partition for partition in self.begun if partition in self.todo]
         free = self.todo - busy - BitMap(begun)
         return [*begun, *free[: self._window - len(begun)]]
 
     def page_bytes(self, most: int) -> int:
-        """Return how large the next page may be, at most ``most``."""
+        """Return the size limit of the next page, at most ``most``."""
         return min(most, max(_LEAST_PAGE_BYTES, int(self._record_bytes * _RECORDS_PER_PAGE)))
 
     def cost_bytes(self, page_bytes: int) -> int:
-        """Return what a page of this size is likely to count for where a rate is kept."""
+        """Estimate a page's cost for the rate limit."""
         return int(page_bytes * (1.0 + RECORD_COST_BYTES / self._record_bytes))
 
     def took(self, elapsed_s: float, now_s: float) -> None:
-        """Take note of how long a page took; yield when it was longer than usual."""
-        self._usual_s = min(elapsed_s, self._usual_s * _USUAL_GROWTH)
-        late_s = elapsed_s - self._usual_s
-        if late_s > _PATIENCE_S:
-            self.not_before_s = now_s + min(_YIELD_LONGEST_S, _YIELD * late_s)
+        """Record a page's latency, and back off if it was higher than usual."""
+        self._baseline_s = min(elapsed_s, self._baseline_s * _BASELINE_GROWTH)
+        late_s = elapsed_s - self._baseline_s
+        if late_s > _JITTER_S:
+            self.not_before_s = now_s + min(_BACKOFF_LIMIT_S, _BACKOFF_FACTOR * late_s)
 
     def served(self, asked_count: int, page: Page) -> None:
-        """Fit the next PULL to what this page had room for, and to how large its records were."""
+        """Adapt the next PULL to this page's number of parts and record size."""
         part_count, record_count = len(page.parts), page.record_count
         if record_count:
             self._record_bytes = page.size_bytes / record_count
@@ -167,33 +161,31 @@ class Source:
         self._window = min(PARTITIONS_PER_PULL, max(_LEAST_WINDOW, wanted))
 
     def failed(self, now_s: float) -> None:
-        """Leave it alone for a while, longer each time."""
+        """Back off exponentially."""
         pause_s = min(_RETRY_LONGEST_S, _RETRY_FIRST_S * 2.0**self.failures)
         self.failures = min(self.failures + 1, 16)
         self.not_before_s = now_s + pause_s
 
 
 @attrs.define(eq=False)
-class Asked:
-    """A PULL that is out; a ``ports.Waiter``. Only the first of answer and failure is handed on."""
+class PendingPull:
+    """A PULL in flight, and its ``ports.Waiter``. Only the first reply or failure is passed on."""
 
     source: Source
     named: frozenset[int]
     counted: BitMap
-    """Those named whose owners have not changed since."""
+    """The requested partitions whose owners have not changed since."""
     reserved_bytes: int
     since_ms: int
     asked_s: float
-    on_answer: Callable[["Asked", Message], None]
-    on_failure: Callable[["Asked"], None]
+    on_answer: Callable[["PendingPull", Message], None]
+    on_failure: Callable[["PendingPull"], None]
 
     def answered(self, message: Message) -> None:
-        """Hand the page on."""
         if self._end():
             self.on_answer(self, message)
 
     def failed(self) -> None:
-        """Say that there will be no page."""
         if self._end():
             self.on_failure(self)
 

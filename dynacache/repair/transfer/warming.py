@@ -1,31 +1,21 @@
-"""When a partition's memory is complete again, and whom to ask for it until then: a pure decision.
+"""Decides when a warming partition is complete, and which sources to ask until then.
 
-What: ``decide`` looks at one warming partition, at what has been merged from whom, and at what is known of the other
-owners, and returns how it ended, or whom to ask next and whom to wait for.
+A complete partition must have every write acknowledged under an earlier table, or before this node lost its data. All
+transfers start behind the fence: the source had our member table, so a write that did not include us is either in the
+transfer or was refused. There are three endings:
 
-Invariant: whatever was acknowledged under an earlier table, or before this node lost its memory, has been merged when a
-partition ends, in one of three cases. In each of them the copies were taken behind a fence: the source held our member
-table when its copy began, so a write that does not know us was in that copy or was refused.
+- ``DISPLACED``: the node that this one replaces was complete and is merged. Every old quorum is then a new one.
+- ``QUORUM``: N-W+1 complete members of Read(p) or of Old(p) are merged, which overlap every write quorum. N is the
+  replication factor, so with fewer other owners, all are needed. Even that is not enough if W-1 owners were removed
+  while this node had no data, because they and this node may have had the only replicas.
+- ``EVERYONE``: too few owners are complete for either. Every other owner is merged in any state, with its hints for us.
+  This is outside the fault model, and counts as ``memory_lost``. It waits until no owner makes progress, because a
+  warming one may be about to complete.
 
-``DISPLACED``   The one node that this one takes the place of was complete. Then this node is to the new owners what
-                that one was to the old, and every quorum among the old is one among the new.
-``QUORUM``      N-W+1 complete members of Read(p), or of Old(p). Every write was acknowledged by W of the N, so at
-                least one of these has it. Read differs from the owners before by one node at most, this one. N is the
-                replication factor: of a write from a time with more members one copy may be all that is left, so where
-                fewer others are owners than N-W+1, all of them. That is not enough where W-1 owners were removed while
-                this node had no memory: with its own copy, theirs may have been all there were (seed 2808).
-``EVERYONE``    Neither can come true any more, since too few owners are complete: then all that is left is what every
-                other owner has, whatever its state, and the hints for us. This is outside of the fault model (more than
-                W-1 copies were lost), so whoever ends a partition this way counts ``memory_lost`` and says so.
+An unreachable owner is awaited until it leaves the table, because it may have the only other replica of a write or
+delete. A stale replica is awaited while a complete one exists, because it may hold deleted values until it catches up.
 
-Why an owner that is away is waited for, in every case: it may be the one with the only other copy of an acknowledged
-write, or of a delete. It ends to be waited for when the table says that it is an owner no longer. Why a stale copy is
-waited for as long as someone is complete: it may hold what was deleted, and it will soon be compared with that one.
-Why the last case waits until nobody makes progress: another owner that is being filled may be complete in a moment, and
-then nothing was lost.
-
-``sim.ring`` models it: one source where two are due, the wrong source, or no fence each let a quorum read miss an
-acknowledged write.
+``sim.ring`` models these rules. Too few sources, the wrong source or no fence each let a quorum read miss a write.
 """
 
 import enum
@@ -37,19 +27,17 @@ from dynacache.cluster.placement.placement import Owners, Placement
 from dynacache.cluster.placement.ring_rules import witnesses
 from dynacache.types import NodeId
 
-__all__ = ["Decision", "Ending", "OwnerSets", "Standing", "View", "decide", "owner_sets"]
-
 
 class Ending(enum.Enum):
-    """Why a partition is complete again; see above."""
+    """Why a partition is complete. See the module docstring."""
 
     DISPLACED = "displaced"
     QUORUM = "quorum"
     EVERYONE = "everyone"
 
 
-class Standing(enum.Enum):
-    """What another owner last said of its copy of a partition."""
+class ReplicaState(enum.Enum):
+    """The last reported state of another owner's replica."""
 
     UNHEARD = "unheard"
     COMPLETE = "complete"
@@ -59,15 +47,15 @@ class Standing(enum.Enum):
 
 @attrs.frozen
 class OwnerSets:
-    """The owners of one partition by the three readings of the member table, each in order of their ids."""
+    """A partition's Read, Old and New owners, each sorted by id."""
 
     read: Owners
     old: Owners
     new: Owners
     copies: int = 3
-    """The replication factor, by which quorums are counted even where fewer members are left."""
+    """The replication factor, which sizes quorums even if fewer members are left."""
     displaced: NodeId | None = None
-    """Whose place the deciding node takes, if it takes the place of exactly one."""
+    """The node that the deciding node replaces, if there is exactly one."""
 
     def others(self, node_id: NodeId) -> Owners:
         """Return every owner but one."""
@@ -77,29 +65,27 @@ class OwnerSets:
 
 @attrs.frozen
 class View:
-    """What a node knows of the others with regard to one partition."""
+    """What a node knows about the other owners of one partition."""
 
-    standing: Callable[[NodeId], Standing]
+    replica_state: Callable[[NodeId], ReplicaState]
     is_up: Callable[[NodeId], bool]
     merged: Callable[[NodeId], bool]
-    """Whether all of its copy was merged here, whatever its state."""
+    """Whether an owner's replica was fully merged, in any state."""
     merged_complete: Callable[[NodeId], bool]
-    """Whether all of its copy was merged here, and the copy was complete when that began."""
-    hopeless: bool = False
-    """Whether the other owners have made no progress for so long that none seems about to be complete."""
-    bereft: bool = False
-    """Whether so many owners were removed meanwhile that they and this node may have had the only copies of a write."""
+    """Whether it was fully merged, and complete when the transfer started."""
+    stalled: bool = False
+    """Whether the other owners have made no progress for so long that none seems about to complete."""
+    lost_quorum: bool = False
+    """Whether so many owners were removed that they and this node may have had the only replicas of a write."""
 
 
 @attrs.frozen
 class Decision:
-    """What to do about one warming partition: end it, or ask and wait."""
+    """The next step for a warming partition: an ending, or sources to ask and to wait for."""
 
     ending: Ending | None = None
     ask: Owners = ()
-    """Whom to ask for their copy, in this order."""
     wait: Owners = ()
-    """Whom else it depends on."""
 
 
 def owner_sets(placement: Placement, partition: int, node_id: NodeId) -> OwnerSets:
@@ -111,39 +97,39 @@ def owner_sets(placement: Placement, partition: int, node_id: NodeId) -> OwnerSe
 
 
 def decide(node_id: NodeId, partition: int, sets: OwnerSets, view: View) -> Decision:
-    """Decide about a partition of ``node_id`` that is warming."""
-    place = sets.displaced
-    if place is not None:
-        if view.merged_complete(place):
+    """Decide the next step for a partition that is warming on ``node_id``."""
+    displaced = sets.displaced
+    if displaced is not None:
+        if view.merged_complete(displaced):
             return Decision(Ending.DISPLACED)
-        if view.is_up(place) and view.standing(place) is Standing.COMPLETE:
-            return Decision(ask=(place,))
-        if view.is_up(place) and view.standing(place) is Standing.UNHEARD:
-            return Decision(wait=(place,))
+        if view.is_up(displaced) and view.replica_state(displaced) is ReplicaState.COMPLETE:
+            return Decision(ask=(displaced,))
+        if view.is_up(displaced) and view.replica_state(displaced) is ReplicaState.UNHEARD:
+            return Decision(wait=(displaced,))
     best: Decision | None = None
     for owners in dict.fromkeys((sets.read, sets.old)):
         others = [each for each in owners if each != node_id]
-        needed = witnesses(sets.copies, sets.copies if view.bereft else len(others))
+        needed = witnesses(sets.copies, sets.copies if view.lost_quorum else len(others))
         found = _by_quorum(partition, others, needed, view)
         if found is not None and (best is None or found.ending or len(found.ask) > len(best.ask)):
             best = found
     if best is not None:
         return best
-    if place is not None and view.standing(place) in (Standing.COMPLETE, Standing.UNHEARD):
-        return Decision(wait=(place,))
+    if displaced is not None and view.replica_state(displaced) in (ReplicaState.COMPLETE, ReplicaState.UNHEARD):
+        return Decision(wait=(displaced,))
     return _by_everyone(sets.others(node_id), view)
 
 
 def _by_quorum(partition: int, others: list[NodeId], needed: int, view: View) -> Decision | None:
-    """Decide by so many complete ones of ``others``; None when so many cannot be complete."""
+    """Decide by ``needed`` complete sources among ``others``. Returns None if there cannot be so many."""
     if not others:
         return None
     needed -= sum(view.merged_complete(each) for each in others)
     if needed <= 0:
         return Decision(Ending.QUORUM)
     left = [each for each in others if not view.merged_complete(each)]
-    able = [each for each in left if view.standing(each) is Standing.COMPLETE]
-    unheard = [each for each in left if view.standing(each) is Standing.UNHEARD]
+    able = [each for each in left if view.replica_state(each) is ReplicaState.COMPLETE]
+    unheard = [each for each in left if view.replica_state(each) is ReplicaState.UNHEARD]
     if len(able) + len(unheard) < needed:
         return None
     here = [each for each in able if view.is_up(each)]
@@ -153,17 +139,19 @@ def _by_quorum(partition: int, others: list[NodeId], needed: int, view: View) ->
 
 
 def _by_everyone(others: Owners, view: View) -> Decision:
-    """Decide by all that is left anywhere."""
+    """Decide by the ``EVERYONE`` rule."""
     left = [each for each in others if not view.merged(each)]
-    someone_complete = any(view.standing(each) is Standing.COMPLETE or view.merged_complete(each) for each in others)
+    someone_complete = any(
+        view.replica_state(each) is ReplicaState.COMPLETE or view.merged_complete(each) for each in others
+    )
     ask = []
     for each in left:
-        standing = view.standing(each)
-        refreshed_first = standing is Standing.STALE and someone_complete
-        worth_asking = standing is Standing.COMPLETE or (view.hopeless and not refreshed_first)
-        if view.is_up(each) and standing is not Standing.UNHEARD and worth_asking:
+        replica_state = view.replica_state(each)
+        refreshed_first = replica_state is ReplicaState.STALE and someone_complete
+        worth_asking = replica_state is ReplicaState.COMPLETE or (view.stalled and not refreshed_first)
+        if view.is_up(each) and replica_state is not ReplicaState.UNHEARD and worth_asking:
             ask.append(each)
-    if not left and (view.hopeless or not others):
+    if not left and (view.stalled or not others):
         return Decision(Ending.EVERYONE)
     if not left:
         return Decision(wait=others)

@@ -1,20 +1,15 @@
-"""Which partitions are warming, who is asked for them, and how each ends.
+"""Tracks the warming partitions, assigns them to sources, and completes them.
 
-What: ``WarmingPlan`` marks partitions as warming, decides about each by ``warming.decide`` whenever something that the
-decision depends on has changed, hands the result to the sources, and ends partitions.
+``warming.decide`` runs again whenever a partition's owners, a source's state or link, or the merged data changes.
+Partitions with the same owners and state are decided as a group, so a link change costs a millisecond and not a
+hundred.
 
-Invariant: a partition that is warming here is in ``store.warming``, and nothing else is; each is decided about again
-after every change of its owners, of a source's state or link, and of what was merged. One that ends outside of the
-fault model is counted and noted, and it ends only when the others have reported that they keep no hints for this node,
-or have had ``hints_wait_s`` to deliver them. If that was from a stale copy, and there was no room for all of it, it
-ends as stale: were it complete, that copy would discard on meeting it what is held nowhere else.
+An ``EVERYONE`` ending waits until no node has hints for this one, or for ``hints_wait_s``. If a stale source's values
+did not all fit, the partition ends as stale. Otherwise that source would discard the only replicas when it catches up
+from this one.
 
-Why what was taken is taken again when a partition waits for very long: a delete that this node has missed may be
-forgotten by all others in the end. So its complete owners are merged again in time, which costs a few bytes where
-nothing differs; a partition for which that cannot be done becomes stale, as any copy out of touch for so long.
-Why by groups: a node may own ten thousand partitions, but few are unlike each other: those with the same owners, of
-whom the same is known, are decided about together. So one that was heard of or lost costs a millisecond, not a tenth of
-a second.
+A partition that waits very long is merged again from its complete owners, before they forget deletes that it missed. If
+that is impossible, it becomes stale.
 """
 
 from collections.abc import Iterable
@@ -27,17 +22,15 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.repair.ports import RepairPort
 from dynacache.repair.transfer.callbacks import Ended
-from dynacache.repair.transfer.source import Begun, Source
+from dynacache.repair.transfer.source import PartialTransfer, Source
 from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, View, decide, owner_sets
 from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 
-__all__ = ["WarmingPlan"]
-
 _SLICE_COUNT = 100
-"""Groups of partitions decided about in one step."""
+"""The number of groups decided in one step."""
 _SHOWN_COUNT = 10
-"""Partitions named in a note."""
+"""The number of partitions named in a log event."""
 _REMOVED = frozenset({MemberState.REMOVING, MemberState.REMOVED})
 
 
@@ -52,37 +45,37 @@ class WarmingPlan:
     ended: Ended
     stale_after_ms: int
     endings: dict[Ending, int] = attrs.field(factory=lambda: dict.fromkeys(Ending, 0))
-    """How many partitions ended in each way since the process began."""
+    """The number of endings of each kind since the process started."""
     started_s: float = 0.0
     done: int = 0
-    """Partitions ended since nothing was warming."""
+    """Partitions completed in the current transfer."""
     lost: int = 0
-    """How many of them ended outside of the fault model."""
+    """Those of them with an ``EVERYONE`` ending."""
     loaded: BitMap = attrs.field(factory=BitMap)
     """The warming partitions that were loaded from disk."""
     recent: BitMap = attrs.field(factory=BitMap)
     """Those of them that lack only recent changes."""
     _undecided: BitMap = attrs.field(factory=BitMap)
     _by_owners: dict[OwnerSets, BitMap] | None = None
-    """The warming partitions by their owners; None when that must be worked out."""
+    """The warming partitions by owners, or None if it must be recomputed."""
     synced_ms: dict[int, int] = attrs.field(factory=dict)
-    """When each was in touch with a complete owner: when it began to be filled, or the last such copy was begun."""
+    """When each started warming, or last started a transfer from a complete owner."""
     _sync_due_ms: int = 0
     _lacking: BitMap = attrs.field(factory=BitMap)
-    """Those of which a stale copy had values for which there was no room here."""
+    """Partitions for which a stale source had values that did not fit."""
     _removed_owners: dict[int, int] = attrs.field(factory=dict)
-    """How many owners of a warming partition were removed before all of their copy was merged here."""
-    _bereft: BitMap = attrs.field(factory=BitMap)
-    """Those of which these were W-1 or more."""
+    """For each partition, the number of owners removed before their replica was merged."""
+    _lost_quorum: BitMap = attrs.field(factory=BitMap)
+    """Partitions for which that number is at least W-1."""
     _since_ms: dict[int, int] = attrs.field(factory=dict)
     _ready_s: dict[int, float] = attrs.field(factory=dict)
-    """Since when partitions wait for nothing but hints."""
-    _untold: list[int] = attrs.field(factory=list)
+    """Since when each partition has been waiting only for hints."""
+    _unlogged: list[int] = attrs.field(factory=list)
     _progress_s: float = 0.0
-    _hopeless: bool = False
+    _stalled: bool = False
 
     def add(self, partitions: Iterable[int]) -> None:
-        """Mark partitions as warming and begin with them anew."""
+        """Mark partitions as warming, and restart their transfers."""
         warming = self.store.warming
         if not warming:
             self.started_s = self.port.now_s
@@ -96,11 +89,11 @@ class WarmingPlan:
         self._made_progress()
 
     def remove(self, partition: int) -> None:
-        """Take note that a partition is no longer this node's."""
+        """Drop a partition that this node no longer owns."""
         self._close(partition)
 
     def forget(self, partition: int) -> None:
-        """Let nothing that was taken so far count for a partition: its owners changed, or its memory is in doubt."""
+        """Restart a partition: what was merged no longer counts."""
         for source in self.sources.values():
             source.forget(partition)
         self._lacking.discard(partition)
@@ -109,7 +102,7 @@ class WarmingPlan:
         self._undecided.add(partition)
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Take note of another table, while the sources are still those under the one before."""
+        """Count removed owners. Call this before the sources are updated to the new table."""
         for name, source in self.sources.items():
             entry = after.table.entries.get(name)
             if entry is None or entry.state not in _REMOVED:
@@ -118,29 +111,27 @@ class WarmingPlan:
                 if name in before.owners(partition):
                     count = self._removed_owners[partition] = self._removed_owners.get(partition, 0) + 1
                     if count >= before.factor_of(partition) // 2:
-                        self._bereft.add(partition)
+                        self._lost_quorum.add(partition)
         self.owners_changed()
 
     def owners_changed(self) -> None:
-        """Take note of another table."""
         self._by_owners = None
 
     def linked(self, source: Source) -> None:
-        """Take note that a source's link came up or went down, or that it fails too often or no more. One that is back
-        may make others complete, or become so: what seemed hopeless is not until it has had the time for that."""
+        """Record that a source became usable or unusable. Its return counts as progress, because it may complete."""
         concerned = source.owned & self.store.warming
         self._undecided |= concerned
         if concerned and source.is_usable:
             self._made_progress()
 
     def heard(self, changed: BitMap, completed: BitMap) -> None:
-        """Take note that the state of a source's partitions changed; some of them are complete now."""
+        """Record that a source's partitions changed state."""
         self._undecided |= changed & self.store.warming
         if completed & self.store.warming:
             self._made_progress()
 
-    def merged(self, source: Source, partition: int, begun: Begun) -> None:
-        """Take note that all of a source's copy of a partition is merged."""
+    def merged(self, source: Source, partition: int, begun: PartialTransfer) -> None:
+        """Record that a source's replica of a partition is fully merged."""
         source.todo.discard(partition)
         source.merged.add(partition)
         if begun.complete:
@@ -152,13 +143,13 @@ class WarmingPlan:
         self._undecided.add(partition)
 
     def step(self) -> None:
-        """Decide about what is undecided, a slice of it at most, and end what may end by the clock."""
-        self._look_at_the_clock()
+        """Check timers, and decide about a bounded number of groups."""
+        self._check_timers()
         for sets, group in self._groups():
             self._undecided -= group
             self._decide(sets, group)
-        if self._untold:
-            lost, self._untold = self._untold, []
+        if self._unlogged:
+            lost, self._unlogged = self._unlogged, []
             self.port.note("memory.lost", "error", partitions=len(lost), among_them=lost[:_SHOWN_COUNT])
 
     @property
@@ -168,15 +159,15 @@ class WarmingPlan:
 
     @property
     def waits_for_hints(self) -> bool:
-        """Whether some partition waits for hints alone, so that everybody must be asked about them."""
+        """Whether a partition is waiting only for hints, so that every source must be probed."""
         return bool(self._ready_s)
 
     def waiting_for(self) -> dict[NodeId, int]:
-        """Return how many partitions cannot end before something is heard of a node."""
+        """Return the number of partitions waiting for each node."""
         return {node_id: len(source.waited) for node_id, source in self.sources.items() if source.waited}
 
     def _groups(self) -> list[tuple[OwnerSets, BitMap]]:
-        """Return groups of undecided partitions that are alike, a slice of them."""
+        """Return a bounded number of groups of undecided partitions with the same owners and state."""
         undecided = self._undecided & self.store.warming
         if not undecided:
             self._undecided.clear()
@@ -190,14 +181,14 @@ class WarmingPlan:
         for sets, partitions in self._by_owners.items():
             group = partitions & undecided
             if group:
-                found += [(sets, piece) for piece in self._alike(sets, group)]
+                found += [(sets, piece) for piece in self._split_by_state(sets, group)]
                 if len(found) >= _SLICE_COUNT:
                     break
         return found
 
-    def _alike(self, sets: OwnerSets, group: BitMap) -> list[BitMap]:
-        """Return the parts of a group of which the same is known."""
-        pieces = [part for part in (group & self._bereft, group - self._bereft) if part]
+    def _split_by_state(self, sets: OwnerSets, group: BitMap) -> list[BitMap]:
+        """Split a group by the state of its partitions at each source."""
+        pieces = [part for part in (group & self._lost_quorum, group - self._lost_quorum) if part]
         for node_id in sets.others(self.port.node_id):
             source = self.sources[node_id]
             for known in (source.merged, source.complete, source.warming, source.stale):
@@ -208,12 +199,12 @@ class WarmingPlan:
     def _decide(self, sets: OwnerSets, group: BitMap) -> None:
         sources, first = self.sources, group.min()
         view = View(
-            standing=lambda each: sources[each].standing(first),
+            replica_state=lambda each: sources[each].replica_state(first),
             is_up=lambda each: sources[each].is_usable,
             merged=lambda each: first in sources[each].merged,
             merged_complete=lambda each: first in sources[each].complete,
-            hopeless=self._hopeless,
-            bereft=first in self._bereft,
+            stalled=self._stalled,
+            lost_quorum=first in self._lost_quorum,
         )
         decision = decide(self.port.node_id, first, sets, view)
         self._assign(group, sets.others(self.port.node_id), decision)
@@ -242,7 +233,7 @@ class WarmingPlan:
         return ready_s <= self._hints_done_s() or self.port.now_s >= ready_s + self.settings.hints_wait_s
 
     def _hints_done_s(self) -> float:
-        """Return the last moment at which everybody had said to have no hints for this node."""
+        """Return the latest time as of which every source reported no hints for this node."""
         if any(not source.is_up or source.hints_left for source in self.sources.values()):
             return float("-inf")
         return min((source.heard_s for source in self.sources.values()), default=float("inf"))
@@ -256,33 +247,33 @@ class WarmingPlan:
         self.done += 1
         if ending is Ending.EVERYONE:
             self.lost += 1
-            self._untold.append(partition)
+            self._unlogged.append(partition)
         self.ended(partition, since_ms)
 
     def _close(self, partition: int) -> None:
-        """Forget all about a partition, which is warming no more."""
+        """Remove all state of a partition that is no longer warming."""
         self.forget(partition)
         self._undecided.discard(partition)
-        for each in (self._bereft, self.loaded, self.recent):
+        for each in (self._lost_quorum, self.loaded, self.recent):
             each.discard(partition)
         self._removed_owners.pop(partition, None)
         self.synced_ms.pop(partition, None)
         self.store.warming.discard(partition)
 
-    def _look_at_the_clock(self) -> None:
-        hopeless = self.port.now_s >= self._progress_s + self.settings.patience_s
-        if hopeless and not self._hopeless:
+    def _check_timers(self) -> None:
+        stalled = self.port.now_s >= self._progress_s + self.settings.patience_s
+        if stalled and not self._stalled:
             self._undecided |= self.store.warming
-        self._hopeless = hopeless
+        self._stalled = stalled
         if self._ready_s:
             done_s, late_s = self._hints_done_s(), self.port.now_s - self.settings.hints_wait_s
             self._undecided.update(p for p, ready_s in self._ready_s.items() if ready_s <= done_s or ready_s <= late_s)
 
         if self.synced_ms and self.port.now_ms >= self._sync_due_ms:
             self._sync_due_ms = self.port.now_ms + self.stale_after_ms // 10
-            self._keep_in_touch()
+            self._refresh_old_transfers()
 
-    def _keep_in_touch(self) -> None:
+    def _refresh_old_transfers(self) -> None:
         now_ms = self.port.now_ms
         for partition, synced_ms in self.synced_ms.items():
             if now_ms - self._since_ms.get(partition, now_ms) > self.stale_after_ms // 2:
@@ -292,4 +283,4 @@ class WarmingPlan:
 
     def _made_progress(self) -> None:
         self._progress_s = self.port.now_s
-        self._hopeless = False
+        self._stalled = False

@@ -1,11 +1,10 @@
-"""Measure what an exchange costs: run by hand, prints one line a case.
+"""Measures the cost of anti-entropy.
 
     python -m tests.repair.anti_entropy.measure [entries [differences ...]]
 
-Two owners of all partitions with the same entries exchange over a fake wire in virtual time; then one of them takes so
-many writes that the other misses, and they exchange until they are equal. Bytes are those of packed messages, both
-directions, without the records that travel (written apart); seconds are processor time of both sides together. With
-``walk`` the marks of what changed are lost first, so that the differences are found by a walk.
+Two equal owners run on a fake network in virtual time. One misses some writes, and they repair until equal. Bytes are
+those of all messages, with records counted separately. Seconds are the CPU time of both sides. With ``walk``, the dirty
+marks are dropped first.
 """
 
 import sys
@@ -28,11 +27,11 @@ REPAIR = RepairConfig(repair_bytes_per_s=1 << 30)
 
 @attrs.frozen
 class ExchangeFigures:
-    """What it took to become equal, or to find that all is."""
+    """The cost of one repair or comparison."""
 
     differences: int
     pairs: int
-    """Questions, each with one answer."""
+    """Round trips."""
 
     message_bytes: int
     record_bytes: int
@@ -44,7 +43,7 @@ class ExchangeFigures:
 
 
 def filled_world(entries: int) -> World:
-    """Return two owners that hold the same, compared once."""
+    """Return two equal owners that have compared once."""
     storage = StorageSettings(limit_bytes=1 << 31)
     world = World(("a", "b"), repair=REPAIR, storage=storage, partitions=PARTITIONS)
     a, b = world.owners["a"], world.owners["b"]
@@ -61,7 +60,7 @@ def filled_world(entries: int) -> World:
 
 
 def measure_rest(world: World, virtual_s: float = 300.0) -> ExchangeFigures:
-    """Return what exchanges without any difference cost, per exchange; the time is that of the whole stretch."""
+    """Return the cost per session without differences. The time is that of the whole run."""
     world.forget_traffic()
     before_s = time.process_time()
     longest_s = _run(world, virtual_s)
@@ -71,7 +70,7 @@ def measure_rest(world: World, virtual_s: float = 300.0) -> ExchangeFigures:
 
 
 def measure_differences(world: World, differences: int, *, walk: bool = False) -> ExchangeFigures:
-    """Return what it costs to repair so many missed writes, from the next exchange until all is equal."""
+    """Return the cost of repairing some missed writes."""
     a, start_s = world.owners["a"], world.now_s
     for index in range(differences):
         a.make(b"key-%d" % (index * 997 % 1_000_003), b"%064d" % int(world.now_s))

@@ -1,4 +1,4 @@
-"""An owner without others: it exchanges with nobody, and is never behind."""
+"""A sole owner runs no anti-entropy and is never stale."""
 
 from pyroaring import BitMap
 
@@ -12,7 +12,7 @@ def _exchange(world: World, name: str) -> Exchange:
     return world.owners[name].exchange
 
 
-def test_a_node_alone_exchanges_with_nobody() -> None:
+def test_a_sole_owner_starts_no_session() -> None:
     world = World(("a",), copies=1)
     world.write(b"key", b"value", "a")
     world.run(60)
@@ -23,8 +23,8 @@ def test_a_node_alone_exchanges_with_nobody() -> None:
     assert not world.owners["a"].engine.stale
 
 
-def test_a_copy_that_has_become_the_only_one_is_not_stale_any_more() -> None:
-    """Seed 2667: taken over from a stale one, and no other owner to be compared with."""
+def test_a_stale_replica_that_becomes_the_only_one_is_no_longer_stale() -> None:
+    """There is no other owner to catch up from."""
     world = World(("a",), copies=1)
     alone = world.owners["a"].engine
     alone.stale |= BitMap(range(16))
@@ -37,7 +37,7 @@ def test_a_copy_that_has_become_the_only_one_is_not_stale_any_more() -> None:
     assert list(shared.owners["a"].engine.stale) == [5]
 
 
-def test_who_was_alone_for_long_has_missed_nothing_when_another_owner_comes() -> None:
+def test_a_long_time_sole_owner_is_not_stale_when_another_owner_joins() -> None:
     world = World(("a",), copies=2)
     world.write(b"key", b"value", "a")
     exchange, owner = _exchange(world, "a"), world.owners["a"]

@@ -1,4 +1,4 @@
-"""What asking and answering share: marks, digests of any node, records taken in."""
+"""The state that initiator and responder share: dirty marks, digests and merging records."""
 
 import pytest
 from pyroaring import BitMap
@@ -14,7 +14,7 @@ def _ground(world: World, name: str) -> ExchangeGround:
 
 
 def _other(owner: Owner, key: bytes, value: bytes) -> bytes:
-    """Return a record of a key that someone else wrote without knowing ours."""
+    """Return a concurrent record from another writer."""
     partition = owner.partition(key)
     local = owner.engine.peek(partition, key)
     if local is not None:
@@ -26,7 +26,7 @@ def _other(owner: Owner, key: bytes, value: bytes) -> bytes:
     return sent
 
 
-def test_peers_are_all_who_share_a_partition() -> None:
+def test_peers_are_the_nodes_that_share_a_partition() -> None:
     world = World(("a", "b", "c", "d"))
     ground = _ground(world, "a")
     assert sorted(ground.peers) == ["b", "c", "d"]
@@ -36,7 +36,7 @@ def test_peers_are_all_who_share_a_partition() -> None:
     assert ground.owned == placement.owned_by("a")
 
 
-def test_a_write_is_marked_toward_those_who_own_it() -> None:
+def test_a_write_is_marked_dirty_for_the_other_owners() -> None:
     world = World(("a", "b", "c", "d"))
     ground = _ground(world, "a")
     for view in ground.peers.values():
@@ -69,7 +69,7 @@ def test_the_digest_of_any_node_is_the_sum_of_those_below() -> None:
     assert ground.counters.nodes_compared == len(nodes)
 
 
-def test_a_record_is_taken_and_nothing_given_back() -> None:
+def test_a_newer_record_is_merged_and_nothing_is_returned() -> None:
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     record = a.make(b"key", b"value")
@@ -78,7 +78,7 @@ def test_a_record_is_taken_and_nothing_given_back() -> None:
     assert b.exchange.ground.take(b"key", record)[2] is None
 
 
-def test_what_became_a_third_version_is_given_back() -> None:
+def test_a_concurrent_record_returns_the_merge() -> None:
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     b.make(b"key", b"of b")
@@ -91,7 +91,7 @@ def test_what_became_a_third_version_is_given_back() -> None:
     assert b.exchange.ground.counters.conflicts_merged == 1
 
 
-def test_what_is_older_is_answered_by_what_we_have() -> None:
+def test_an_older_record_returns_ours() -> None:
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     old = a.make(b"key", b"old")
@@ -100,7 +100,7 @@ def test_what_is_older_is_answered_by_what_we_have() -> None:
     assert b.exchange.ground.counters.conflicts_merged == 0
 
 
-def test_what_was_superseded_here_is_not_taken() -> None:
+def test_a_superseded_record_is_not_merged() -> None:
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     record = a.make(b"key", b"old")
@@ -140,7 +140,7 @@ def test_a_refused_record_changes_nothing() -> None:
     assert owner.held(b"key") is None
 
 
-def test_partitions_to_visit_first_leave_the_list_when_no_peer_may_differ() -> None:
+def test_a_partition_leaves_the_priority_list_when_no_peer_may_differ() -> None:
     world = World(("a", "b", "c"))
     ground = _ground(world, "a")
     ground.engine.dirty |= BitMap([2, 3])

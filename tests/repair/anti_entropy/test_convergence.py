@@ -1,7 +1,4 @@
-"""Copies that differ become equal, and what is equal, evicted, expired or reaped costs nothing.
-
-Real stores and real cores on a fake wire with virtual time (``exchange_world``).
-"""
+"""Replicas converge, and equal, evicted, expired or reaped entries cost no traffic."""
 
 from random import Random
 
@@ -68,8 +65,8 @@ def test_concurrent_writes_are_merged_in_one_exchange_and_counted() -> None:
 
 @settings(max_examples=15, deadline=None)
 @given(st.integers(0, 10**6))
-def test_any_divergence_converges_over_a_bad_wire(seed: int) -> None:
-    """Writes and deletes reach some owners, messages are lost, repeated, reordered, links are cut; then all heals."""
+def test_any_divergence_converges_over_a_faulty_network(seed: int) -> None:
+    """Writes and deletes reach some owners, while messages are lost, repeated and reordered. Then the network heals."""
     random = Random(seed)
     names = ("a", "b", "c")
     repair = RepairConfig(answer_timeout_ms=2_000, repair_bytes_per_s=random.choice([65_536, 4 << 20]))
@@ -98,7 +95,7 @@ def test_any_divergence_converges_over_a_bad_wire(seed: int) -> None:
 
 
 def _unmarked(world: World) -> tuple[str, str, int] | None:
-    """Return a leaf that differs between two owners and is marked (or settled) at neither; None if there is none."""
+    """Return a differing leaf that neither owner has marked or settled, or None."""
     forest = Forest(world.partitions)
     names = sorted(world.owners)
     for owner in world.owners.values():
@@ -128,7 +125,7 @@ def _unmarked(world: World) -> tuple[str, str, int] | None:
 # Cost
 
 
-def test_no_difference_costs_one_small_message_pair_an_exchange() -> None:
+def test_equal_replicas_cost_one_small_round_trip_per_session() -> None:
     world = World(storage=ROOMY)
     for index in range(500):
         world.write(b"key%d" % index, b"value", "a")
@@ -161,7 +158,7 @@ def test_bytes_follow_the_differences_and_not_the_data() -> None:
     assert costs[3000, 30] < 30 * 1_000
 
 
-def test_under_load_an_exchange_does_not_list_what_is_equal_again() -> None:
+def test_under_load_a_session_does_not_list_leaves_that_are_equal_again() -> None:
     world = World(storage=ROOMY, partitions=64)
     for index in range(2000):
         world.write(b"key%d" % index, b"value", "a")
@@ -210,7 +207,7 @@ def test_expiry_transfers_nothing() -> None:
 
 
 def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
-    """No slice removes them all at once: meanwhile a side says "not now" and nothing is compared."""
+    """Expiry takes several slices. Until it finishes, the responder answers NOT_NOW."""
     world = World(storage=StorageSettings(limit_bytes=256 << 20), seed=3)
     expire_ms = world.owners["a"].now_ms + 60_000
     for index in range(100_000):
@@ -245,8 +242,8 @@ def test_eviction_of_different_entries_transfers_nothing() -> None:
 
 
 @pytest.mark.parametrize("missing", [40, 400])
-def test_two_full_stores_never_play_ping_pong(missing: int) -> None:
-    """What one lacks the other cannot give it: it is witnessed while there is room for ghosts, then settled."""
+def test_two_full_stores_do_not_refill_each_other(missing: int) -> None:
+    """A missing value becomes a ghost while there is room for one, and is settled after that."""
     world = World(storage=TIGHT)
     for index in range(1500):
         at = "ab"[index % 2]
@@ -262,8 +259,8 @@ def test_two_full_stores_never_play_ping_pong(missing: int) -> None:
     assert world.total("witnessed") > 0 or world.total("settled_leaves") > 0
 
 
-def test_who_has_no_room_for_ghosts_keeps_no_two_others_busy(monkeypatch) -> None:
-    """Simulator, 6019 and 6043 with small stores: one holds a value, one has its ghost, one has nothing of it."""
+def test_a_node_without_room_for_ghosts_keeps_no_other_owners_busy(monkeypatch) -> None:
+    """One owner has a value, one has its ghost, and one has neither."""
     world = World(("a", "b", "c"), storage=ROOMY)
     roomy = world.owners["a"].engine.admission
     monkeypatch.setattr(type(roomy), "admits", lambda admission: admission is roomy)
@@ -330,7 +327,7 @@ def test_what_was_settled_for_lack_of_room_is_repaired_when_there_is_room() -> N
     assert world.equal()
 
 
-def test_tombstones_are_reaped_early_once_everyone_is_known_to_hold_them_and_stay_gone() -> None:
+def test_tombstones_are_reaped_early_once_every_owner_has_them_and_stay_gone() -> None:
     storage = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=60_000, gc_grace_max_ms=3_600_000)
     world = World(("a", "b", "c"), storage=storage)
     for index in range(50):

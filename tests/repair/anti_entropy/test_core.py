@@ -1,7 +1,4 @@
-"""The exchange core: its limits, its schedule, copies away for too long, owners that change, what operators ask.
-
-Real stores and real cores on a fake wire with virtual time (``exchange_world``).
-"""
+"""The anti-entropy core: limits, scheduling, stale replicas, ring changes and operator commands."""
 
 from typing import Any
 
@@ -31,7 +28,7 @@ def _values(owner: Owner, keys: list[bytes]) -> list[bytes | None]:
 # Limits
 
 
-def test_what_is_young_is_left_alone() -> None:
+def test_young_entries_are_skipped() -> None:
     world = World(delay_s=0.3)
     world.run(30)
     for step in range(100):
@@ -41,7 +38,7 @@ def test_what_is_young_is_left_alone() -> None:
     assert world.total("records_sent") == 0
 
 
-def test_the_rate_holds_and_large_values_travel_alone() -> None:
+def test_the_rate_holds_and_large_values_are_sent_alone() -> None:
     world = World(storage=StorageSettings(limit_bytes=64 << 20), repair=RepairConfig(repair_bytes_per_s=300_000))
     world.run(25)
     for index in range(12):
@@ -74,7 +71,7 @@ def test_busy_clients_slow_repair_down_and_never_stop_it() -> None:
     assert world.equal()
 
 
-def test_refused_records_are_offered_ever_more_rarely() -> None:
+def test_refused_records_are_retried_with_backoff() -> None:
     world = World(storage=StorageSettings(eviction="noeviction"))
     for index in range(400):
         world.write(b"key%d" % index, None, "ab"[index % 2], reaches=())
@@ -90,7 +87,7 @@ def test_refused_records_are_offered_ever_more_rarely() -> None:
     assert world.kinds.count(RECORDS) + world.kinds.count(DIFFERENCES) < 30
 
 
-def test_a_stale_copy_that_refuses_records_asks_more_often_than_a_complete_one() -> None:
+def test_a_stale_replica_that_refuses_records_backs_off_less() -> None:
     world = World()
     exchange = _exchange(world, "a")
     view = exchange.ground.peers["b"]
@@ -105,7 +102,7 @@ def test_a_stale_copy_that_refuses_records_asks_more_often_than_a_complete_one()
     assert pauses[1] < 1.2 * 2 * 10 * 2**STALE_REFUSAL_DOUBLINGS
 
 
-def test_at_most_so_many_exchanges_at_once() -> None:
+def test_the_session_limit_holds() -> None:
     world = World(("a", "b", "c", "d", "e"), delay_s=0.5, repair=RepairConfig(session_limit=2))
     for _ in range(60):
         world.run(0.5)
@@ -113,7 +110,7 @@ def test_at_most_so_many_exchanges_at_once() -> None:
     assert world.total("exchanges_equal") > 5
 
 
-def test_malformed_questions_raise_and_change_nothing() -> None:
+def test_malformed_requests_raise_and_change_nothing() -> None:
     world = World()
     owner = world.owners["a"]
     handlers = owner.exchange.handlers
@@ -148,7 +145,7 @@ def test_malformed_questions_raise_and_change_nothing() -> None:
 # Time
 
 
-def test_a_copy_without_a_sync_becomes_stale_and_is_caught_up_by_a_complete_one() -> None:
+def test_a_replica_without_a_sync_becomes_stale_and_catches_up_from_a_complete_one() -> None:
     storage = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=50_000, gc_grace_max_ms=200_000)
     world = World(("a", "b", "c"), storage=storage)
     world.write(b"gone", b"value", "a")
@@ -173,8 +170,8 @@ def test_a_copy_without_a_sync_becomes_stale_and_is_caught_up_by_a_complete_one(
     assert world.equal()
 
 
-def test_a_stale_copy_is_caught_up_though_its_peers_ask_it_again_and_again() -> None:
-    """The peers cannot visit first what is stale here; did that postpone our own turn, it would stay so for ever."""
+def test_a_stale_replica_catches_up_although_its_peers_keep_initiating() -> None:
+    """Only the stale side can catch up, so the peers' sessions must not postpone its own."""
     world = World(names=("a", "b", "c"))
     world.write(b"key", b"value", "a")
     world.run(25)
@@ -186,7 +183,7 @@ def test_a_stale_copy_is_caught_up_though_its_peers_ask_it_again_and_again() -> 
     assert not stale
 
 
-def test_two_stale_copies_merge_and_lose_nothing() -> None:
+def test_two_stale_replicas_merge_and_lose_nothing() -> None:
     storage = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=50_000, gc_grace_max_ms=200_000)
     world = World(storage=storage)
     world.write(b"both", b"value", "a")
@@ -225,13 +222,13 @@ def test_a_clock_set_back_does_not_hide_how_long_ago_the_last_sync_was() -> None
     assert exchange.last_sync_ms(3) <= world.owners["a"].now_ms
 
 
-def test_warming_copies_are_left_out_on_both_sides_and_compared_anew_afterwards() -> None:
+def test_warming_replicas_are_excluded_on_both_sides_and_compared_afterwards() -> None:
     world = World()
     for index in range(100):
         world.write(b"key%d" % index, b"value", "a", reaches=())
     world.owners["b"].engine.warming |= BitMap(range(8))
     world.run(60)
-    a, b = world.owners["a"].engine, world.owners["b"].engine
+    a, b = world.owners["a"].engine.replica, world.owners["b"].engine.replica
     assert all(a.roots[p] == b.roots[p] for p in range(8, 16))
     assert not any(b.roots[p] for p in range(8))
     sync_ms = _exchange(world, "a").last_sync_ms
@@ -243,7 +240,7 @@ def test_warming_copies_are_left_out_on_both_sides_and_compared_anew_afterwards(
     assert world.equal()
 
 
-# Owners that change
+# Ring changes
 
 
 def test_a_lost_partition_is_handed_over_and_cleared() -> None:
@@ -285,7 +282,7 @@ def test_the_last_owner_drops_a_value_whose_delete_the_leaver_has_forgotten() ->
     assert [bool(world.owners["a"].held(key)) for key in (b"kept", b"deleted")] == [True, False]
 
 
-def test_a_lost_partition_that_waited_for_too_long_is_handed_over_without_what_may_have_been_deleted() -> None:
+def test_a_stale_departing_partition_is_handed_over_without_its_old_entries() -> None:
     world = World(("a", "b", "c", "d"), storage=StorageSettings(gc_grace_min_ms=20_000, gc_grace_max_ms=60_000))
     owned = world.owners["d"].placement.owned_by("d")
     key = next(b"key%d" % i for i in range(999) if world.owners["d"].partition(b"key%d" % i) in owned)
@@ -326,7 +323,7 @@ def test_a_partition_that_comes_back_is_not_cleared() -> None:
     assert not world.owners["d"].exchange.departing
 
 
-def test_exchanges_under_way_end_when_owners_change() -> None:
+def test_running_sessions_stop_when_owners_change() -> None:
     world = World(("a", "b", "c", "d"), delay_s=2.0)
     world.write(b"key", b"value", "a", reaches=())
     while not any(owner.exchange.runner.running for owner in world.owners.values()):
@@ -338,7 +335,7 @@ def test_exchanges_under_way_end_when_owners_change() -> None:
 # Operators
 
 
-def test_repair_now_walks_at_once_and_says_how_it_stands() -> None:
+def test_repair_now_walks_at_once_and_reports_progress() -> None:
     world = World()
     world.run(30)
     world.write(b"key", b"value", "a", reaches=())
@@ -362,7 +359,7 @@ def test_repair_now_walks_at_once_and_says_how_it_stands() -> None:
     assert row["last_ms_ago"] < 3_000
 
 
-def test_repair_now_of_one_partition_looks_at_that_one() -> None:
+def test_repair_now_of_one_partition_compares_that_one() -> None:
     world = World()
     world.run(30)
     partition = world.owners["a"].partition(b"key")

@@ -1,4 +1,4 @@
-"""What the asker does about each entry in which the two sides differ."""
+"""The initiator's decisions about differing entries."""
 
 import pytest
 
@@ -33,12 +33,12 @@ class _Case:
         return self.owner.engine.store.fingerprint(key)
 
     def side(self, key: bytes, kind: int = RESIDENT, age_ms: int = 5_000, expire_s: int = 0) -> Side:
-        """Return one entry as a side has it."""
+        """Return one side's entry."""
         entry = Entry(self.fingerprint(key), age_ms, self.owner.now_ms - age_ms, expire_s, kind)
         return {entry.fingerprint: (entry, key if entry.is_held else None)}
 
 
-def test_what_they_lack_is_sent_and_what_we_lack_is_wanted() -> None:
+def test_missing_records_are_sent_and_requested() -> None:
     case = _Case()
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), case.side(case.keys[1]))
     leaf = case.decisions.leaf(case.keys[0])
@@ -48,7 +48,7 @@ def test_what_they_lack_is_sent_and_what_we_lack_is_wanted() -> None:
     assert not case.decisions.later
 
 
-def test_of_two_records_the_newer_travels_and_of_equally_old_ones_ours() -> None:
+def test_the_newer_record_is_sent_and_ours_breaks_a_tie() -> None:
     case = _Case()
     key = case.keys[0]
     case.decisions.decide(PARTITION, 3, case.side(key, age_ms=6_000), case.side(key, TOMBSTONE, age_ms=5_000))
@@ -57,7 +57,7 @@ def test_of_two_records_the_newer_travels_and_of_equally_old_ones_ours() -> None
     assert len(case.decisions.records) == 1
 
 
-def test_what_they_have_no_room_for_is_told_once_though_they_have_for_other_keys() -> None:
+def test_a_key_whose_prefix_has_no_room_is_sent_once_as_a_ghost() -> None:
     case = _Case(their_room=[b"other", b"key"])
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
     assert not case.decisions.records
@@ -67,7 +67,7 @@ def test_what_they_have_no_room_for_is_told_once_though_they_have_for_other_keys
     assert len(case.decisions.records) == 1
 
 
-def test_what_they_have_no_room_for_is_told_once() -> None:
+def test_a_full_peer_is_sent_a_ghost_once() -> None:
     case = _Case(their_room=False)
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
     [[partition, ghosts, drops]] = case.decisions.orders()
@@ -92,7 +92,7 @@ def test_a_ghost_against_nothing_is_left_alone() -> None:
 
 
 @pytest.mark.parametrize(("age_ms", "expire_in_s"), [(500, 0), (5_000, 1)])
-def test_what_is_young_or_about_to_go_is_for_later(age_ms: int, expire_in_s: int) -> None:
+def test_young_or_expiring_entries_are_postponed(age_ms: int, expire_in_s: int) -> None:
     case = _Case()
     expire_s = case.owner.now_ms // 1000 + expire_in_s if expire_in_s else 0
     case.decisions.decide(PARTITION, 3, {}, case.side(case.keys[0], age_ms=age_ms, expire_s=expire_s))
@@ -100,7 +100,7 @@ def test_what_is_young_or_about_to_go_is_for_later(age_ms: int, expire_in_s: int
     assert not case.decisions.wanted
 
 
-def test_who_hands_over_brings_and_takes_nothing() -> None:
+def test_a_handover_only_sends() -> None:
     case = _Case(one_way=True)
     mine, theirs, ghost = case.keys
     case.decisions.decide(PARTITION, 3, case.side(mine), {**case.side(theirs), **case.side(ghost, GHOST)})
@@ -110,7 +110,7 @@ def test_who_hands_over_brings_and_takes_nothing() -> None:
 
 
 @pytest.mark.parametrize("age_ms", [500, 6_000])
-def test_who_hands_over_waits_for_nothing_that_is_written_over_there(age_ms: int) -> None:
+def test_a_handover_does_not_wait_for_writes_at_the_receiver(age_ms: int) -> None:
     case = _Case(one_way=True)
     both, theirs, _ = case.keys
     case.decisions.decide(
@@ -121,7 +121,7 @@ def test_who_hands_over_waits_for_nothing_that_is_written_over_there(age_ms: int
     assert not case.decisions.wanted
 
 
-def test_who_hands_over_has_nothing_to_bring_of_what_it_has_evicted() -> None:
+def test_a_handover_skips_evicted_values() -> None:
     case = _Case(one_way=True)
     key = case.keys[0]
     case.decisions.decide(PARTITION, 3, case.side(key, GHOST, age_ms=9_000), case.side(key, age_ms=6_000))
@@ -130,24 +130,26 @@ def test_who_hands_over_has_nothing_to_bring_of_what_it_has_evicted() -> None:
     assert not case.decisions.later
 
 
-def test_what_is_young_here_is_handed_over_later() -> None:
+def test_a_handover_postpones_local_young_entries() -> None:
     case = _Case(one_way=True)
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0], age_ms=500), {})
     assert case.decisions.later == {case.decisions.leaf(case.keys[0])}
 
 
-def test_who_hands_over_is_done_when_an_owner_has_made_a_third_version_of_it() -> None:
+def test_a_handover_ignores_returned_merges() -> None:
     case = _Case(one_way=True)
     merged = case.owner.world.owners["b"].make(case.keys[0], b"of b")
     before = case.owner.held(case.keys[0])
     case.decisions.take([case.keys[0], merged])
     assert case.owner.held(case.keys[0]) == before
-    assert not case.decisions.later, "else it would be brought for ever (seed 50)"
+    assert not case.decisions.later, "otherwise it would be sent forever"
     assert not case.decisions.records
 
 
 @pytest.mark.parametrize(("stale_here", "stale_there"), [(False, False), (True, False), (True, True)])
-def test_a_large_collection_is_left_to_a_read_unless_both_copies_are_stale(stale_here: bool, stale_there: bool) -> None:
+def test_a_large_collection_is_left_to_a_read_unless_both_replicas_are_stale(
+    stale_here: bool, stale_there: bool
+) -> None:
     case = _Case()
     key, ground = case.keys[0], case.session.ground
     edits = [Edit(b"%d" % number, b"", ()) for number in range(3_000)]
@@ -166,7 +168,7 @@ def test_a_large_collection_is_left_to_a_read_unless_both_copies_are_stale(stale
     assert case.decisions.later == (set() if both else {case.decisions.leaf(key)})
 
 
-def test_a_record_that_went_meanwhile_is_for_later() -> None:
+def test_a_record_removed_since_the_listing_is_postponed() -> None:
     case = _Case()
     case.owner.engine.store.remove(PARTITION, case.keys[0])
     case.decisions.decide(PARTITION, 3, case.side(case.keys[0]), {})
@@ -174,7 +176,7 @@ def test_a_record_that_went_meanwhile_is_for_later() -> None:
     assert not case.decisions.records
 
 
-def test_a_third_version_goes_back_once() -> None:
+def test_a_merged_record_is_sent_back_once() -> None:
     case = _Case()
     other = case.owner.world.owners["b"]
     record = other.make(case.keys[0], b"of b")
@@ -184,7 +186,7 @@ def test_a_third_version_goes_back_once() -> None:
     assert case.decisions.later
 
 
-def test_a_refused_record_leaves_its_leaf_for_later() -> None:
+def test_a_refused_record_postpones_its_leaf() -> None:
     case = _Case()
     case.decisions.take([case.keys[0], b"malformed"])
     assert case.decisions.later

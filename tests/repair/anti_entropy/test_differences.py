@@ -1,4 +1,4 @@
-"""What is decided about one key, seen from both sides: the two views agree, and carrying it out ends the difference."""
+"""Both sides reach the same decision about a key, and applying it removes the difference."""
 
 from itertools import product
 
@@ -78,21 +78,21 @@ def test_both_sides_decide_alike(ours: Entry | None, theirs: Entry | None, we: b
         (_entry(RESIDENT, 5, 9), _entry(GHOST, 7, 9), True, LEAVE),
     ],
 )
-def test_the_table(ours: Entry | None, theirs: Entry, admitted: bool, expected: int) -> None:
+def test_the_decision_table(ours: Entry | None, theirs: Entry, admitted: bool, expected: int) -> None:
     assert decide(ours, theirs, admitted, True) == expected
 
 
-def test_a_value_never_travels_to_a_full_node_that_does_not_hold_it() -> None:
+def test_a_value_is_never_sent_to_a_full_node_that_does_not_hold_it() -> None:
     for kind, time_ms in product((None, GHOST, REAPED), (1, 5, 9)):
         ours = None if kind is None else _entry(kind, time_ms)
         assert decide(ours, _entry(RESIDENT, 5), False, True) in (WITNESS, LEAVE, TELL)
 
 
 @given(st.none() | ENTRIES, st.none() | ENTRIES, st.booleans(), st.booleans())
-def test_carried_out_it_ends_the_difference_or_is_left(
+def test_an_applied_decision_removes_the_difference_or_leaves_it_for_good(
     ours: Entry | None, theirs: Entry | None, we: bool, they: bool
 ) -> None:
-    """A model of merging: the newer record wins, ties by hash; a ghost takes the other's place."""
+    """A model of merging: the newer record wins, the hash breaks ties, and a ghost replaces the other entry."""
     if ours is None and theirs is None:
         return
     for _ in range(2):
@@ -112,7 +112,7 @@ def test_carried_out_it_ends_the_difference_or_is_left(
 
 
 @given(st.lists(st.builds(Entry, *[st.integers(0, 2**64 - 1)] * 3, st.integers(0, 2**32 - 1), st.integers(0, 3))))
-def test_entries_travel(entries: list[Entry]) -> None:
+def test_entries_round_trip(entries: list[Entry]) -> None:
     packed = pack_entries(entries)
     assert len(packed) == ENTRY_BYTES * len(entries)
     assert unpack_entries(packed) == entries
@@ -124,7 +124,7 @@ def test_malformed_entries_are_refused(packed: object) -> None:
         unpack_entries(packed)
 
 
-def test_an_entry_is_made_of_what_a_store_lists() -> None:
+def test_an_entry_is_built_from_a_store_listing() -> None:
     entry = Entry.of((3, 11, 22, TOMBSTONE, 5_000, 9_000, b"key"))
     assert entry == Entry(11, 22, 5_000, 9, TOMBSTONE)
     assert entry.ghost == (11, 22, 5_000 << 16, 9, True)
@@ -147,5 +147,5 @@ def test_an_entry_is_made_of_what_a_store_lists() -> None:
         ("yes", b"k", False),
     ],
 )
-def test_room_is_told_for_all_keys_or_but_for_some_prefixes(room: object, key: bytes | None, expected: bool) -> None:
+def test_room_is_a_bool_or_a_list_of_full_prefixes(room: object, key: bytes | None, expected: bool) -> None:
     assert has_room(room, key) is expected

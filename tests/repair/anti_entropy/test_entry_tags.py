@@ -17,7 +17,7 @@ def _listed(fingerprint: int, version_hash: int) -> Listed:
 
 
 @given(ENTRIES, ENTRIES, ENTRIES, st.integers(0, 2**63 - 1))
-def test_what_is_the_same_is_matched_and_nothing_else(
+def test_only_equal_entries_match(
     same: list[tuple[int, int]], mine: list[tuple[int, int]], theirs: list[tuple[int, int]], half: int
 ) -> None:
     ours = [_listed(*each) for each in same + mine]
@@ -40,7 +40,7 @@ def test_tags_are_32_bits_and_spread() -> None:
     assert max(buckets) < 1.2 * min(buckets)
 
 
-def test_two_entries_that_share_a_tag_are_parted_by_another_multiplier() -> None:
+def test_another_multiplier_separates_colliding_tags() -> None:
     random = Random(2)
     first = _listed(1 << 63, 0)
     second = _listed(0, 0)

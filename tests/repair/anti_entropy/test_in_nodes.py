@@ -1,4 +1,4 @@
-"""Exchange in whole nodes: replicas that drifted apart become equal again without a client touching a key."""
+"""Anti-entropy in whole nodes: replicas converge without a client reading the key."""
 
 from typing import Any
 
@@ -52,7 +52,7 @@ def _add(cluster: FakeCluster, at: str, members: list[bytes], level: Level) -> N
 
 
 def _drop_hints(cluster: FakeCluster) -> None:
-    """Lose every hint, so that repair alone can help."""
+    """Drop every hint, so that only anti-entropy can repair."""
     for node in cluster.nodes.values():
         for target, key, _ in list(node.hints.items()):
             node.hints.remove(target, key)
@@ -72,7 +72,7 @@ def _traffic(cluster: FakeCluster) -> list[int]:
     return [content[0] for _, _, _, content in cluster.seen if isinstance(content, list) and content[0] in KINDS]
 
 
-def test_writes_and_deletes_missed_behind_a_cut_are_repaired_without_reads() -> None:
+def test_writes_and_deletes_missed_in_a_network_partition_are_repaired_without_reads() -> None:
     cluster = _cluster()
     keys = [b"key %d" % index for index in range(120)]
     _set(cluster, "n1", keys, b"old")
@@ -95,7 +95,7 @@ def test_writes_and_deletes_missed_behind_a_cut_are_repaired_without_reads() -> 
     assert sum(each["exchange_records_received"] for each in statistics) >= 80  # type: ignore[misc]
 
 
-def test_both_sides_of_a_split_worked_and_conflicts_are_counted() -> None:
+def test_writes_on_both_sides_of_a_network_partition_merge_and_conflicts_are_counted() -> None:
     cluster = _cluster()
     keys = [b"key %d" % index for index in range(40)]
     _set(cluster, "n1", keys, b"old")
@@ -186,7 +186,7 @@ def test_a_suspended_machine_comes_back_stale_and_is_caught_up() -> None:
     assert [cluster.ask("n3", [GET, key, Level.ONE])[0] for key in keys[10:]] == [VALUE] * 10
 
 
-def test_a_large_collection_comes_together_though_all_of_its_copies_are_stale() -> None:
+def test_a_large_collection_converges_when_all_its_replicas_are_stale() -> None:
     cluster = _cluster()
     _add(cluster, "n1", [b"member %05d" % number for number in range(3_000)], Level.ALL)
     for name in cluster.nodes:
@@ -204,7 +204,7 @@ def test_a_large_collection_comes_together_though_all_of_its_copies_are_stale() 
     assert cluster.ask("n2", [CALL, b"set", NUMBERS["set.size"], [], Level.ONE, 500, 0])[2] == 3_003
 
 
-def test_repair_now_is_answered_in_progress() -> None:
+def test_repair_now_shows_in_the_progress_report() -> None:
     cluster = _cluster()
     cluster.nodes["n1"].exchange.repair_now()
     progress = cluster.nodes["n1"].exchange.progress()
@@ -213,7 +213,7 @@ def test_repair_now_is_answered_in_progress() -> None:
     assert cluster.nodes["n1"].exchange.progress()["requested_partitions"] == 0
 
 
-def test_stale_copies_that_met_before_an_invalidation_was_heard_of_do_not_keep_what_it_ended(
+def test_stale_replicas_that_sync_before_learning_of_an_invalidation_do_not_keep_its_values(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     storage = StorageSettings(gc_grace_min_ms=16_000, gc_grace_max_ms=20_000)
@@ -228,7 +228,7 @@ def test_stale_copies_that_met_before_an_invalidation_was_heard_of_do_not_keep_w
     with monkeypatch.context() as deaf:
         deaf.setattr(CatalogueSync, "page", lambda sync, pull, message: sync.pull_failed(pull.node_id))
         cluster.heal()
-        cluster.run(30)  # by now the invalidation's time is over for whoever has no stale copy
+        cluster.run(30)  # by now, a node without stale replicas has retired the invalidation
     cluster.run(20)
     assert not any(node.engine.stale for node in cluster.nodes.values())
     assert cluster.holders(b"key") == []

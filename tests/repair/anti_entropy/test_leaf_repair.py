@@ -1,4 +1,4 @@
-"""From leaves to records: batches, limits, and what stays for later."""
+"""Repair of differing leaves: batches, limits and postponed leaves."""
 
 from collections import deque
 
@@ -52,7 +52,7 @@ def test_lists_are_bounded_in_leaves_and_partitions() -> None:
     assert all(sum(len(part[2]) // 2 for part in parts) <= LEAVES_LIMIT for parts in lists)
 
 
-def test_what_we_lack_is_asked_for_in_bounded_messages() -> None:
+def test_missing_records_are_requested_in_bounded_messages() -> None:
     world = World(storage=StorageSettings(limit_bytes=64 << 20))
     world.run(25)
     for index in range(1_500):
@@ -67,8 +67,8 @@ def test_what_we_lack_is_asked_for_in_bounded_messages() -> None:
     assert max(world.sizes) <= MESSAGE_LIMIT_BYTES + 10_000
 
 
-def test_two_sides_that_cannot_agree_do_not_go_on_for_ever() -> None:
-    """One side refuses part of what the other holds, so each gives back a third version, once."""
+def test_two_sides_that_cannot_agree_do_not_loop() -> None:
+    """One side refuses part of what the other holds, so each returns its merge once."""
     world = World()
     a, b = world.owners["a"], world.owners["b"]
     world.run(25)
@@ -99,7 +99,7 @@ def test_a_record_that_is_refused_is_not_settled() -> None:
 
 
 def test_nothing_is_listed_before_a_second_comparison() -> None:
-    """A write that arrives within the second costs two comparisons of its leaf and no list."""
+    """A write that arrives within the second costs two comparisons of its leaf and no listing."""
     world = World(delay_s=0.01)
     world.run(25)
     record = world.owners["a"].make(b"key", b"value")

@@ -1,4 +1,4 @@
-"""One partition's leaves: the asker's tags against our entries."""
+"""The responder compares the initiator's tags with its entries."""
 
 import pytest
 from pyroaring import BitMap
@@ -31,7 +31,7 @@ def _tags(owner: Owner, level: int = 0) -> tuple[list[int], list[int], list[int]
     return leaves, counts, tags_of(listed, ODD)
 
 
-def test_nothing_is_said_about_what_is_the_same() -> None:
+def test_equal_entries_are_not_reported() -> None:
     owner, _ = _setting(20)
     listing = Listing(owner.exchange.ground, PARTITION, 3)
     listing.compare(*_tags(owner, 3), ODD, Budget(10_000))
@@ -39,7 +39,7 @@ def test_nothing_is_said_about_what_is_the_same() -> None:
     assert not listing.more
 
 
-def test_both_sides_differences_are_named() -> None:
+def test_the_differences_of_both_sides_are_reported() -> None:
     owner, keys = _setting(20)
     leaves, counts, tags = _tags(owner, 3)
     owner.make(keys[3], b"other")
@@ -61,7 +61,7 @@ def test_a_ghost_has_no_key() -> None:
     assert listing.entries[0].kind == GHOST
 
 
-def test_a_leaf_that_does_not_fit_is_named_and_nothing_of_it_told() -> None:
+def test_a_leaf_that_does_not_fit_is_reported_without_entries() -> None:
     owner, _ = _setting(60)
     listing = Listing(owner.exchange.ground, PARTITION, 3)
     listing.compare(list(range(8)), [0] * 8, [], ODD, Budget(400))

@@ -1,4 +1,4 @@
-"""The pace of repair: a rate that holds, and clients first."""
+"""The rate limit of anti-entropy."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from dynacache.repair.anti_entropy.pace import Pace
 
 
-def test_a_debt_is_waited_for() -> None:
+def test_a_debt_delays_the_next_step() -> None:
     pace = Pace(1000, 0.5, 1.0)
     assert pace.ready_s(10.0, 0.0) <= 10.0
     pace.moved(3000, 10.0)
@@ -17,18 +17,18 @@ def test_a_debt_is_waited_for() -> None:
     assert pace.ready_s(12.1, 0.0) <= 12.1
 
 
-def test_a_node_at_rest_saves_one_second() -> None:
+def test_the_burst_is_one_second() -> None:
     pace = Pace(1000, 0.5, 1.0)
     assert pace.room_bytes(1e6) == 1000
 
 
-def test_rest_before_a_large_message_does_not_pay_for_it() -> None:
+def test_idle_time_before_a_large_message_does_not_pay_for_it() -> None:
     pace = Pace(1000, 0.5, 1.0)
     pace.moved(5000, 100.0)
     assert pace.ready_s(100.0, 0.0) == 104.0
 
 
-def test_busy_clients_get_a_second_between_steps_and_repair_never_none() -> None:
+def test_a_busy_node_pauses_between_steps_but_never_stops() -> None:
     pace = Pace(10**9, 0.5, 1.0)
     steps = 0
     for tick in range(100):
@@ -41,7 +41,7 @@ def test_busy_clients_get_a_second_between_steps_and_repair_never_none() -> None
 
 
 @given(st.lists(st.tuples(st.floats(0.0, 2.0), st.integers(1, 5000)), max_size=60))
-def test_the_rate_holds_over_any_stretch(steps: list[tuple[float, int]]) -> None:
+def test_the_rate_holds_over_any_interval(steps: list[tuple[float, int]]) -> None:
     pace = Pace(1000, 0.5, 1.0)
     now_s, moved, largest = 0.0, 0, 0
     for wait_s, size_bytes in steps:

@@ -1,10 +1,10 @@
-"""Marks of a peer: nothing leaves them but what was found equal and has not changed since."""
+"""A dirty mark is cleared only if its leaf was found equal and has not changed since."""
 
 from hypothesis import given
 from hypothesis import strategies as st
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy import peer as exchange_peer
+from dynacache.repair.anti_entropy import peer as peer_module
 from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, Forest
 
@@ -24,7 +24,7 @@ def _view(*shared: int) -> PeerView:
     return view
 
 
-def test_a_partition_that_begins_to_be_shared_is_dirty_as_a_whole() -> None:
+def test_a_newly_shared_partition_is_dirty_as_a_whole() -> None:
     view = PeerView("b", FOREST)
     view.share(BitMap([2, 3]))
     assert len(view.dirty) == 2 << PREFIX_BITS
@@ -33,13 +33,13 @@ def test_a_partition_that_begins_to_be_shared_is_dirty_as_a_whole() -> None:
     assert len(view.dirty) == 1 << PREFIX_BITS
 
 
-def test_changes_of_other_partitions_are_none_of_its_business() -> None:
+def test_changes_in_unshared_partitions_are_ignored() -> None:
     view = _view(2)
     view.note_changed(BitMap([_id(2, 5), _id(3, 5)]))
     assert view.dirty == BitMap([_id(2, 5)])
 
 
-def test_what_changed_since_the_question_survives_its_answer() -> None:
+def test_a_change_after_the_request_survives_the_reply() -> None:
     view = _view(2)
     view.note_changed(BitMap([_id(2, 5), _id(2, 6)]))
     view.fresh.clear()
@@ -59,7 +59,7 @@ def test_the_top_clears_only_what_was_compared() -> None:
     assert not view.dirty
 
 
-def test_a_copy_that_was_incomplete_is_compared_anew() -> None:
+def test_a_replica_that_was_incomplete_is_compared_again() -> None:
     view = _view(2, 3)
     view.settle(FOREST.node(2, 5, 1), 9)
     view.note_state(BitMap([2, 9]), BitMap())
@@ -79,7 +79,7 @@ def test_one_mark_makes_its_leaf_unclean_and_no_other() -> None:
     assert view.is_clean(2, 0b1001_0000_0000_00, 4)
 
 
-def test_a_leaf_is_settled_by_the_second_repair_that_leaves_the_same() -> None:
+def test_a_leaf_is_settled_when_two_repairs_leave_the_same_difference() -> None:
     view = _view(2)
     leaf = FOREST.node(2, 5, 1)
     assert not view.settle(leaf, 9)
@@ -91,18 +91,18 @@ def test_a_leaf_is_settled_by_the_second_repair_that_leaves_the_same() -> None:
     assert view.expected(leaf, 1) == 1
 
 
-def test_doubts_are_bounded() -> None:
+def test_leaves_waiting_to_settle_are_bounded() -> None:
     view = _view(2)
-    limit, exchange_peer.DOUBTED_LIMIT = exchange_peer.DOUBTED_LIMIT, 3
+    limit, peer_module.UNSETTLED_LIMIT = peer_module.UNSETTLED_LIMIT, 3
     try:
         for leaf in range(20):
             view.settle(FOREST.node(2, 6, leaf), 7)
-            assert len(view.doubted) <= 3
+            assert len(view.unsettled) <= 3
     finally:
-        exchange_peer.DOUBTED_LIMIT = limit
+        peer_module.UNSETTLED_LIMIT = limit
 
 
-def test_what_is_settled_at_another_level_is_open_and_dirty_again() -> None:
+def test_leaves_settled_at_another_level_are_reopened() -> None:
     view = _view(2)
     leaf = FOREST.node(2, 5, 1)
     for _ in range(2):
@@ -126,7 +126,7 @@ def test_what_is_settled_at_another_level_is_open_and_dirty_again() -> None:
     )
 )
 def test_no_mark_is_lost(steps: list[tuple[str, int, int]]) -> None:
-    """A change is marked until an answer to a question asked after it (or an answer we gave after it) covers it."""
+    """A change stays marked until a comparison that started after it finds its leaf equal."""
     view = _view(0, 1, 2, 3)
     must: set[int] = set()
     since: set[int] = set()

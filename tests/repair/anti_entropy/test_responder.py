@@ -1,4 +1,4 @@
-"""The answering side alone: what one message gets as its answer."""
+"""The responder's reply to each message."""
 
 from typing import Any
 
@@ -50,7 +50,7 @@ def test_an_equal_top_is_a_sync_of_everything_and_clears_every_mark() -> None:
     assert view.due_s > owner.now_s
 
 
-def test_an_unequal_top_is_answered_with_what_changed_here() -> None:
+def test_an_unequal_top_is_answered_with_the_dirty_leaves() -> None:
     _, owner, replies = _world()
     view = owner.exchange.ground.peers["a"]
     owner.exchange.ground.absorb()
@@ -71,7 +71,7 @@ def test_too_many_changes_are_not_listed() -> None:
     assert replies[0][8] is None
 
 
-def test_nodes_deeper_than_our_tree_name_its_level() -> None:
+def test_nodes_deeper_than_our_tree_are_answered_with_its_level() -> None:
     _, owner, replies = _world()
     forest = owner.exchange.ground.forest
     _compare(owner, [forest.node(2, 0, 0), forest.node(2, 9, 5)], [owner.engine.replica.roots[2], 1])
@@ -79,7 +79,7 @@ def test_nodes_deeper_than_our_tree_name_its_level() -> None:
     assert replies[0][7] == [[2, owner.engine.trees.level(2)]]
 
 
-def test_other_sets_and_unfinished_expiry_are_said() -> None:
+def test_different_exclusions_and_unfinished_expiry_are_reported() -> None:
     _, owner, replies = _world()
     owner.engine.warming |= BitMap([3])
     _compare(owner, [TOP], [1])
@@ -93,7 +93,7 @@ def test_other_sets_and_unfinished_expiry_are_said() -> None:
     assert replies[3][4] == NOT_NOW
 
 
-def test_a_stale_copy_is_compared_with_a_stale_asker_only() -> None:
+def test_a_stale_replica_responds_only_to_a_stale_initiator() -> None:
     _, owner, replies = _world()
     owner.engine.stale |= BitMap([3])
     node = owner.exchange.ground.forest.node(3, 0, 0)
@@ -106,7 +106,7 @@ def test_a_stale_copy_is_compared_with_a_stale_asker_only() -> None:
     assert not owner.engine.stale
 
 
-def test_entries_of_a_partition_that_may_not_be_compared_are_for_later() -> None:
+def test_entries_of_an_incomparable_partition_are_postponed() -> None:
     _, owner, replies = _world()
     owner.engine.warming |= BitMap([3])
     part = [3, 3, pack_numbers("H", [2]), pack_numbers("I", [0]), b""]
@@ -121,7 +121,7 @@ def _records(owner: Owner, payload: Any, wanted: Any = (), orders: Any = (), ask
     owner.exchange.handlers[RECORDS](1, asker, message)
 
 
-def test_records_are_merged_one_by_one_and_refusals_named() -> None:
+def test_records_are_merged_one_by_one_and_refusals_reported() -> None:
     world, owner, replies = _world()
     record = world.owners["a"].make(b"new", b"value")
     _records(owner, [b"bad", b"bad", b"new", record])
@@ -132,7 +132,7 @@ def test_records_are_merged_one_by_one_and_refusals_named() -> None:
     assert owner.held(b"new") == record
 
 
-def test_what_became_of_a_record_goes_back_to_an_owner_but_not_to_one_that_hands_over() -> None:
+def test_a_merge_is_returned_to_an_owner_but_not_in_a_handover() -> None:
     world, owner, replies = _world()
     for place, asker in enumerate(("a", "nobody")):
         theirs = world.owners["a"].make(b"both%d" % place, b"one")
@@ -143,7 +143,7 @@ def test_what_became_of_a_record_goes_back_to_an_owner_but_not_to_one_that_hands
     assert [reply[4] for reply in replies] == [[b"both0", third], []]
 
 
-def test_wanted_records_are_given_in_order_and_the_rest_counted() -> None:
+def test_requested_records_are_served_in_order_and_counted() -> None:
     _, owner, replies = _world()
     _records(owner, [], [b"key1", b"gone", b"key2"])
     assert replies[0][4] == [b"key1", owner.held(b"key1"), b"key2", owner.held(b"key2")]
@@ -155,7 +155,7 @@ def test_wanted_records_are_given_in_order_and_the_rest_counted() -> None:
     assert replies[1][5] == 1
 
 
-def test_a_copy_that_may_not_be_compared_gives_nothing() -> None:
+def test_an_incomparable_replica_serves_nothing() -> None:
     _, owner, replies = _world()
     owner.engine.stale |= BitMap([owner.partition(b"key1")])
     _records(owner, [], [b"key1"])
@@ -165,7 +165,7 @@ def test_a_copy_that_may_not_be_compared_gives_nothing() -> None:
     assert replies[1][4:] == ([], 1)
 
 
-def test_orders_are_obeyed() -> None:
+def test_ghosts_from_the_initiator_are_stored() -> None:
     _, owner, _ = _world()
     entry = Entry(77 << 50, 8, owner.now_ms - 5_000, 0, GHOST)
     before = owner.engine.replica.root(3)
@@ -175,7 +175,7 @@ def test_orders_are_obeyed() -> None:
     assert owner.engine.replica.root(3) == before ^ 8, "a protocol 1 order to forget a ghost is ignored"
 
 
-def test_an_answer_waits_for_the_rate_and_then_goes() -> None:
+def test_a_reply_waits_for_the_rate_limit() -> None:
     world, owner, replies = _world()
     pace = owner.exchange.ground.pace
     pace.moved(3 * pace.bytes_per_s, world.now_s)
@@ -191,7 +191,7 @@ def test_an_answer_waits_for_the_rate_and_then_goes() -> None:
     assert owner.exchange.answers.next_due_s() == float("inf")
 
 
-def test_a_stranger_that_shares_nothing_learns_nothing() -> None:
+def test_a_node_that_shares_no_partition_learns_nothing() -> None:
     _, owner, replies = _world()
     message = (COMPARE, 7, owner.hybrid, owner.digest, _NO_STATE, b"", pack_numbers("I", [TOP]), pack_numbers("Q", [0]))
     owner.exchange.handlers[COMPARE](1, "nobody", message)

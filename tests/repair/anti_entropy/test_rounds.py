@@ -1,4 +1,4 @@
-"""The kinds of exchange, told with whole cores: complete copies, stale ones, partitions handed over."""
+"""Anti-entropy between complete replicas, with stale ones, and in a handover."""
 
 import attrs
 import pytest
@@ -15,7 +15,7 @@ from tests.repair.anti_entropy.world import World, replace_method, table_of
 SHORT = StorageSettings(limit_bytes=4 << 20, gc_grace_min_ms=50_000, gc_grace_max_ms=200_000)
 
 
-def test_a_sync_is_from_the_start_of_the_exchange() -> None:
+def test_a_sync_dates_from_the_start_of_the_session() -> None:
     world = World(delay_s=0.5)
     world.write(b"key", b"value", "a", reaches=())
     world.run(60)
@@ -38,7 +38,7 @@ def test_a_partition_that_cannot_be_repaired_does_not_count_as_synced() -> None:
         assert owner.exchange.last_sync_ms(partition ^ 1) > since_ms
 
 
-def test_a_stale_copy_discards_only_what_differs_from_a_complete_one_and_is_old() -> None:
+def test_a_stale_replica_discards_only_old_entries_that_differ_from_a_complete_one() -> None:
     world = World(("a", "b"), storage=SHORT)
     equal = [b"equal%d" % index for index in range(50)]
     for key in equal:
@@ -104,7 +104,7 @@ def test_a_full_store_that_was_stale_keeps_what_the_others_hold_too() -> None:
     assert all(world.owners["b"].held(key) for key in keys)
 
 
-def test_what_a_full_store_refused_stays_where_it_is_when_both_copies_are_stale() -> None:
+def test_values_that_a_full_store_refuses_survive_when_both_replicas_are_stale() -> None:
     full = attrs.evolve(SHORT, limit_bytes=300_000, ghost_share=1e-6)
     world = World(("a", "b"), storage=full)
     world.cut.add(frozenset("ab"))
@@ -126,7 +126,7 @@ def test_what_a_full_store_refused_stays_where_it_is_when_both_copies_are_stale(
 
 
 @pytest.mark.parametrize("deaf", ["a", "b", "ab"])
-def test_a_stale_copy_stays_so_until_its_node_has_heard_of_the_peers_invalidations(deaf: str) -> None:
+def test_a_replica_stays_stale_until_its_node_has_the_peers_invalidations(deaf: str) -> None:
     world = World(("a", "b"), storage=SHORT)
     unheard = set(deaf)
     since_ms: list[int] = []
@@ -148,7 +148,7 @@ def test_a_stale_copy_stays_so_until_its_node_has_heard_of_the_peers_invalidatio
 
 
 @pytest.mark.parametrize("stale", ["b", "ab"])
-def test_deletes_that_only_a_stale_copy_still_knows_are_not_settled(stale: str) -> None:
+def test_deletes_that_only_a_stale_replica_has_are_not_settled(stale: str) -> None:
     world = World(("a", "b"), storage=SHORT)
     world.run(30)
     world.cut.add(frozenset("ab"))
@@ -170,7 +170,7 @@ def test_deletes_that_only_a_stale_copy_still_knows_are_not_settled(stale: str) 
     assert max(world.sizes) < 60, "nobody walks for what has gone by itself"
 
 
-def test_a_stale_and_a_warming_copy_do_not_meet() -> None:
+def test_a_stale_and_a_warming_replica_are_not_compared() -> None:
     world = World(storage=SHORT)
     world.write(b"key", b"value", "a", reaches=())
     world.owners["a"].engine.stale |= BitMap(range(16))

@@ -1,4 +1,4 @@
-"""Running exchanges: one question at a time, at the pace allowed, ended once."""
+"""The session runner: one request at a time, within the rate limit, with one end callback."""
 
 import pytest
 
@@ -8,7 +8,7 @@ from tests.repair.anti_entropy.world import World
 
 
 class _Story:
-    """What a scripted exchange saw."""
+    """What a scripted session saw."""
 
     def __init__(self) -> None:
         self.seen: list[object] = []
@@ -35,7 +35,7 @@ def _world() -> tuple[World, Runner, list[object]]:
     return world, Runner(world.owners["a"].exchange.ground), asked
 
 
-def test_questions_and_answers_take_turns() -> None:
+def test_requests_and_replies_alternate() -> None:
     _, runner, asked = _world()
     story = _Story()
     runner.start("b", story.steps(Ask(COMPARE, (1,)), Ask(COMPARE, (2,))), story.ended)
@@ -64,7 +64,7 @@ def test_a_pause_lasts_as_long_as_asked() -> None:
     assert story.ends == [True]
 
 
-def test_silence_ends_it_and_a_late_answer_is_nobodys() -> None:
+def test_a_timeout_ends_the_session_and_a_late_reply_is_ignored() -> None:
     _, runner, asked = _world()
     story = _Story()
     runner.start("b", story.steps(Ask(COMPARE, ()), Ask(COMPARE, ())), story.ended)
@@ -75,7 +75,7 @@ def test_silence_ends_it_and_a_late_answer_is_nobodys() -> None:
     assert (story.ends, len(asked)) == ([False], 1)
 
 
-def test_giving_up_is_quiet_and_a_malformed_answer_is_not() -> None:
+def test_giving_up_is_quiet_but_a_malformed_reply_raises() -> None:
     _, runner, asked = _world()
     story = _Story()
     runner.start("b", story.steps(GaveUp()), story.ended)
@@ -87,7 +87,7 @@ def test_giving_up_is_quiet_and_a_malformed_answer_is_not() -> None:
     assert not runner.running
 
 
-def test_a_question_waits_for_the_rate() -> None:
+def test_a_request_waits_for_the_rate_limit() -> None:
     world, runner, asked = _world()
     story = _Story()
     runner.ground.pace.moved(3 * runner.ground.pace.bytes_per_s, world.now_s)
@@ -99,7 +99,7 @@ def test_a_question_waits_for_the_rate() -> None:
     assert len(asked) == 1
 
 
-def test_everything_ends_when_owners_change() -> None:
+def test_all_sessions_stop_when_owners_change() -> None:
     _, runner, _ = _world()
     story = _Story()
     for name in "bc":

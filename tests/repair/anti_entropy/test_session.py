@@ -1,4 +1,4 @@
-"""Comparing: what a session asks, what it makes of answers, where it looks next."""
+"""The initiator's search for differing leaves."""
 
 from collections.abc import Generator
 from typing import Any
@@ -41,7 +41,7 @@ def _answer(
 
 
 def _result(steps: Generator[Any, Any, Any], answer: Any) -> Any:
-    """Send the last answer to a conversation and return what it returns."""
+    """Send a session its last reply and return its result."""
     try:
         return steps.send(answer)
     except StopIteration as end:
@@ -54,7 +54,7 @@ def _nodes(ask: Any) -> list[int]:
     return list(unpack_numbers("I", ask.fields[2], NODES_LIMIT))
 
 
-def test_it_opens_with_the_top_and_an_equal_top_clears_every_mark() -> None:
+def test_an_equal_top_clears_every_mark() -> None:
     session = _session(100)
     steps = session.open()
     ask = next(steps)
@@ -69,7 +69,7 @@ def test_it_opens_with_the_top_and_an_equal_top_clears_every_mark() -> None:
     assert not session.view.dirty
 
 
-def test_what_changes_while_the_question_is_under_way_stays_marked() -> None:
+def test_a_change_during_the_request_stays_marked() -> None:
     session = _session(100)
     steps = session.open()
     next(steps)
@@ -78,7 +78,7 @@ def test_what_changes_while_the_question_is_under_way_stays_marked() -> None:
     assert len(session.view.dirty) == 1
 
 
-def test_it_agrees_with_the_peer_on_what_is_left_out() -> None:
+def test_both_sides_agree_on_the_excluded_partitions() -> None:
     session = _session()
     steps = session.open()
     assert next(steps).fields[1] == b""  # type: ignore[union-attr]
@@ -90,7 +90,7 @@ def test_it_agrees_with_the_peer_on_what_is_left_out() -> None:
         steps.send(_answer(outcome=OTHER_SET))
 
 
-def test_it_waits_while_expiry_is_behind_on_the_other_side() -> None:
+def test_a_session_waits_while_the_peer_is_behind_on_expiry() -> None:
     session = _session()
     steps = session.open()
     next(steps)
@@ -114,7 +114,7 @@ def test_few_known_changes_are_compared_directly() -> None:
 
 
 @pytest.mark.parametrize("why", ["many here", "many there", "asked for", "long ago", "unexplained"])
-def test_otherwise_it_walks(why: str) -> None:
+def test_many_changes_cause_a_walk(why: str) -> None:
     session = _session(100)
     view = session.view
     view.dirty.clear()
@@ -160,7 +160,7 @@ def test_a_leaf_that_differs_is_found_and_marked_and_an_equal_one_is_not() -> No
     assert not session.view.dirty.range_cardinality(*forest.ids(leaves[0]))
 
 
-def test_what_was_settled_and_has_become_equal_is_settled_no_more() -> None:
+def test_a_settled_leaf_that_became_equal_is_no_longer_settled() -> None:
     session = _session(100)
     leaf = session.ground.forest.node(2, 3, 1)
     for _ in range(2):
@@ -172,7 +172,7 @@ def test_what_was_settled_and_has_become_equal_is_settled_no_more() -> None:
     assert session.view.settled.count == 0
 
 
-def test_a_tree_less_deep_at_the_peer_is_compared_at_its_level() -> None:
+def test_a_shallower_tree_at_the_peer_is_compared_at_its_level() -> None:
     session = _session(100)
     forest = session.ground.forest
     leaves = [forest.node(2, 3, leaf) for leaf in (4, 5, 7)]
@@ -213,7 +213,7 @@ def test_a_search_stops_at_its_limit_and_returns_the_rest() -> None:
         _answer(dirty=pack_numbers("I", [0])),
     ],
 )
-def test_a_malformed_answer_raises_and_clears_nothing(answer: list[Any]) -> None:
+def test_a_malformed_reply_raises_and_clears_nothing(answer: list[Any]) -> None:
     session = _session(50)
     marks = len(session.view.dirty)
     steps = session.open()
@@ -223,7 +223,7 @@ def test_a_malformed_answer_raises_and_clears_nothing(answer: list[Any]) -> None
     assert len(session.view.dirty) in (marks, 0)
 
 
-def test_what_is_settled_one_level_higher_is_compared_there_and_stays_settled() -> None:
+def test_leaves_settled_one_level_higher_are_compared_there_and_stay_settled() -> None:
     session = _session(4000)
     engine, forest, view = session.ground.engine, session.ground.forest, session.view
     session.ground.absorb()
@@ -238,7 +238,7 @@ def test_what_is_settled_one_level_higher_is_compared_there_and_stays_settled() 
     mine = session.ground.digests([higher], session.comparable)[0]
     assert ask.fields[3] == pack_numbers("Q", [mine ^ 77])  # type: ignore[union-attr]
     assert view.settled.count == 1
-    # A tree that has become deeper by more is compared as deep as it is, and what was settled is open again.
+    # A tree that grew by more than one level is compared at its new depth, which reopens the settled leaves.
     lower = forest.node(6, level - 2, 0)
     view.settle(lower, 5)
     view.settle(lower, 5)

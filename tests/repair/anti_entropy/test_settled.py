@@ -1,4 +1,4 @@
-"""Settled differences: sums over any node equal the sums of what was settled below it."""
+"""The XOR of settled differences below any tree node."""
 
 import pytest
 from hypothesis import given
@@ -40,7 +40,7 @@ def test_sums_over_any_node(steps: list[tuple[tuple[int, int], int]], leaf: int,
     assert settled.count == sum(difference > 0 for difference in known.values())
 
 
-def test_forgetting_a_partition_names_its_leaves() -> None:
+def test_forgetting_a_partition_returns_its_leaves() -> None:
     settled = Settled(FOREST)
     nodes = [FOREST.node(3, LEVEL, leaf) for leaf in (9, 2)]
     for node in (*nodes, FOREST.node(4, LEVEL, 2)):
@@ -52,7 +52,7 @@ def test_forgetting_a_partition_names_its_leaves() -> None:
     assert (settled.count, settled.total) == (0, 0)
 
 
-def test_what_is_finer_than_what_is_settled_does_not_fit() -> None:
+def test_a_node_deeper_than_the_settled_level_does_not_fit() -> None:
     settled = Settled(FOREST)
     assert settled.fits(FOREST.node(3, 9, 1))
     settled.settle(FOREST.node(3, LEVEL, 1), 5)

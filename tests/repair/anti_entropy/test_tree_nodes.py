@@ -1,4 +1,4 @@
-"""The numbering of nodes: a heap over partitions and leaves, in which folding is a shift."""
+"""The heap numbering of Merkle tree nodes."""
 
 import pytest
 from hypothesis import given
@@ -17,7 +17,7 @@ PLACES = st.tuples(st.integers(0, 63), st.integers(0, PREFIX_BITS)).flatmap(
 
 
 @given(PLACES)
-def test_a_node_says_where_it_is(place: tuple[int, int, int]) -> None:
+def test_a_node_gives_its_partition_level_and_leaf(place: tuple[int, int, int]) -> None:
     partition, level, leaf = place
     node = FOREST.node(partition, level, leaf)
     assert FOREST.locate(node) == place
@@ -71,7 +71,7 @@ def test_the_deepest_node_fits_32_bits(count: int) -> None:
 
 
 @given(st.sets(st.integers(0, (64 << PREFIX_BITS) - 1), max_size=50), st.sets(st.integers(0, 63)), st.integers(3, 14))
-def test_leaves_are_those_of_the_ids_once_each(ids: set[int], partitions: set[int], level: int) -> None:
+def test_the_leaves_of_ids_are_yielded_once_each(ids: set[int], partitions: set[int], level: int) -> None:
     found = list(FOREST.leaves(BitMap(ids), BitMap(partitions), lambda _: level))
     expected = {FOREST.leaf_of_id(id_, level) for id_ in ids if id_ >> PREFIX_BITS in partitions}
     assert found == sorted(expected)
@@ -85,7 +85,7 @@ def test_a_whole_partition_is_one_run_and_its_leaves_are_found_without_visiting_
 
 
 @given(st.lists(st.integers(0, 2**64 - 1), max_size=20))
-def test_numbers_travel(numbers: list[int]) -> None:
+def test_numbers_round_trip(numbers: list[int]) -> None:
     packed = pack_numbers("Q", numbers)
     assert list(unpack_numbers("Q", packed, 20)) == numbers
     assert packed[:8] == (numbers[0].to_bytes(8, "big") if numbers else b"")
@@ -97,7 +97,7 @@ def test_malformed_numbers_are_refused(packed: object) -> None:
         unpack_numbers("I", packed, 2)
 
 
-def test_partitions_of_further_factors_have_nodes_and_ids_of_their_own() -> None:
+def test_partitions_of_other_replication_factors_have_their_own_nodes_and_ids() -> None:
     table = MemberTable.of(bytes(16), 64, 3, ())
     assert Forest.of(Placement.from_table(table)) == Forest(64)
     forest = Forest.of(Placement.from_table(table.with_factor(5, 1)))

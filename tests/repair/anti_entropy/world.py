@@ -1,9 +1,7 @@
-"""Exchange cores on a fake wire: real stores, one virtual clock, messages that a test may lose, repeat or delay.
+"""Anti-entropy cores with real stores, on a fake network in virtual time.
 
-What: ``World`` holds some owners of every partition, each with an ``Engine`` and an ``Exchange``, and a wire between
-them. Messages are packed and unpacked on their way and their bytes counted. Questions time out.
-
-Invariant: a question is answered or failed at most once; time moves only in ``run``.
+Messages are encoded and counted, and a test can lose, repeat or delay them. A request is answered or fails at most
+once. Time moves only in ``run``.
 """
 
 from heapq import heappop, heappush
@@ -57,48 +55,39 @@ class Owner:
 
     @property
     def now_s(self) -> float:
-        """Monotonic seconds."""
         return self.world.now_s
 
     @property
     def now_ms(self) -> int:
-        """Hybrid milliseconds."""
         return START_MS + int(self.world.now_s * 1000)
 
     @property
     def hybrid(self) -> int:
-        """The hybrid timestamp."""
         return self.now_ms << 16
 
     @property
     def digest(self) -> int:
-        """The table's digest."""
         return self.placement.digest
 
     def is_up(self, node_id: str) -> bool:
-        """Tell whether a peer can be reached."""
         return node_id in self.world.owners and not self.world.is_cut(self.node_id, node_id)
 
     def ask(self, node_id: str, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send a question."""
         self.world.ask(self, node_id, kind, fields, waiter, timeout_ms)
 
     def reply(self, connection: int, message: Any) -> None:
-        """Send an answer."""
         self.world.reply(connection, message)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
-        """Keep a note."""
         self.notes.append((event, fields))
 
     # What a client or a coordinator would do
 
     def partition(self, key: bytes) -> int:
-        """Return a key's partition."""
         return key_hash(key) >> partition_shift(self.placement.partition_count)
 
     def make(self, key: bytes, value: bytes | None, ttl_ms: int = 0) -> bytes:
-        """Write (or delete, for None) here, and return the record that would travel."""
+        """Write here, or delete for None, and return the record to replicate."""
         partition = self.partition(key)
         old = self.engine.get(partition, key, self.now_ms)
         if value is None:
@@ -110,7 +99,7 @@ class Owner:
         return sent
 
     def merge(self, key: bytes, record: bytes) -> None:
-        """Take a record from a coordinator."""
+        """Merge a record from a coordinator."""
         fresh = self.fresh(self.partition(key), key, record)
         if fresh is not None:
             self.engine.merge(self.partition(key), key, fresh, self.now_ms)
@@ -130,7 +119,7 @@ class Owner:
 
 @attrs.define(eq=False, slots=False)
 class World:
-    """Owners of everything, and the wire between them."""
+    """The owners of all partitions, and the network between them."""
 
     names: tuple[str, ...] = ("a", "b")
     repair: RepairConfig = attrs.field(factory=RepairConfig)
@@ -189,7 +178,7 @@ class World:
                 owner.merge(key, record)
 
     def is_cut(self, first: str, second: str) -> bool:
-        """Tell whether two owners cannot reach each other."""
+        """Return whether two owners cannot reach each other."""
         return frozenset((first, second)) in self.cut
 
     def run(self, seconds: float) -> None:
@@ -212,7 +201,7 @@ class World:
         self.now_s = end_s
 
     def equal(self) -> bool:
-        """Tell whether all owners witnessed the same."""
+        """Return whether all owners have equal trees."""
         for owner in self.owners.values():
             while not owner.engine.cleanup.sweep(owner.now_ms):
                 pass
@@ -228,15 +217,15 @@ class World:
         return sum(getattr(self.counters(name), counter) for name in self.owners)
 
     def forget_traffic(self) -> None:
-        """Begin to count messages anew."""
+        """Reset the message counts."""
         self.kinds.clear()
         self.sizes.clear()
         self.messages.clear()
 
-    # The wire
+    # The network
 
     def ask(self, owner: Owner, to: str, kind: int, fields: Any, waiter: Waiter, timeout_ms: int) -> None:
-        """Carry a question."""
+        """Deliver a request."""
         self._count += 1
         rid = self._count
         owner.waiting[rid] = waiter
@@ -245,7 +234,7 @@ class World:
         self._carry((kind, rid, owner.hybrid, *fields), ("question", owner.node_id, to, rid))
 
     def reply(self, connection: int, message: Any) -> None:
-        """Carry an answer; the connection is the question's number here."""
+        """Deliver a reply. The connection is the request's number."""
         source, to, _ = self._asked[connection]
         self._carry(message, ("answer", to, source, connection))
 

@@ -1,4 +1,4 @@
-"""Offers of hints: what counts is what owners took, in every set of owners, each position by itself."""
+"""An offered hint succeeds when a quorum of every owner set has stored it."""
 
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.repair.hints.offer import Offer, OfferedHint
@@ -10,13 +10,12 @@ from tests.fake_cluster import FakeCluster
 
 
 class _Told:
-    """Remembers what became of each hint."""
+    """Records the result of each hint."""
 
     def __init__(self) -> None:
         self.reached: dict[bytes, bool] = {}
 
-    def offered(self, hint: OfferedHint, reached: bool, baseless: bool) -> None:
-        """Take note."""
+    def offered(self, hint: OfferedHint, reached: bool, inapplicable: bool) -> None:
         assert hint.key not in self.reached, "told once"
         self.reached[hint.key] = reached
 
@@ -57,7 +56,7 @@ def test_hints_reach_all_owners_in_one_message_each() -> None:
     assert len([1 for *_, content in cluster.seen if content[0] == WRITE]) == 3 * 2 + 2
 
 
-def test_alone_nothing_is_reached() -> None:
+def test_an_isolated_node_reaches_no_quorum() -> None:
     cluster = FakeCluster(3, repair=False)
     told = _offer(cluster, "n1", 1)
     cluster.cut_link("n1", "n2")
@@ -66,7 +65,7 @@ def test_alone_nothing_is_reached() -> None:
     assert told.reached == {b"key 0": False}
 
 
-def test_what_a_stale_copy_took_does_not_count() -> None:
+def test_a_stale_replica_does_not_count() -> None:
     cluster = FakeCluster(3, repair=False)
     for name in ("n2", "n3"):
         cluster.nodes[name].engine.stale.update(range(1024))
@@ -85,7 +84,7 @@ def test_an_owner_without_room_is_left_out_by_position() -> None:
     assert told.reached == {b"key 0": False, b"key 1": False}
 
 
-def test_a_hinted_change_ends_when_each_owner_has_taken_it_or_lacks_the_collection() -> None:
+def test_a_delta_is_dropped_when_each_owner_has_applied_it_or_lacks_the_collection() -> None:
     cluster = FakeCluster(3, repair=False)
     add = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
     for member in (b"a", b"b"):

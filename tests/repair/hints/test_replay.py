@@ -1,4 +1,4 @@
-"""Hints come to their owners, slowly and once; old ones are offered before they end."""
+"""Hints are delivered once and within the rate limit, and are offered to all owners before they expire."""
 
 import attrs
 
@@ -45,7 +45,7 @@ def test_replay_keeps_to_its_rate() -> None:
     assert cluster.nodes["n1"].hints.counts() == {}
 
 
-def test_a_hint_that_changed_under_way_stays() -> None:
+def test_a_hint_that_changed_in_flight_stays() -> None:
     cluster, _ = _with_hints(count=1)
     store = cluster.nodes["n1"].hints
     ((_, key, hint),) = list(store.items())
@@ -54,13 +54,13 @@ def test_a_hint_that_changed_under_way_stays() -> None:
 
 
 def _ends(cluster: FakeCluster, name: str) -> dict[str, int]:
-    """How many hints of a node have ended, by reason."""
+    """Return the number of removed hints by outcome."""
     counters = cluster.nodes[name].counters.snapshot()
     reasons = ("delivered", "offered", "superseded", "expired", "lost")
     return {reason: counters[f"hints_{reason}"] for reason in reasons if counters[f"hints_{reason}"]}
 
 
-def test_a_hint_is_offered_to_the_live_owners_before_its_end() -> None:
+def test_a_hint_is_offered_to_the_live_owners_before_it_expires() -> None:
     hints = HintConfig(lifetime_ms=4_000)
     cluster, _ = _with_hints(attrs.evolve(Config(), hints=hints), count=2)
     cluster.run(2.0)
@@ -70,7 +70,7 @@ def test_a_hint_is_offered_to_the_live_owners_before_its_end() -> None:
     assert _ends(cluster, "n1") == {"offered": 2}, "two of three owners hold it"
 
 
-def test_hints_whose_target_owns_nothing_any_more_go_to_the_present_owners() -> None:
+def test_hints_for_a_former_owner_go_to_the_current_owners() -> None:
     cluster = FakeCluster(5, repair=False)
     key = next(key for key in (b"key %d" % number for number in range(100)) if "n1" not in cluster.owners(key))
     owners = cluster.owners(key)
@@ -91,7 +91,7 @@ def test_hints_whose_target_owns_nothing_any_more_go_to_the_present_owners() -> 
     assert set(cluster.holders(key)) >= set(cluster.owners(key)) - {fallback}
 
 
-def test_a_hint_that_a_write_under_way_leaves_after_the_owners_changed_is_looked_at_too() -> None:
+def test_a_hint_stored_after_a_ring_change_is_checked_too() -> None:
     cluster, _ = _with_hints(attrs.evolve(Config(), coordination=CoordinationConfig(longest_timeout_ms=5_000)), count=1)
     replay, store = cluster.nodes["n1"].replay, cluster.nodes["n1"].hints
     ((_, key, hint),) = list(store.items())
@@ -101,10 +101,10 @@ def test_a_hint_that_a_write_under_way_leaves_after_the_owners_changed_is_looked
     cluster.run(3.0)
     assert "gone" in store.counts()
     cluster.run(3.0)
-    assert "gone" not in store.counts(), "it waited for the last quarter of its life (seed 5)"
+    assert "gone" not in store.counts(), "it waited for the last quarter of its lifetime"
 
 
-def test_an_owner_to_be_takes_the_hints_it_held_for_others() -> None:
+def test_a_new_owner_merges_the_hints_it_held_for_others() -> None:
     cluster = FakeCluster(4, repair=False)
     cluster.join("n5")
     cluster.run(0.2)
@@ -125,7 +125,7 @@ def test_an_owner_to_be_takes_the_hints_it_held_for_others() -> None:
     assert all(cluster.record("n5", each) is not None for each in mine)
 
 
-def test_a_hint_whose_value_has_expired_ends_without_being_sent() -> None:
+def test_a_hint_whose_value_has_expired_is_dropped_unsent() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
@@ -137,7 +137,7 @@ def test_a_hint_whose_value_has_expired_ends_without_being_sent() -> None:
     assert "n3" not in cluster.holders(b"key")
 
 
-def test_a_hint_that_this_owner_knows_to_be_overwritten_ends_as_superseded() -> None:
+def test_an_overwritten_hint_is_counted_as_superseded() -> None:
     cluster, _ = _with_hints(count=1)
     node = cluster.nodes["n1"]
     key, partition = b"key 0", cluster.partition(b"key 0")
@@ -152,7 +152,7 @@ def test_a_hint_that_this_owner_knows_to_be_overwritten_ends_as_superseded() -> 
 
 
 def _with_a_change_of_a_collection() -> tuple[FakeCluster, str]:
-    """A cluster, and the node that keeps for an owner of ``key`` what was added to a set while that owner was away."""
+    """Return a cluster, and the node that holds a set delta as a hint for an owner of ``key``."""
     cluster = FakeCluster(4, repair=False)
     away, coordinator, _ = cluster.owners(b"key")
     (keeper,) = set(cluster.nodes) - set(cluster.owners(b"key"))
@@ -165,7 +165,7 @@ def _with_a_change_of_a_collection() -> tuple[FakeCluster, str]:
     return cluster, keeper
 
 
-def test_a_change_of_a_collection_that_was_invalidated_is_not_delivered() -> None:
+def test_a_delta_of_an_invalidated_collection_is_not_delivered() -> None:
     cluster, keeper = _with_a_change_of_a_collection()
     assert cluster.ask(keeper, [INVALIDATE, 116, b"", b"tag"], 1.0)[0] == DONE
     cluster.heal()
@@ -174,7 +174,7 @@ def test_a_change_of_a_collection_that_was_invalidated_is_not_delivered() -> Non
     assert cluster.nodes[keeper].hints.counts() == {}
 
 
-def test_a_change_of_a_collection_that_no_owner_has_any_more_is_told_as_lost() -> None:
+def test_a_delta_of_a_collection_that_no_owner_has_is_reported_as_lost() -> None:
     cluster, keeper = _with_a_change_of_a_collection()
     for name in cluster.owners(b"key"):
         cluster.nodes[name].engine.store.remove(cluster.partition(b"key"), b"key")
@@ -201,7 +201,7 @@ def test_nothing_is_sent_after_the_lifetime() -> None:
     assert len(cluster.nodes["n1"].engine.dirty) == count, "repair visits these partitions first"
 
 
-def test_what_is_listed_of_hints() -> None:
+def test_the_hint_listing() -> None:
     cluster, count = _with_hints()
     node = cluster.nodes["n1"]
     (row,) = node.replay.listing()
@@ -238,7 +238,7 @@ def test_a_stopping_node_hands_its_hints_over_without_waiting() -> None:
     assert all(cluster.record("n3", b"key %d" % index) for index in range(count))
 
 
-def test_a_last_offer_that_finds_no_room_at_home_ends_the_hint_and_no_node() -> None:
+def test_a_final_offer_to_a_full_local_store_drops_the_hint_without_crashing() -> None:
     storage = StorageSettings(limit_bytes=16 << 20, eviction="noeviction")
     hints = HintConfig(lifetime_ms=3_000)
     cluster, count = _with_hints(attrs.evolve(Config(), hints=hints, storage=storage), 5)
@@ -251,7 +251,7 @@ def test_a_last_offer_that_finds_no_room_at_home_ends_the_hint_and_no_node() -> 
     assert len(engine.dirty) == count
 
 
-def test_what_a_stop_cannot_hand_over_in_time_is_told() -> None:
+def test_hints_that_a_stop_cannot_hand_over_in_time_are_logged() -> None:
     cluster, count = _with_hints()
     cluster.heal()
     cluster.run(0.1)

@@ -1,4 +1,4 @@
-"""The hint store: bounded, coalesced, never taken and dropped."""
+"""The hint store is bounded, merges the hints of a key, and never drops one that it accepted."""
 
 from random import Random
 
@@ -79,7 +79,7 @@ def test_a_batch_holds_at_least_one_and_the_oldest_first() -> None:
     assert [key for key, _ in store.batch("a", 3, 1)] == [b"0"]
 
 
-def test_hints_near_their_end_are_named_and_kept_until_removed() -> None:
+def test_hints_near_expiry_are_listed_and_kept_until_removed() -> None:
     store = HintStore(HintConfig(lifetime_ms=100))
     store.add("a", 1, b"old", _record(b"v"), 0, counted=False)
     store.add("a", 1, b"new", _record(b"v"), 50, counted=False)
@@ -91,7 +91,7 @@ def test_hints_near_their_end_are_named_and_kept_until_removed() -> None:
     assert store.counts() == {"a": 2}
 
 
-def test_one_look_for_ending_hints_is_bounded() -> None:
+def test_a_scan_for_expiring_hints_is_bounded() -> None:
     store = HintStore(HintConfig(lifetime_ms=100))
     for number in range(SCAN_LIMIT + 10):
         store.add("a", 1, b"%d" % number, _record(b"v"), 0, counted=False)
@@ -126,7 +126,7 @@ def test_accounting_equals_a_recount(steps: list[tuple[bool, str, bytes, bytes]]
         assert store.total_bytes == store.recount_bytes() <= 2_200
 
 
-def test_a_key_kept_for_two_owners_is_found_whole_and_never_mints_a_dot_twice() -> None:
+def test_a_key_hinted_for_two_owners_is_found_whole_and_reuses_no_dot() -> None:
     store = HintStore(HintConfig())
     issuer = ActorIssuer(7)
     dots = set()
@@ -143,7 +143,7 @@ def test_a_key_kept_for_two_owners_is_found_whole_and_never_mints_a_dot_twice() 
     assert store.total_bytes == store.recount_bytes()
 
 
-def test_minting_over_a_hint_that_came_by_wire_does_not_make_the_clock_grow() -> None:
+def test_writing_over_a_received_hint_does_not_grow_the_clock() -> None:
     store = HintStore(HintConfig())
     issuer = ActorIssuer(7)
     store.add("a", 5, b"key", _record(b"from a peer"), 10, counted=True)
@@ -155,7 +155,7 @@ def test_minting_over_a_hint_that_came_by_wire_does_not_make_the_clock_grow() ->
 
 
 def test_a_hint_follows_what_its_holder_learns_of_the_key() -> None:
-    """Found by the simulator (seed 70): a hint outlived its successor, which every owner had evicted meanwhile."""
+    """Otherwise a hint outlives its successor once every owner has evicted that."""
     store = HintStore(HintConfig())
     issuer = ActorIssuer(7)
     first_local, first = packed.write(None, issuer, 1 << 16, 0, 1, b"1", 1)
@@ -169,7 +169,7 @@ def test_a_hint_follows_what_its_holder_learns_of_the_key() -> None:
 
 
 def _lives_of_a_set() -> tuple[bytes, bytes]:
-    """Return a set that ends at 10 s, and a change that begins the next at another node, 5 s later."""
+    """Return a set that expires at 10 s, and the delta that recreates it at another node 5 s later."""
     return _life_of_a_set(5_000, b"old", 10_000), _life_of_a_set(15_000, b"new", 20_000)
 
 
@@ -188,9 +188,11 @@ def _members(record: bytes | None, now_ms: int) -> list[bytes]:
     return found
 
 
-def test_what_a_copy_gains_removes_nothing_by_way_of_a_hint() -> None:
-    """A node was repaired by a delta whose clock covers all that it holds. Its hint for another owner took that clock
-    over without the members, and they were removed wherever it came."""
+def test_a_repair_delta_removes_no_members_through_a_hint() -> None:
+    """Such a delta's clock covers the whole collection.
+
+    A hint that took the clock without the members would remove them.
+    """
     issuer, record, written = ActorIssuer(1), None, []
     for time, member in enumerate([b"a", b"b", b"c", b"d"], 1):
         performed = perform(
@@ -211,8 +213,7 @@ def test_what_a_copy_gains_removes_nothing_by_way_of_a_hint() -> None:
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_a_collection_that_has_ended_does_not_live_on_with_the_next(is_late: bool) -> None:
-    """Found by the simulator (seed 1272): members of a set that had expired were in the next one under its key."""
+def test_an_expired_collection_is_not_revived_by_the_next(is_late: bool) -> None:
     old, new = _lives_of_a_set()
     first, second = (new, old) if is_late else (old, new)
     for way in ("add", "refresh", "find"):
@@ -227,8 +228,10 @@ def test_a_collection_that_has_ended_does_not_live_on_with_the_next(is_late: boo
 
 
 def _writes_of_a_set(*ends_ms: int | None) -> list[tuple[bytes, bytes]]:
-    """Return what a copy holds after each of some writes, a second apart, and the change that it sends. A write gives
-    the set another end, None leaves it."""
+    """Return a replica's record and delta after each of some writes, a second apart.
+
+    Each write sets the expiry, or keeps it for None.
+    """
     issuer, record, written = ActorIssuer(1), None, []
     for number, end_ms in enumerate(ends_ms, 1):
         performed = perform(
@@ -242,9 +245,8 @@ def _writes_of_a_set(*ends_ms: int | None) -> list[tuple[bytes, bytes]]:
     return written
 
 
-def test_a_late_change_that_was_superseded_keeps_nothing_alive() -> None:
-    """Found by the simulator (seed 3550): a hint had none of the change that gave a set its end, and was then given the
-    one before, which was to live for ever. So what had expired came back with the hint, into the next set."""
+def test_a_late_superseded_delta_keeps_nothing_alive() -> None:
+    """The hint missed the delta that set a TTL, and then receives the earlier one that had none."""
     (_, endless), _, (held, last) = _writes_of_a_set(0, 10_000, None)
     store = HintStore(HintConfig())
     store.add("a", 5, b"key", last, 3_000, counted=True)
@@ -254,7 +256,7 @@ def test_a_late_change_that_was_superseded_keeps_nothing_alive() -> None:
     assert _members(store.find(b"key", 15_000), 15_000) == [b"new"]
 
 
-def test_a_late_change_ends_what_it_superseded_where_its_successor_is_known() -> None:
+def test_a_late_delta_supersedes_its_predecessor_if_its_successor_is_known() -> None:
     (_, first), (_, second), (held, last) = _writes_of_a_set(0, 10_000, None)
     store = HintStore(HintConfig())
     store.add("a", 5, b"key", first, 1_000, counted=True)
@@ -264,7 +266,7 @@ def test_a_late_change_ends_what_it_superseded_where_its_successor_is_known() ->
     assert decode(store.find(b"key", 4_000) or b"").dots.keys() == decode(last).dots.keys()
 
 
-def test_a_late_hint_has_ended_though_its_write_is_of_before() -> None:
+def test_a_late_hint_expires_by_the_current_time() -> None:
     """A write that nobody acknowledged becomes a hint at its deadline, as old as the write is then."""
     old, new = _lives_of_a_set()
     store = HintStore(HintConfig())
@@ -275,9 +277,11 @@ def test_a_late_hint_has_ended_though_its_write_is_of_before() -> None:
     assert [hint.stored_ms for _, hint in store.of_key(b"key")] == [15_000, 5_000]
 
 
-def test_a_collection_that_was_invalidated_does_not_keep_alive_what_ended_after_it() -> None:
-    """Found by the simulator (seed 7256): a set without an end had been invalidated, and the next two under its key had
-    expired; members of both were in the fourth once a hint was delivered."""
+def test_an_invalidated_collection_does_not_keep_later_expired_ones_alive() -> None:
+    """A persistent set is invalidated, and the next two expire.
+
+    Their members must not reach the fourth through a hint.
+    """
     old, new = _lives_of_a_set()
     endless = _life_of_a_set(1_000, b"endless", 0)
 
@@ -292,7 +296,7 @@ def test_a_collection_that_was_invalidated_does_not_keep_alive_what_ended_after_
     assert store.total_bytes == store.recount_bytes()
 
 
-def test_what_was_counted_before_a_counter_ended_is_not_in_the_next() -> None:
+def test_increments_of_an_expired_counter_are_not_in_the_next() -> None:
     store = HintStore(HintConfig())
     for now_ms, delta in ((5_000, 10), (15_000, 1)):
         _, sent, _ = increment(None, ActorIssuer(now_ms), delta, now_ms << 16, now_ms + 5_000, now_ms, True)
@@ -301,7 +305,7 @@ def test_what_was_counted_before_a_counter_ended_is_not_in_the_next() -> None:
     assert increment(found, ActorIssuer(7), 1, 15_001 << 16, 0, 15_001)[2] == 2
 
 
-def test_a_collection_that_leaves_nothing_makes_way_for_the_next() -> None:
+def test_a_collection_without_a_tombstone_makes_way_for_the_next() -> None:
     old, new = (_never_outlived(record) for record in _lives_of_a_set())
     for records in ((old, new), (new, old)):
         store = HintStore(HintConfig())
@@ -314,8 +318,8 @@ def test_a_collection_that_leaves_nothing_makes_way_for_the_next() -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 60), st.integers(0, 60)), min_size=1, max_size=4), st.integers(0, 60))
 @example([(10, 50), (50, 10)], 0)
-def test_what_is_admitted_together_is_taken_one_by_one(sizes: list[tuple[int, int]], spare_bytes: int) -> None:
-    """Found by the simulator (seed 2636): a stand-in took a batch without the key that grew before another shrank."""
+def test_records_admitted_together_are_all_accepted(sizes: list[tuple[int, int]], spare_bytes: int) -> None:
+    """One hint may grow before another shrinks."""
     store, issuer, coming = HintStore(HintConfig()), ActorIssuer(7), []
     for place, (before, after) in enumerate(sizes):
         local, held = packed.write(None, issuer, 1 << 16, 0, 1, bytes(before), 1)

@@ -1,4 +1,4 @@
-"""Transfers between nodes on a fake wire: pages, rates, and everything that may go wrong on the way."""
+"""State transfer on a fake network: pages, rate limits and failures."""
 
 import itertools
 from typing import Any
@@ -56,7 +56,7 @@ def test_a_source_that_dies_in_the_middle_is_replaced_by_another() -> None:
     assert_holds_its_share(world, "x", keys)
 
 
-def test_a_lost_page_is_asked_for_again_where_it_stopped() -> None:
+def test_a_lost_page_is_requested_again_from_its_cursor() -> None:
     world = World(table_of(THREE, partition_count=16), settings=TransferConfig(page_bytes=4_096, pull_timeout_ms=500))
     keys = fill(world, 1_500, 200)
     world.restart("c")
@@ -148,7 +148,7 @@ def test_a_transfer_yields_to_clients_but_goes_on(busy: str) -> None:
     world.run_until_complete("c", 10.0)
 
 
-def test_a_value_larger_than_a_page_travels_alone() -> None:
+def test_a_value_larger_than_a_page_is_sent_alone() -> None:
     world = World(table_of(THREE, partition_count=16))
     keys = fill(world, 20, 1_000_000)
     world.restart("c")
@@ -210,7 +210,7 @@ def test_memory_without_room_for_a_delete_leaves_the_partition_warming() -> None
     assert_holds_its_share(world, "c", keys)
 
 
-def test_a_partition_that_is_lost_is_warming_no_more() -> None:
+def test_a_lost_partition_stops_warming() -> None:
     world = World(table_of({**FOUR, "x": JOINING}))
     x = world.restart("x")
     world.isolate("x")
@@ -220,7 +220,7 @@ def test_a_partition_that_is_lost_is_warming_no_more() -> None:
     assert x.core.next_due_s() == float("inf")
 
 
-def test_as_many_sources_at_once_as_allowed() -> None:
+def test_the_source_limit_holds() -> None:
     settings = TransferConfig(sources_limit=2)
     world = World(table_of(dict.fromkeys("abcdefgh", NORMAL)), settings=settings)
     fill(world, 3_000, 300)
@@ -243,7 +243,7 @@ def test_a_node_with_nothing_to_do_asks_nobody() -> None:
     assert attrs.asdict(world.settings) == attrs.asdict(TransferConfig())
 
 
-def test_a_copy_that_is_filled_from_one_that_has_forgotten_evictions_does_not_know_either() -> None:
+def test_a_replica_inherits_the_watermark_of_its_source() -> None:
     world = World(table_of(THREE, partition_count=16))
     world.members["a"].store.inherit_watermark(5, 77)
     fill(world, 100, 20)

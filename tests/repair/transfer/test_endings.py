@@ -1,4 +1,4 @@
-"""How the filling of a partition ends, between transfer cores on a fake wire: every case, and what must not end it."""
+"""Each way in which a warming partition becomes complete, and what must not complete it."""
 
 import pytest
 
@@ -22,7 +22,7 @@ THREE = dict.fromkeys("abc", NORMAL)
 FOUR = dict.fromkeys("abcd", NORMAL)
 
 
-def test_a_node_restarted_empty_takes_two_complete_copies_and_the_second_costs_nothing() -> None:
+def test_a_restarted_node_merges_two_complete_replicas_and_the_second_costs_nothing() -> None:
     world = World(table_of(THREE))
     keys = fill(world, 2_000, 100)
     c = world.restart("c")
@@ -40,7 +40,7 @@ def test_a_node_restarted_empty_takes_two_complete_copies_and_the_second_costs_n
     assert {START_MS + 1_000 <= since_ms <= START_MS + 3_000 for _, since_ms in c.ended} == {True}
 
 
-def test_a_joiner_takes_only_the_copy_of_the_node_that_it_displaces() -> None:
+def test_a_joiner_pulls_only_from_the_node_that_it_displaces() -> None:
     world = World(table_of({**FOUR}))
     keys = fill(world, 2_000, 100)
     world.table = table_of({**FOUR, "x": MemberState.OUTSIDE})
@@ -72,7 +72,7 @@ def test_a_joiner_whose_displaced_node_is_dead_takes_two_others() -> None:
     assert_holds_its_share(world, "x", keys)
 
 
-def test_who_gains_from_a_leaver_takes_its_copy() -> None:
+def test_the_successor_of_a_leaver_pulls_from_it() -> None:
     world = World(table_of({**FOUR, "x": NORMAL}))
     keys = fill(world, 500)
     world.set_table(table_of({**FOUR, "x": LEAVING}))
@@ -86,7 +86,7 @@ def test_who_gains_from_a_leaver_takes_its_copy() -> None:
                 assert member.store.get(key) is not None
 
 
-def test_two_of_three_restarted_empty_end_with_all_that_is_left_and_say_so() -> None:
+def test_two_of_three_restarted_empty_merge_what_is_left_and_report_the_loss() -> None:
     world = World(table_of(THREE))
     keys = fill(world, 300)
     b, c = world.restart("b"), world.restart("c")
@@ -105,7 +105,7 @@ def test_two_of_three_restarted_empty_end_with_all_that_is_left_and_say_so() -> 
     assert noted == lost == sum(int(str(each.core.statistics()["memory_lost"])) for each in (b, c))
 
 
-def test_all_three_restarted_empty_end() -> None:
+def test_all_three_restarted_empty_complete() -> None:
     world = World(table_of(THREE))
     for name in "abc":
         world.restart(name)
@@ -114,7 +114,7 @@ def test_all_three_restarted_empty_end() -> None:
     assert sum(endings(world, name).get(Ending.EVERYONE, 0) for name in "abc") >= 64
 
 
-def test_an_owner_that_is_away_is_waited_for_until_the_table_gives_it_up() -> None:
+def test_an_unreachable_owner_is_awaited_until_it_is_removed() -> None:
     world = World(table_of(FOUR))
     keys = fill(world, 300)
     world.kill("a")
@@ -133,8 +133,8 @@ def test_an_owner_that_is_away_is_waited_for_until_the_table_gives_it_up() -> No
     assert sum(endings(world, name).get(Ending.EVERYONE, 0) for name in "bcd") == len(with_a), "two copies are gone"
 
 
-def test_an_owner_that_was_removed_with_what_it_had_is_told_as_a_loss_where_nobody_takes_its_place() -> None:
-    """Seed 2808: of three owners one had lost its memory, and one was removed."""
+def test_removing_an_owner_without_a_successor_is_reported_as_a_loss() -> None:
+    """Of three owners, one lost its data and one was removed."""
     world = World(table_of(THREE))
     keys = fill(world, 300)
     world.kill("a")
@@ -149,7 +149,7 @@ def test_an_owner_that_was_removed_with_what_it_had_is_told_as_a_loss_where_nobo
     assert sum(int(str(each["partitions"])) for each in c.noted("memory.lost")) == 64
 
 
-def test_of_five_copies_one_may_be_lost_and_one_removed() -> None:
+def test_of_five_replicas_one_may_be_lost_and_one_removed() -> None:
     four = dict.fromkeys("abcd", NORMAL)
     world = World(table_of(four, copies=5))
     keys = fill(world, 300)
@@ -187,7 +187,7 @@ def test_an_owner_that_comes_back_complete_ends_the_wait_without_loss() -> None:
 
 
 @pytest.mark.parametrize(("names", "expected"), [("a", Ending.EVERYONE), ("ab", Ending.QUORUM)])
-def test_clusters_of_one_and_two_have_an_end(names: str, expected: Ending) -> None:
+def test_clusters_of_one_and_two_complete(names: str, expected: Ending) -> None:
     world = World(table_of(dict.fromkeys(names, NORMAL)))
     keys = fill(world, 100)
     world.restart(names[-1])
@@ -197,7 +197,7 @@ def test_clusters_of_one_and_two_have_an_end(names: str, expected: Ending) -> No
         assert_holds_its_share(world, names[-1], keys)
 
 
-def test_two_of_two_restarted_empty_end() -> None:
+def test_two_of_two_restarted_empty_complete() -> None:
     world = World(table_of(dict.fromkeys("ab", NORMAL)))
     for name in "ab":
         world.restart(name)
@@ -206,7 +206,7 @@ def test_two_of_two_restarted_empty_end() -> None:
     assert sum(endings(world, name).get(Ending.EVERYONE, 0) for name in "ab") >= 64
 
 
-def test_what_is_lost_ends_only_when_the_hints_have_come() -> None:
+def test_a_lossy_ending_waits_for_hints() -> None:
     world = World(table_of(THREE))
     a, b, c = world.members["a"], world.restart("b"), world.restart("c")
     a.hints.update(b=1, c=5)
@@ -217,7 +217,7 @@ def test_what_is_lost_ends_only_when_the_hints_have_come() -> None:
         world.run_until_complete(name, 3.0)
 
 
-def test_hints_that_never_come_are_not_waited_for_for_ever() -> None:
+def test_the_wait_for_hints_is_bounded() -> None:
     world = World(table_of(THREE), settings=TransferConfig(hints_wait_s=20.0))
     world.restart("b")
     world.members["a"].hints.update(b=1, c=5)
@@ -227,7 +227,7 @@ def test_hints_that_never_come_are_not_waited_for_for_ever() -> None:
     world.run_until_complete("c", 10.0)
 
 
-def test_a_stale_copy_is_no_source_while_someone_is_complete() -> None:
+def test_a_stale_replica_is_no_source_while_a_complete_one_exists() -> None:
     world = World(table_of(THREE))
     fill(world, 100)
     world.members["a"].store.stale.update(range(64))
@@ -245,7 +245,7 @@ def test_a_stale_copy_is_no_source_while_someone_is_complete() -> None:
 
 
 @pytest.mark.parametrize("is_source_stale", [True, False])
-def test_who_had_no_room_for_what_only_a_stale_copy_holds_is_stale_too(is_source_stale: bool) -> None:
+def test_a_node_without_room_for_a_stale_sources_values_becomes_stale(is_source_stale: bool) -> None:
     world = World(table_of(dict.fromkeys("ab", NORMAL), copies=2))
     keys = fill(world, 200)
     if is_source_stale:
@@ -260,7 +260,7 @@ def test_who_had_no_room_for_what_only_a_stale_copy_holds_is_stale_too(is_source
     assert b.core.is_complete(lacking) != is_source_stale
 
 
-def test_a_copy_begun_before_the_owners_changed_does_not_count() -> None:
+def test_a_transfer_started_before_the_owners_changed_does_not_count() -> None:
     world = World(table_of(FOUR, partition_count=16), settings=TransferConfig(page_bytes=4_096))
     keys = fill(world, 2_000, 200)
     c = world.restart("c")
@@ -280,7 +280,7 @@ def test_a_copy_begun_before_the_owners_changed_does_not_count() -> None:
     assert_holds_its_share(world, "x", keys)
 
 
-def test_the_fence_only_a_source_with_the_same_table_answers() -> None:
+def test_only_a_source_with_the_same_table_answers() -> None:
     world = World(table_of(FOUR))
     fill(world, 300)
     world.table = table_of({**FOUR, "x": MemberState.OUTSIDE})
@@ -294,7 +294,7 @@ def test_the_fence_only_a_source_with_the_same_table_answers() -> None:
     world.run_until_complete("x", 10.0)
 
 
-def test_after_a_start_without_memory_no_copy_counts_before_writes_under_way_have_ended() -> None:
+def test_after_a_restart_no_transfer_counts_until_writes_in_flight_have_finished() -> None:
     world = World(table_of(THREE), settle_s=6.0)
     fill(world, 100)
     c = world.restart("c")
@@ -303,7 +303,7 @@ def test_after_a_start_without_memory_no_copy_counts_before_writes_under_way_hav
     world.run_until_complete("c", 1.0)
 
 
-def test_what_is_left_of_an_earlier_time_as_owner_is_not_trusted() -> None:
+def test_old_data_from_earlier_ownership_is_discarded() -> None:
     world = World(table_of({**FOUR, "x": MemberState.OUTSIDE}))
     x = world.members["x"]
     joining = table_of({**FOUR, "x": JOINING})
@@ -318,7 +318,7 @@ def test_what_is_left_of_an_earlier_time_as_owner_is_not_trusted() -> None:
         assert (x.store.get(key) is not None) == expected
 
 
-def test_distrust_fills_again_what_there_is() -> None:
+def test_begin_refetches_a_complete_partition() -> None:
     world = World(table_of(THREE))
     keys = fill(world, 100, names="ab")
     c = world.members["c"]

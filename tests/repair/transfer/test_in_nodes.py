@@ -1,4 +1,4 @@
-"""Transfers in whole nodes: restarted without memory, filled again, writes and misses meanwhile."""
+"""State transfer in whole nodes, with concurrent reads and writes."""
 
 from typing import Any
 
@@ -54,7 +54,7 @@ def test_what_one_source_has_evicted_comes_from_the_other(full: str) -> None:
     assert [key for key in keys if cluster.record("n3", key) is None] == []
 
 
-def test_killed_restarted_empty_and_filled_again() -> None:
+def test_a_node_restarted_empty_gets_its_data_back() -> None:
     cluster = FakeCluster(3)
     keys = fill(cluster, 300)
     deleted = keys[:20]
@@ -85,7 +85,7 @@ def test_killed_restarted_empty_and_filled_again() -> None:
     assert all(cluster.nodes["n3"].engine.replica.check_trees(partition) for partition in range(0, 1024, 64))
 
 
-def test_until_it_is_complete_a_restarted_node_says_that_it_is_unrepaired_and_afterwards_absent() -> None:
+def test_a_restarted_node_reports_a_miss_as_unknown_until_it_is_complete() -> None:
     cluster = FakeCluster(3)
     fill(cluster, 10)
     cluster.kill("n3")
@@ -157,7 +157,7 @@ def test_the_whole_cluster_restarted_empty_serves_again() -> None:
     assert cluster.ask("n2", [GET, b"key", Level.ALL])[0] == VALUE
 
 
-def test_a_second_restart_while_the_first_is_being_filled() -> None:
+def test_a_second_restart_while_the_first_node_is_warming() -> None:
     cluster = FakeCluster(5)
     keys = fill(cluster, 200)
     for name in ("n5", "n5"):
@@ -172,7 +172,7 @@ def test_a_second_restart_while_the_first_is_being_filled() -> None:
             assert cluster.record("n5", key) is not None
 
 
-def test_a_gainer_is_warming_before_it_serves_anything_under_the_new_table() -> None:
+def test_a_new_owner_is_warming_before_it_serves_anything() -> None:
     cluster = FakeCluster(4)
     keys = fill(cluster, 200)
     cluster.kill("n4")

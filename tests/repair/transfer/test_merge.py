@@ -1,4 +1,4 @@
-"""What of a page reaches the store."""
+"""Merging a transferred part into the store."""
 
 from typing import Any
 
@@ -6,7 +6,7 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import InvalidRequest
 from dynacache.repair.transfer.merge import Merger
 from dynacache.repair.transfer.messages import GHOST_BYTES, Outcome, Part
-from dynacache.repair.transfer.source import Begun
+from dynacache.repair.transfer.source import PartialTransfer
 from tests.repair.transfer.world import FakeStore, Member, World, record_of, table_of
 
 GHOSTS = bytes(GHOST_BYTES)
@@ -23,33 +23,33 @@ def part_of(*keys: bytes, ghosts: bytes = b"") -> Part:
 
 def test_records_and_ghosts_reach_the_store() -> None:
     merger, store, _ = merger_of()
-    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS), Begun(0, True, 0))
+    assert merger.merge(part_of(b"one", b"two", ghosts=GHOSTS), PartialTransfer(0, True, 0))
     assert list(store.records[3]) == [b"one", b"two"]
     assert store.ghosts[3] == GHOSTS
 
 
-def test_what_was_superseded_is_not_taken() -> None:
+def test_a_superseded_record_is_not_merged() -> None:
     merger, store, _ = merger_of(lambda _, key, record: None if key == b"old" else record)
-    assert merger.merge(part_of(b"old", b"new"), Begun(0, True, 0))
+    assert merger.merge(part_of(b"old", b"new"), PartialTransfer(0, True, 0))
     assert list(store.records[3]) == [b"new"]
 
 
-def test_where_nothing_fits_the_part_is_not_merged() -> None:
+def test_the_part_is_not_merged_if_nothing_fits() -> None:
     merger, store, _ = merger_of()
     store.is_full = True
-    assert not merger.merge(part_of(b"one"), Begun(0, True, 0))
+    assert not merger.merge(part_of(b"one"), PartialTransfer(0, True, 0))
     assert merger.did_not_fit == 1
 
 
-def test_what_there_is_no_room_for_is_counted() -> None:
+def test_values_without_room_are_counted() -> None:
     merger, store, _ = merger_of()
     store.refused.add(b"one")
-    assert merger.merge(part_of(b"one", b"two"), Begun(0, True, 0))
+    assert merger.merge(part_of(b"one", b"two"), PartialTransfer(0, True, 0))
     assert list(store.records[3]) == [b"two"]
     assert merger.refused == 1
 
 
-def test_a_record_that_is_refused_for_itself_is_left_out_and_told() -> None:
+def test_an_unstorable_record_is_skipped_and_logged() -> None:
     merger, store, port = merger_of()
     take = store.merge_cold
 
@@ -59,7 +59,7 @@ def test_a_record_that_is_refused_for_itself_is_left_out_and_told() -> None:
         return take(partition, key, record, now_ms)
 
     store.merge_cold = picky  # type: ignore[method-assign]
-    assert merger.merge(part_of(b"large", b"small"), Begun(0, True, 0))
+    assert merger.merge(part_of(b"large", b"small"), PartialTransfer(0, True, 0))
     assert list(store.records[3]) == [b"small"]
     assert merger.left_out == 1
     assert port.noted("transfer.left_out") == [{"partition": 3, "reason": "the value is too large"}]

@@ -1,4 +1,4 @@
-"""PULL and PAGE on the wire: what is read is what was meant, and nothing else is read."""
+"""Encoding and validation of PULL and PAGE."""
 
 import contextlib
 from typing import Any
@@ -46,13 +46,13 @@ def read(message: Any, asked: set[int] | None = None) -> Any:
     return read_page(message, {HOME} if asked is None else asked, PLACEMENT)
 
 
-def test_a_pull_is_read_as_it_was_meant() -> None:
+def test_a_pull_round_trips() -> None:
     pull = read_pull([PULL, 1, 0, 0, [[3, 0, 77], [4, 1 << 40, 0]], 4_096], PLACEMENT)
     assert pull.wanted == [Wanted(3, 0, 77), Wanted(4, 1 << 40, 0)]
     assert pull.limit_bytes == 4_096
 
 
-def test_a_pull_may_name_so_many_partitions_and_bytes() -> None:
+def test_a_pull_is_limited_in_partitions_and_bytes() -> None:
     most = [[0, 0, 0]] * PARTITIONS_PER_PULL
     assert len(read_pull([PULL, 1, 0, 0, most, PAGE_LIMIT_BYTES], PLACEMENT).wanted) == PARTITIONS_PER_PULL
     with pytest.raises(ValueError, match="partitions: got list of length"):
@@ -61,7 +61,7 @@ def test_a_pull_may_name_so_many_partitions_and_bytes() -> None:
         read_pull([PULL, 1, 0, 0, [], PAGE_LIMIT_BYTES + 1], PLACEMENT)
 
 
-def test_a_page_is_read_as_it_was_meant() -> None:
+def test_a_page_round_trips() -> None:
     ghosts = bytes(2 * GHOST_BYTES)
     part = Part(HOME, Outcome.MORE, 9, [KEY, RECORD], ghosts)
     page = read(page_of(part.to_wire(), state=pack_state(BitMap([1]), BitMap([2, 3])), hints=4))
@@ -123,7 +123,7 @@ _JUNK = st.recursive(
 
 
 @given(st.lists(_JUNK, max_size=8))
-def test_junk_raises_what_a_malformed_message_raises(fields: list[Any]) -> None:
+def test_junk_raises_only_the_errors_of_a_malformed_message(fields: list[Any]) -> None:
     for call in (lambda: read_pull([PULL, *fields], PLACEMENT), lambda: read([PAGE, *fields], set(range(COUNT)))):
         with contextlib.suppress(ValueError, LookupError, TypeError):
             call()

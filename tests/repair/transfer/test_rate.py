@@ -1,4 +1,4 @@
-"""The bucket: rates hold over any span, debts are paid, the share yields."""
+"""The token bucket of state transfer."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from dynacache.repair.transfer.rate import TokenBucket
 
 
-def test_a_tenth_of_a_second_at_once_and_then_the_rate() -> None:
+def test_the_burst_is_a_tenth_of_a_second() -> None:
     bucket = TokenBucket(1_000_000)
     assert bucket.available(5.0) == 100_000
     bucket.take(100_000)
@@ -24,7 +24,7 @@ def test_a_debt_is_paid_before_anything_else_is_taken() -> None:
     assert bucket.available(0.55) == 50_000
 
 
-def test_what_is_given_back_can_be_taken_again_but_no_more() -> None:
+def test_returned_tokens_can_be_taken_again() -> None:
     bucket = TokenBucket(1_000_000)
     assert bucket.available(0.0) == 100_000
     bucket.take(60_000)
@@ -54,7 +54,7 @@ def test_a_tiny_rate_still_lets_a_small_page_through() -> None:
     st.integers(1_000, 10_000_000),
     st.lists(st.tuples(st.floats(0.0, 1.0), st.integers(1, 200_000)), min_size=1, max_size=30),
 )
-def test_no_span_sees_more_than_the_rate_one_bucket_and_one_item(rate: int, steps: list[tuple[float, int]]) -> None:
+def test_no_interval_exceeds_the_rate_plus_one_bucket_and_one_item(rate: int, steps: list[tuple[float, int]]) -> None:
     bucket = TokenBucket(rate)
     now_s, taken, largest = 10.0, 0, 0
     bucket.available(now_s)

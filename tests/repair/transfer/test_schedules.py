@@ -1,8 +1,7 @@
-"""Transfers under random schedules: nodes die and come back empty, links are cut, members join and leave, keys arrive.
+"""State transfer under random restarts, network partitions, joins, leaves and writes.
 
-What is demanded: nothing raises; nothing is warming that is not owned; when everything is whole again, every copy
-becomes complete within a minute; and each key that reached a quorum in every set of owners is still held by one, so
-that any quorum of readers meets it, although nothing but transfers has repaired anything.
+Only owned partitions may be warming. Within a minute of healing, every replica must be complete, and each key that
+reached a quorum must still be on one, with no other repair running.
 """
 
 from random import Random
@@ -43,7 +42,7 @@ class Schedule:
             assert not member.store.warming - member.placement.owned_by(member.node_id)
 
     def restart(self) -> None:
-        """One node dies and comes back; only when all is whole, so that no more than one copy is lost at a time."""
+        """Restart a node empty, but only if all are complete, so that at most one replica is lost at a time."""
         if self.is_whole():
             self.world.restart(self.random.choice(sorted(self.world.members)))
 
@@ -52,7 +51,7 @@ class Schedule:
         self.world.cut_link(*self.random.sample(sorted(self.world.members), 2))
 
     def mend(self) -> None:
-        """All links are whole."""
+        """Heal all links."""
         self.world.cut.clear()
 
     def lose_answers(self) -> None:
@@ -75,7 +74,7 @@ class Schedule:
         self.world.run(2.0)
 
     def turn(self) -> None:
-        """The fifth node's state goes on, as its ring change would let it."""
+        """Advance the fifth node's ring change."""
         following = AFTER.get(self.state)
         if following is None or not self.is_whole():
             return
@@ -83,12 +82,12 @@ class Schedule:
         self.world.set_table(table_of({**STEADY, "e": self.state}, 16))
 
     def is_whole(self) -> bool:
-        """Whether every copy is complete."""
+        """Return whether every replica is complete."""
         return not any(member.store.warming for member in self.world.members.values())
 
 
 @pytest.mark.parametrize("seed", range(40))
-def test_whatever_happens_all_become_complete_and_hold_what_they_own(seed: int) -> None:
+def test_all_replicas_become_complete_and_hold_their_keys(seed: int) -> None:
     schedule = Schedule(seed)
     for _ in range(60):
         schedule.step()

@@ -1,4 +1,4 @@
-"""The giving side: pages, snapshots, limits, and what is refused."""
+"""The source side: pages, snapshots, limits and refusals."""
 
 from typing import Any
 
@@ -32,7 +32,7 @@ def pull(a: Member, *wanted: list[int], limit: int = 4_096, puller: str = "b") -
     return a.world.answers[-1]
 
 
-def test_pages_until_the_last_hold_everything_once() -> None:
+def test_the_pages_hold_every_record_once() -> None:
     _, a = world_of()
     cursor, found, outcome = 0, [], MORE
     while outcome == MORE:
@@ -45,7 +45,7 @@ def test_pages_until_the_last_hold_everything_once() -> None:
     assert not a.core.server.open_count
 
 
-def test_a_page_goes_on_with_the_next_partition_while_there_is_room() -> None:
+def test_a_page_continues_with_the_next_partition_while_there_is_room() -> None:
     _, a = world_of(count=32, size=10)
     parts = pull(a, *([partition, 0, 0] for partition in range(16)), limit=65_536)[5]
     assert [part[:2] for part in parts] == [[partition, LAST] for partition in range(16)]
@@ -53,7 +53,7 @@ def test_a_page_goes_on_with_the_next_partition_while_there_is_room() -> None:
     assert 1 <= len(parts) < 16
 
 
-def test_equal_roots_end_a_partition_without_its_content() -> None:
+def test_equal_roots_finish_a_partition_without_its_content() -> None:
     _, a = world_of()
     assert pull(a, [5, 0, a.store.root(5)])[5] == [[5, LAST, 0, [], b""]]
     assert not a.store.snapshots
@@ -66,7 +66,7 @@ def test_a_lost_page_can_be_asked_for_again() -> None:
     assert again[0] == again[1]
 
 
-def test_a_cursor_of_another_snapshot_means_nothing() -> None:
+def test_a_cursor_of_another_snapshot_is_unknown() -> None:
     _, a = world_of()
     ((_, _, cursor, _, _),) = pull(a, [5, 0, 0])[5]
     pull(a, [5, 0, 0])
@@ -76,7 +76,7 @@ def test_a_cursor_of_another_snapshot_means_nothing() -> None:
     assert pull(a, [5, cursor, 0], puller="c")[5] == [[5, LOST, 0, [], b""]], "another puller"
 
 
-def test_few_snapshots_are_kept_and_those_nobody_comes_back_for_are_dropped() -> None:
+def test_snapshots_are_limited_and_idle_ones_dropped() -> None:
     world, a = world_of(snapshot_limit=1, snapshot_idle_s=3.0)
     assert pull(a, [0, 0, 0], puller="b")[5][0][1] == MORE
     assert pull(a, [0, 0, 0], puller="c")[5] == [[0, BUSY, 0, [], b""]]
@@ -92,7 +92,7 @@ def test_few_snapshots_are_kept_and_those_nobody_comes_back_for_are_dropped() ->
         assert world.members[name].store.records == a.store.records
 
 
-def test_a_busy_node_gives_small_pages() -> None:
+def test_a_busy_node_sends_small_pages() -> None:
     _, a = world_of()
     a.load = 1.0
     ((_, outcome, _, records, _),) = pull(a, [5, 0, 0], limit=65_536)[5]
@@ -100,7 +100,7 @@ def test_a_busy_node_gives_small_pages() -> None:
     assert 3_000 < sum(map(len, records)) <= 4_096
 
 
-def test_the_rate_of_giving_is_kept() -> None:
+def test_the_serving_rate_is_limited() -> None:
     world, a = world_of(bytes_per_s=100_000)
     outcomes = [pull(a, [each, 0, 0], limit=8_192)[5][0][1] for each in range(5)]
     assert outcomes == [MORE, MORE, BUSY, BUSY, BUSY]
@@ -108,7 +108,7 @@ def test_the_rate_of_giving_is_kept() -> None:
     assert pull(a, [4, 0, 0])[5][0][1] == MORE
 
 
-def test_what_is_not_complete_and_what_hints_there_are_is_said() -> None:
+def test_a_page_reports_incomplete_replicas_and_hints() -> None:
     _, a = world_of()
     a.store.warming.add(3)
     a.hints["b"] = 12
@@ -147,7 +147,7 @@ def test_only_owners_serve() -> None:
         pull(a, [foreign, 0, 0])
 
 
-def test_what_arrives_after_the_snapshot_is_not_in_it_and_what_goes_is_left_out() -> None:
+def test_a_snapshot_omits_later_keys_and_removed_ones() -> None:
     _, a = world_of()
     ((_, _, cursor, first, _),) = pull(a, [5, 0, 0])[5]
     keys = [key for key in a.store.records[5] if key not in first]

@@ -1,4 +1,4 @@
-"""What a puller keeps of one source."""
+"""The puller's state for one source."""
 
 from typing import Any
 
@@ -7,8 +7,8 @@ from pyroaring import BitMap
 
 from dynacache.repair.transfer.messages import PARTITIONS_PER_PULL, Outcome, Page, Part
 from dynacache.repair.transfer.rate import TokenBucket
-from dynacache.repair.transfer.source import Asked, Begun, Source
-from dynacache.repair.transfer.warming import Standing
+from dynacache.repair.transfer.source import PartialTransfer, PendingPull, Source
+from dynacache.repair.transfer.warming import ReplicaState
 
 
 def source_of(count: int = 1_000) -> Source:
@@ -23,8 +23,8 @@ def page_of(warming: tuple[int, ...] = (), stale: tuple[int, ...] = (), parts: i
     return Page(BitMap(warming), BitMap(stale), 0, listed, parts * record_bytes)
 
 
-def asked_of(source: Source, partitions: list[int], heard: list[Any]) -> Asked:
-    return Asked(
+def asked_of(source: Source, partitions: list[int], heard: list[Any]) -> PendingPull:
+    return PendingPull(
         source,
         frozenset(partitions),
         BitMap(partitions),
@@ -36,24 +36,28 @@ def asked_of(source: Source, partitions: list[int], heard: list[Any]) -> Asked:
     )
 
 
-def test_nothing_is_known_before_it_was_heard_and_after_it_was_away() -> None:
+def test_the_state_is_unknown_before_a_reply_and_after_a_disconnect() -> None:
     source = source_of()
-    assert source.standing(1) is Standing.UNHEARD
+    assert source.replica_state(1) is ReplicaState.UNHEARD
     source.heard(page_of((1,), (2,)), 5.0)
-    assert [source.standing(each) for each in (1, 2, 3)] == [Standing.WARMING, Standing.STALE, Standing.COMPLETE]
+    assert [source.replica_state(each) for each in (1, 2, 3)] == [
+        ReplicaState.WARMING,
+        ReplicaState.STALE,
+        ReplicaState.COMPLETE,
+    ]
     source.linked(False)
-    assert source.standing(3) is Standing.UNHEARD
+    assert source.replica_state(3) is ReplicaState.UNHEARD
     assert not source.is_usable
 
 
-def test_what_was_taken_stays_taken_while_it_is_away() -> None:
+def test_merged_partitions_survive_a_disconnect() -> None:
     source = source_of()
     source.complete.add(1)
     source.linked(False)
     assert 1 in source.complete
 
 
-def test_changes_of_state_are_told() -> None:
+def test_state_changes_are_reported() -> None:
     source = source_of(10)
     assert source.heard(page_of((1, 2), (3,)), 1.0) == (BitMap(range(10)), BitMap(range(10)) - BitMap([1, 2, 3]))
     assert source.heard(page_of((1, 2), (3,)), 2.0) == (BitMap(), BitMap())
@@ -61,7 +65,7 @@ def test_changes_of_state_are_told() -> None:
     assert source.heard(page_of((), (2,)), 4.0) == (BitMap([1, 3]), BitMap([1, 3]))
 
 
-def test_one_that_fails_again_and_again_is_not_planned_with_until_it_answers() -> None:
+def test_a_failing_source_is_unusable_until_it_answers() -> None:
     source = source_of(10)
     source.heard(page_of(), 1.0)
     for _ in range(3):
@@ -72,7 +76,7 @@ def test_one_that_fails_again_and_again_is_not_planned_with_until_it_answers() -
     assert source.is_usable
 
 
-def test_pauses_after_failures_grow_and_end() -> None:
+def test_backoff_grows_up_to_a_limit() -> None:
     source = source_of()
     pauses = []
     for _ in range(20):
@@ -82,10 +86,10 @@ def test_pauses_after_failures_grow_and_end() -> None:
     assert pauses[-1] == 5.0
 
 
-def test_the_partition_under_way_comes_first_and_those_of_others_are_left_out() -> None:
+def test_the_partition_in_progress_comes_first_and_busy_ones_are_skipped() -> None:
     source = source_of()
     source.todo.update(range(20))
-    source.begun[7] = Begun(99, complete=True, since_ms=0)
+    source.begun[7] = PartialTransfer(99, complete=True, since_ms=0)
     assert source.choose(BitMap(range(5)))[:3] == [7, 5, 6]
     source.todo.discard(7)
     assert source.choose(BitMap())[0] == 0, "what is begun but not wanted any more is not asked for"
@@ -105,12 +109,12 @@ def test_a_pull_names_as_many_partitions_as_pages_have_room_for() -> None:
     assert len(source.choose(BitMap())) == PARTITIONS_PER_PULL
 
 
-def test_forgetting_a_partition_takes_it_out_of_everything() -> None:
+def test_forgetting_a_partition_clears_all_its_state() -> None:
     source = source_of()
     heard: list[Any] = []
     for each in (source.todo, source.waited, source.merged, source.complete):
         each.update((1, 2))
-    source.begun[1] = Begun(9, complete=True, since_ms=0)
+    source.begun[1] = PartialTransfer(9, complete=True, since_ms=0)
     source.asked = asked_of(source, [1, 2], heard)
     source.forget(1)
     assert source.todo == source.waited == source.merged == source.complete == BitMap([2])
@@ -120,7 +124,7 @@ def test_forgetting_a_partition_takes_it_out_of_everything() -> None:
     assert source.taking == BitMap([2])
 
 
-def test_only_the_first_of_answer_and_failure_is_heard() -> None:
+def test_only_the_first_reply_or_failure_is_passed_on() -> None:
     source = source_of()
     heard: list[Any] = []
     source.asked = asked = asked_of(source, [1], heard)
@@ -153,7 +157,7 @@ def test_small_records_count_for_more_than_their_size() -> None:
     assert source.cost_bytes(10_000) == 10_100
 
 
-def test_a_source_whose_answers_are_late_is_left_alone_for_a_while() -> None:
+def test_a_slow_source_is_given_a_pause() -> None:
     source = source_of()
     for elapsed_s in (0.004, 0.002, 0.020, 0.003):
         source.took(elapsed_s, 10.0)
@@ -164,7 +168,7 @@ def test_a_source_whose_answers_are_late_is_left_alone_for_a_while() -> None:
     assert source.not_before_s == 21.0
 
 
-def test_a_lasting_change_of_the_delay_is_believed_in_the_end() -> None:
+def test_the_baseline_adapts_to_a_lasting_delay() -> None:
     source = source_of()
     source.took(0.002, 10.0)
     pauses = 0

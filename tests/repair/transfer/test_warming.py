@@ -1,4 +1,4 @@
-"""The decision when a partition is complete: each case, and that none ends too early."""
+"""The rules for completing a warming partition."""
 
 from itertools import combinations
 
@@ -8,34 +8,39 @@ from hypothesis import strategies as st
 
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.table import MemberState
-from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, Standing, View, decide, owner_sets
+from dynacache.repair.transfer.warming import Decision, Ending, OwnerSets, ReplicaState, View, decide, owner_sets
 from tests.repair.transfer.world import table_of
 
-COMPLETE, STALE, WARMING, UNHEARD = Standing.COMPLETE, Standing.STALE, Standing.WARMING, Standing.UNHEARD
+COMPLETE, STALE, WARMING, UNHEARD = (
+    ReplicaState.COMPLETE,
+    ReplicaState.STALE,
+    ReplicaState.WARMING,
+    ReplicaState.UNHEARD,
+)
 STEADY = OwnerSets(("a", "b", "x"), ("a", "b", "x"), ("a", "b", "x"))
 JOINING = OwnerSets(("a", "b", "d"), ("a", "b", "d"), ("a", "b", "x"), displaced="d")
 
 
 @attrs.define
 class Known:
-    """What a test says is known."""
+    """The known state of the other owners."""
 
-    standing: dict[str, Standing]
+    replica_state: dict[str, ReplicaState]
     down: str = ""
     merged: str = ""
     merged_complete: str = ""
-    hopeless: bool = False
-    bereft: bool = False
+    stalled: bool = False
+    lost_quorum: bool = False
 
     def decide(self, sets: OwnerSets, partition: int = 0) -> Decision:
         """Decide for the node x."""
         view = View(
-            lambda each: self.standing.get(each, UNHEARD),
+            lambda each: self.replica_state.get(each, UNHEARD),
             lambda each: each not in self.down,
             lambda each: each in self.merged or each in self.merged_complete,
             lambda each: each in self.merged_complete,
-            self.hopeless,
-            self.bereft,
+            self.stalled,
+            self.lost_quorum,
         )
         return decide("x", partition, sets, view)
 
@@ -47,13 +52,13 @@ def test_a_joiner_asks_the_displaced_node_and_nobody_else() -> None:
     assert known.decide(JOINING) == Decision(Ending.DISPLACED)
 
 
-def test_the_displaced_node_is_heard_first() -> None:
+def test_the_displaced_nodes_state_is_awaited_first() -> None:
     assert Known({"a": COMPLETE, "b": COMPLETE}).decide(JOINING) == Decision(wait=("d",))
 
 
-def test_a_displaced_node_that_is_away_or_incomplete_is_made_up_for_by_two_others() -> None:
-    for standing, down in ((COMPLETE, "d"), (UNHEARD, "d"), (WARMING, ""), (STALE, "")):
-        known = Known({"a": COMPLETE, "b": COMPLETE, "d": standing}, down)
+def test_two_others_replace_an_unreachable_or_incomplete_displaced_node() -> None:
+    for replica_state, down in ((COMPLETE, "d"), (UNHEARD, "d"), (WARMING, ""), (STALE, "")):
+        known = Known({"a": COMPLETE, "b": COMPLETE, "d": replica_state}, down)
         assert set(known.decide(JOINING).ask) == {"a", "b"}
         known.merged_complete = "a"
         assert known.decide(JOINING).ask == ("b",), "one is not enough"
@@ -61,24 +66,24 @@ def test_a_displaced_node_that_is_away_or_incomplete_is_made_up_for_by_two_other
         assert known.decide(JOINING).ending is Ending.QUORUM
 
 
-def test_the_copy_of_a_displaced_node_that_was_warming_ends_nothing() -> None:
+def test_a_displaced_node_that_was_warming_completes_nothing() -> None:
     known = Known({"a": WARMING, "b": WARMING, "d": WARMING}, merged="d")
     assert known.decide(JOINING).ending is None
 
 
-def test_a_restarted_node_takes_turns_with_whom_it_begins() -> None:
+def test_a_restarted_node_rotates_its_first_source() -> None:
     known = Known({"a": COMPLETE, "b": COMPLETE})
     assert known.decide(STEADY, 0).ask == ("a", "b")
     assert known.decide(STEADY, 1).ask == ("b", "a")
 
 
-def test_an_owner_that_is_away_may_be_complete() -> None:
-    for standing in (COMPLETE, UNHEARD):
-        known = Known({"a": COMPLETE, "b": standing}, down="b")
+def test_an_unreachable_owner_may_be_complete() -> None:
+    for replica_state in (COMPLETE, UNHEARD):
+        known = Known({"a": COMPLETE, "b": replica_state}, down="b")
         assert known.decide(STEADY) == Decision(ask=("a",), wait=("b",))
         known.merged_complete = "a"
         assert known.decide(STEADY) == Decision(wait=("b",))
-        known.hopeless = True
+        known.stalled = True
         assert known.decide(STEADY) == Decision(wait=("b",)), "however long it takes"
 
 
@@ -87,23 +92,23 @@ def test_too_few_complete_owners_and_all_is_merged_once_nobody_makes_progress() 
     assert known.decide(STEADY) == Decision(ask=("a",), wait=("b",))
     known.merged_complete = "a"
     assert known.decide(STEADY) == Decision(wait=("b",))
-    known.hopeless = True
+    known.stalled = True
     assert known.decide(STEADY) == Decision(ask=("b",))
     known.merged = "b"
     assert known.decide(STEADY) == Decision(Ending.EVERYONE)
-    known.hopeless = False
+    known.stalled = False
     assert known.decide(STEADY).ending is None
 
 
-def test_who_becomes_complete_meanwhile_is_taken_as_complete() -> None:
+def test_an_owner_that_completes_meanwhile_counts_as_complete() -> None:
     known = Known({"a": COMPLETE, "b": COMPLETE}, merged="b", merged_complete="a")
     assert known.decide(STEADY) == Decision(ask=("b",))
 
 
-def test_a_stale_copy_is_taken_only_when_nobody_is_complete() -> None:
-    known = Known({"a": COMPLETE, "b": STALE}, merged_complete="a", hopeless=True)
+def test_a_stale_replica_is_merged_only_when_none_is_complete() -> None:
+    known = Known({"a": COMPLETE, "b": STALE}, merged_complete="a", stalled=True)
     assert known.decide(STEADY) == Decision(wait=("b",))
-    known = Known({"a": WARMING, "b": STALE}, hopeless=True)
+    known = Known({"a": WARMING, "b": STALE}, stalled=True)
     assert known.decide(STEADY).ask == ("a", "b")
 
 
@@ -119,13 +124,13 @@ def test_of_two_owners_the_other_is_enough() -> None:
 
 def test_of_two_owners_the_other_is_not_enough_if_the_third_was_removed_meanwhile() -> None:
     both = OwnerSets(("a", "x"), ("a", "x"), ("a", "x"))
-    known = Known({"a": COMPLETE}, merged_complete="a", bereft=True)
+    known = Known({"a": COMPLETE}, merged_complete="a", lost_quorum=True)
     assert known.decide(both).ending is None, "patience first"
-    known.hopeless = True
+    known.stalled = True
     assert known.decide(both).ending is Ending.EVERYONE
 
 
-def test_where_members_were_fewer_than_copies_everyone_who_is_left_is_needed() -> None:
+def test_with_fewer_members_than_replicas_all_are_needed() -> None:
     growing = OwnerSets(("a", "b"), ("a", "b"), ("a", "b", "x"))
     known = Known({"a": COMPLETE, "b": COMPLETE}, merged_complete="a")
     assert known.decide(growing) == Decision(ask=("b",)), "what was written with three copies may be on one node only"
@@ -133,7 +138,7 @@ def test_where_members_were_fewer_than_copies_everyone_who_is_left_is_needed() -
     assert known.decide(growing).ending is Ending.QUORUM
 
 
-def test_where_copies_are_added_nobody_is_displaced() -> None:
+def test_added_replicas_displace_nobody() -> None:
     growing = OwnerSets(("a",), ("a",), ("a", "x"))
     assert Known({"a": COMPLETE}).decide(growing) == Decision(ask=("a",))
     assert Known({"a": COMPLETE}, merged_complete="a").decide(growing).ending is Ending.QUORUM
@@ -152,7 +157,7 @@ def test_the_sets_come_from_the_placement() -> None:
 
 @st.composite
 def _situations(draw: st.DrawFn) -> tuple[OwnerSets, Known, list[frozenset[str]]]:
-    """Owners before and after, who has lost its memory, and the quorums that acknowledged writes before."""
+    """The owners before and after, those that lost their data, and the quorums of earlier writes."""
     count = draw(st.integers(1, 5))
     names = tuple("abcdefg"[:count])
     kind = draw(st.sampled_from(["restart", "join", "leave", "settled", "removed"]))
@@ -161,15 +166,21 @@ def _situations(draw: st.DrawFn) -> tuple[OwnerSets, Known, list[frozenset[str]]
     displaced = None if kind in ("restart", "removed") else names[-1]
     read = after if kind in ("settled", "removed") else before
     old = after if kind == "removed" else before
-    standing = {name: draw(st.sampled_from([COMPLETE, COMPLETE, COMPLETE, STALE, WARMING, UNHEARD])) for name in names}
+    replica_state = {
+        name: draw(st.sampled_from([COMPLETE, COMPLETE, COMPLETE, STALE, WARMING, UNHEARD])) for name in names
+    }
     down = "".join(name for name in names if draw(st.integers(0, 4)) == 0)
     quorum = count // 2 + 1
     writes = [frozenset(each) for each in combinations(before, quorum)]
-    return OwnerSets(read, old, after, count, displaced), Known(standing, down, hopeless=draw(st.booleans())), writes
+    return (
+        OwnerSets(read, old, after, count, displaced),
+        Known(replica_state, down, stalled=draw(st.booleans())),
+        writes,
+    )
 
 
 @given(_situations(), st.integers(0, 9))
-def test_whoever_ends_within_the_fault_model_misses_no_acknowledged_write(
+def test_an_ending_within_the_fault_model_misses_no_acknowledged_write(
     situation: tuple[OwnerSets, Known, list[frozenset[str]]], partition: int
 ) -> None:
     sets, known, writes = situation
@@ -181,13 +192,13 @@ def test_whoever_ends_within_the_fault_model_misses_no_acknowledged_write(
             assert name not in known.down
             assert name != "x"
             known.merged += name
-            if known.standing[name] is COMPLETE:
+            if known.replica_state[name] is COMPLETE:
                 known.merged_complete += name
     else:
         raise AssertionError("no end of asking")
     if decision.ending in (None, Ending.EVERYONE):
         return
-    complete = {name for name, standing in known.standing.items() if standing is COMPLETE}
+    complete = {name for name, replica_state in known.replica_state.items() if replica_state is COMPLETE}
     for quorum in combinations(sets.new, len(sets.new) // 2 + 1):
         if "x" not in quorum or not set(quorum) - {"x"} <= complete:
             continue

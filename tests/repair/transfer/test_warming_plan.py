@@ -1,4 +1,4 @@
-"""The plan: what is warming, who is asked, how partitions end by the clock."""
+"""The warming plan: source assignment, grouping and timers."""
 
 from random import Random
 from typing import Any
@@ -12,17 +12,17 @@ from dynacache.cluster.placement.table import MemberState
 from dynacache.config.transfer import TransferConfig
 from dynacache.repair.transfer.messages import Page
 from dynacache.repair.transfer.rate import TokenBucket
-from dynacache.repair.transfer.source import Begun, Source
+from dynacache.repair.transfer.source import PartialTransfer, Source
 from dynacache.repair.transfer.warming import Ending
 from dynacache.repair.transfer.warming_plan import WarmingPlan
 from tests.repair.transfer.world import FakeStore, table_of
 
-COPY = Begun(0, complete=True, since_ms=50)
+COPY = PartialTransfer(0, complete=True, since_ms=50)
 
 
 @attrs.define(eq=False)
 class Port:
-    """As much of a node as a plan looks at."""
+    """The part of a node that a plan uses."""
 
     placement: Placement
     now_s: float = 100.0
@@ -72,12 +72,12 @@ def hear(plan: WarmingPlan, name: str, warming: BitMap | None = None, hints: int
     plan.step()
 
 
-def merge(plan: WarmingPlan, name: str, partition: int, begun: Begun = COPY) -> None:
+def merge(plan: WarmingPlan, name: str, partition: int, begun: PartialTransfer = COPY) -> None:
     plan.merged(plan.sources[name], partition, begun)
     plan.step()
 
 
-def test_whom_to_ask_follows_from_what_is_heard() -> None:
+def test_sources_are_chosen_by_their_reported_state() -> None:
     plan, _, ended = plan_of()
     plan.add(range(16))
     plan.step()
@@ -97,7 +97,7 @@ def test_whom_to_ask_follows_from_what_is_heard() -> None:
     assert plan.endings[Ending.QUORUM] == plan.done == 1
 
 
-def test_a_copy_that_was_not_complete_does_not_count_as_one() -> None:
+def test_an_incomplete_replica_does_not_count_as_complete() -> None:
     plan, _, ended = plan_of()
     plan.add([3])
     hear(plan, "a")
@@ -108,7 +108,7 @@ def test_a_copy_that_was_not_complete_does_not_count_as_one() -> None:
     assert plan.sources["b"].todo == BitMap([3]), "it has become complete since and is taken again"
 
 
-def test_what_is_forgotten_is_begun_anew() -> None:
+def test_a_forgotten_partition_restarts() -> None:
     plan, _, ended = plan_of()
     plan.add([3])
     hear(plan, "a")
@@ -121,7 +121,7 @@ def test_what_is_forgotten_is_begun_anew() -> None:
     assert plan.sources["a"].todo == BitMap([3])
 
 
-def test_a_removed_partition_is_over() -> None:
+def test_a_removed_partition_stops_warming() -> None:
     plan, _, ended = plan_of()
     plan.add([3, 4])
     plan.remove(3)
@@ -142,7 +142,7 @@ def test_partitions_that_are_alike_are_decided_about_together() -> None:
     assert plan.waiting_for() == {"b": 512}
 
 
-def test_a_slice_at_a_time() -> None:
+def test_a_step_decides_a_bounded_number_of_groups() -> None:
     plan, _, _ = plan_of("abcdefghijklmnop", count=4096)
     plan.add(plan.port.placement.owned_by("c"))
     plan.step()
@@ -153,7 +153,7 @@ def test_a_slice_at_a_time() -> None:
 
 
 def lose(plan: WarmingPlan, port: Port) -> None:
-    """Let a be complete and b have lost its memory as well, and patience end."""
+    """Make a complete and b empty, and let the patience run out."""
     plan.add([3])
     hear(plan, "a", hints=2)
     hear(plan, "b", BitMap([3]))
@@ -165,7 +165,7 @@ def lose(plan: WarmingPlan, port: Port) -> None:
     assert plan.waits_for_hints
 
 
-def test_hints_are_waited_for_before_a_loss_is_told() -> None:
+def test_hints_are_awaited_before_a_loss_is_reported() -> None:
     plan, port, ended = plan_of()
     lose(plan, port)
     port.now_s += 1.0
@@ -183,7 +183,7 @@ def test_hints_are_waited_for_before_a_loss_is_told() -> None:
 
 
 @pytest.mark.parametrize("away", [False, True])
-def test_the_wait_for_hints_has_an_end(away: bool) -> None:
+def test_the_wait_for_hints_is_bounded(away: bool) -> None:
     plan, port, ended = plan_of()
     lose(plan, port)
     plan.sources["a"].is_up = not away
@@ -213,7 +213,7 @@ def test_someone_elses_progress_renews_patience() -> None:
     assert 3 in plan.sources["b"].todo
 
 
-def test_patience_begins_anew_when_an_owner_is_back() -> None:
+def test_patience_restarts_when_an_owner_returns() -> None:
     plan, port, _ = plan_of()
     plan.add([3])
     hear(plan, "a")
@@ -227,7 +227,7 @@ def test_patience_begins_anew_when_an_owner_is_back() -> None:
     assert plan.sources["b"].todo == BitMap([3])
 
 
-def test_what_waits_for_very_long_is_merged_again_in_time() -> None:
+def test_a_long_waiting_partition_is_merged_again_in_time() -> None:
     plan, port, ended = plan_of()
     plan.add([3])
     hear(plan, "a")
@@ -246,7 +246,7 @@ def test_what_waits_for_very_long_is_merged_again_in_time() -> None:
     assert since_ms >= port.now_ms - 6_000, "not since the first time"
 
 
-def test_incomplete_copies_are_merged_again_no_more_often_than_others() -> None:
+def test_incomplete_replicas_are_merged_again_no_more_often_than_others() -> None:
     plan, port, ended = plan_of()
     plan.add([3])
     port.now_ms += 6_000
@@ -254,7 +254,7 @@ def test_incomplete_copies_are_merged_again_no_more_often_than_others() -> None:
         hear(plan, name, BitMap([3]), hints=1)
     port.now_s += plan.settings.patience_s + 0.1
     for name in "ab":
-        merge(plan, name, 3, Begun(0, complete=False, since_ms=port.now_ms))
+        merge(plan, name, 3, PartialTransfer(0, complete=False, since_ms=port.now_ms))
     port.now_ms += 4_000
     plan.step()
     assert plan.waits_for_hints
@@ -264,7 +264,7 @@ def test_incomplete_copies_are_merged_again_no_more_often_than_others() -> None:
     assert [partition for partition, _ in ended] == [3], "two that lost their memory would wait for each other for ever"
 
 
-def test_what_cannot_be_merged_for_very_long_becomes_stale_and_stays_so() -> None:
+def test_a_partition_that_cannot_be_merged_for_long_becomes_stale_and_stays_so() -> None:
     plan, port, ended = plan_of()
     plan.add([3])
     for _ in range(10):

@@ -1,10 +1,7 @@
-"""Transfer cores on a fake wire: a few nodes, one virtual clock, stores of a few lines.
+"""Transfer cores with minimal stores, on a fake network in virtual time.
 
-What: ``World`` holds nodes with a member table each, delivers questions and answers after ``delay_s``, and lets a test
-cut links, kill nodes, restart them empty, and change the table at one node or everywhere. Messages are packed and
-unpacked on their way.
-
-Invariant: a question is answered, failed or timed out exactly once; time moves only in ``run``.
+A test can cut links, kill or restart nodes, and change the member table at one node or all. Messages are encoded and
+arrive after ``delay_s``. A request is answered, fails or times out exactly once. Time moves only in ``run``.
 """
 
 from heapq import heappop, heappush
@@ -34,7 +31,7 @@ ISSUER = ActorIssuer(7)
 
 
 def record_of(size: int = 16, time_ms: int = START_MS) -> bytes:
-    """Return a record that travels."""
+    """Return a record in wire form."""
     return packed.write(None, ISSUER, time_ms << 16, 0, packed.RAW, b"v" * size, time_ms)[1]
 
 
@@ -86,12 +83,10 @@ class FakeStore:
         return self.records[key_hash(key) >> self.shift].get(key)
 
     def snapshot(self, partition: int) -> "FakeSnapshot":
-        """Return the keys of now."""
         self.snapshots += 1
         return FakeSnapshot(self, partition, list(self.records[partition]))
 
     def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
-        """Merge."""
         if self.is_full:
             raise OutOfMemory("no room for a tombstone")
         if key in self.refused:
@@ -114,11 +109,9 @@ class FakeStore:
         self.records[partition] = {key: each for key, each in held if key in keys or packed.time_of(each) >= watermark}
 
     def take_ghosts(self, partition: int, ghosts: bytes, confirmed: bool) -> None:
-        """Keep them."""
         self.ghosts[partition] += ghosts
 
     def discard_older(self, partition: int, before_ms: int) -> None:
-        """Drop what is older."""
         kept = self.records[partition]
         self.records[partition] = {key: each for key, each in kept.items() if _time_ms(each) >= before_ms}
 
@@ -182,38 +175,30 @@ class Member:
 
     @property
     def now_s(self) -> float:
-        """The world's clock."""
         return self.world.now_s
 
     @property
     def now_ms(self) -> int:
-        """The world's clock as a wall clock."""
         return START_MS + int(self.world.now_s * 1000)
 
     @property
     def hybrid(self) -> int:
-        """A timestamp."""
         return (self.now_ms << 16) + self.clock_ahead
 
     @property
     def digest(self) -> int:
-        """The digest of the table."""
         return self.placement.digest
 
     def is_up(self, node_id: str) -> bool:
-        """Whether there is a link."""
         return self.world.linked(self.node_id, node_id)
 
     def ask(self, node_id: str, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Send a question."""
         self.world.ask(self, node_id, kind, fields, waiter, timeout_ms)
 
     def reply(self, connection: int, message: Any) -> None:
-        """Send an answer."""
         self.world.reply(connection, message)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
-        """Keep a note."""
         self.notes.append((event, fields))
 
     def set_table(self, table: MemberTable) -> None:
@@ -228,7 +213,7 @@ class Member:
 
 @attrs.define(eq=False)
 class World:
-    """Nodes, wire and clock."""
+    """The nodes, the network and the clock."""
 
     table: MemberTable
     settings: TransferConfig = attrs.field(factory=TransferConfig)
@@ -259,7 +244,7 @@ class World:
         return member
 
     def kill(self, name: str) -> None:
-        """Take a node away, with its memory."""
+        """Stop a node and drop its data."""
         del self.members[name]
         for rid, (source, target, waiter) in list(self._open.items()):
             if name in (source, target):
@@ -279,7 +264,7 @@ class World:
             self.cut_link(name, other)
 
     def cut_link(self, first: str, second: str) -> None:
-        """Cut one link; what is under way fails."""
+        """Cut one link. Requests in flight fail."""
         self.cut.add(frozenset((first, second)))
         for rid, (source, target, waiter) in list(self._open.items()):
             if {source, target} == {first, second}:
@@ -297,7 +282,7 @@ class World:
             member.set_table(table)
 
     def ask(self, member: Member, target: str, kind: int, fields: Any, waiter: Waiter, timeout_ms: int) -> None:
-        """Carry a question."""
+        """Deliver a request."""
         self._count += 1
         rid = self._count
         self._open[rid] = (member.node_id, target, waiter)
@@ -307,7 +292,7 @@ class World:
         self._later(timeout_ms / 1000, lambda: self._fail(rid))
 
     def reply(self, rid: int, message: Any) -> None:
-        """Carry an answer."""
+        """Deliver a reply."""
         if self.lose_answers:
             self.lose_answers -= 1
             return
@@ -390,7 +375,7 @@ def partition_at(member: Member, key: bytes) -> int:
 
 
 def assert_holds_its_share(world: World, name: str, keys: list[bytes]) -> None:
-    """Demand that a node holds exactly those keys of which it is an owner."""
+    """Assert that a node holds exactly the keys that it owns."""
     member = world.members[name]
     owned = member.placement.owned_by(name)
     for key in keys:
