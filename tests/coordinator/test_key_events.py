@@ -371,7 +371,7 @@ def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
         ([UNSUBSCRIBE], "fields of the wrong number"),
         ([EVENTS, b"", 0], "expected a subscription id"),
         ([EVENTS, 1, 0, 60_000], "wait_ms: got 60000"),
-        ([EVENTS, 1], "fields of the wrong number"),
+        ([EVENTS, 1], "expected a subscription id"),
     ],
 )
 def test_malformed_questions_are_refused(message: list[object], text: str) -> None:
