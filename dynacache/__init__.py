@@ -13,8 +13,8 @@ import importlib
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from dynacache.client.bindings import AtOnce, Awaited, Noted
     from dynacache.client.channels import Message
-    from dynacache.client.handles.base import AtOnce, Awaited, Noted
     from dynacache.client.handles.bitmaps import Bitmap, Bits
     from dynacache.client.handles.counters import Counter
     from dynacache.client.handles.hashes import Hash
@@ -24,13 +24,12 @@ if TYPE_CHECKING:
     from dynacache.client.handles.sorted_sets import SortedSet
     from dynacache.client.io.asynchronous.client import AsyncCacheSession, AsyncClient, AsyncNamespace, connect
     from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-    from dynacache.client.io.batches import AsyncBatch, Batch
     from dynacache.client.io.blocking.client import CacheSession, Client, Namespace
     from dynacache.client.io.blocking.subscription import Subscription
     from dynacache.client.io.locks import AsyncLock, Lock
     from dynacache.client.io.patterns.asynchronous import AsyncBackedCache
     from dynacache.client.io.patterns.blocking import BackedCache
-    from dynacache.client.io.pipelines import AsyncPipeline, Pipeline
+    from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline, Batch, Pipeline
     from dynacache.client.near import NearCache, NearCacheStatistics
     from dynacache.client.patterns.decorator import CachedFunction
     from dynacache.client.patterns.policy import LoadOptions
@@ -158,7 +157,7 @@ __all__ = [
 
 _HOMES = {
     "AsyncBackedCache": "dynacache.client.io.patterns.asynchronous",
-    "AsyncBatch": "dynacache.client.io.batches",
+    "AsyncBatch": "dynacache.client.io.pipelines",
     "AsyncCacheSession": "dynacache.client.io.asynchronous.client",
     "AsyncClient": "dynacache.client.io.asynchronous.client",
     "AsyncLock": "dynacache.client.io.locks",
@@ -166,10 +165,10 @@ _HOMES = {
     "AsyncPipeline": "dynacache.client.io.pipelines",
     "AsyncStore": "dynacache.client.patterns.stores",
     "AsyncSubscription": "dynacache.client.io.asynchronous.subscription",
-    "AtOnce": "dynacache.client.handles.base",
-    "Awaited": "dynacache.client.handles.base",
+    "AtOnce": "dynacache.client.bindings",
+    "Awaited": "dynacache.client.bindings",
     "BackedCache": "dynacache.client.io.patterns.blocking",
-    "Batch": "dynacache.client.io.batches",
+    "Batch": "dynacache.client.io.pipelines",
     "Bitmap": "dynacache.client.handles.bitmaps",
     "Bits": "dynacache.client.handles.bitmaps",
     "CacheSession": "dynacache.client.io.blocking.client",
@@ -192,7 +191,7 @@ _HOMES = {
     "Namespace": "dynacache.client.io.blocking.client",
     "NearCache": "dynacache.client.near",
     "NearCacheStatistics": "dynacache.client.near",
-    "Noted": "dynacache.client.handles.base",
+    "Noted": "dynacache.client.bindings",
     "Pipeline": "dynacache.client.io.pipelines",
     "Receipt": "dynacache.client.results",
     "RetryPolicy": "dynacache.client.retries",

@@ -10,24 +10,23 @@ over the simulated network, by the same state machine that carries the operation
 Why both forms: a story is easiest to read one call after the other, and races need calls that overlap.
 """
 
-import functools
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
+from typing import Any, Final, Generic, TypeVar
 
 import attrs
 
+from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import AtOnce, Steps
-from dynacache.client.handles.typed import Typed
 from dynacache.client.many import delete_calls, found_values, get_calls, raise_failed, set_calls
+from dynacache.client.operations import ClientOperations
 from dynacache.client.options import Duration
 from dynacache.client.patterns import cache_aside
 from dynacache.client.patterns.loading import Load
 from dynacache.client.patterns.policy import Policy
-from dynacache.client.patterns.steps import Invoke, Sleep, Step, perform
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.scanning import selection
 from dynacache.client.sessions import Opened, SessionMemory, parse_token, requests_of_session
+from dynacache.client.steps import Invoke, Sleep, Step, Steps, perform
 from dynacache.client.values import Key
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.errors import DynacacheError, InvalidRequest
@@ -45,7 +44,6 @@ __all__ = ["TEXT_LIMIT", "Beginning", "Caller", "Pending", "SimulatedClient", "s
 TEXT_LIMIT: Final = 60
 """Characters of one value in a story."""
 
-P = ParamSpec("P")
 R = TypeVar("R")
 
 
@@ -114,29 +112,24 @@ class Caller(SimClient):
         self.heap.halted = True
 
 
-def _begun(
-    build: Callable[Concatenate[Requests, P], Call[R]],
-) -> Callable[Concatenate["Beginning", P], Pending[R]]:
-    def operation(self: "Beginning", /, *args: P.args, **kwargs: P.kwargs) -> Pending[R]:
+def _begun(build: Function) -> Function:
+    def method(self: "Beginning", /, *args: Any, **kwargs: Any) -> Any:
         return self._client.begun(build(self._client.requests, *args, **kwargs), _said(build, args, kwargs))
 
-    functools.update_wrapper(operation, build)
-    return operation
+    return method
 
 
-def _carried_out(
-    build: Callable[Concatenate[Requests, P], Call[R]],
-) -> Callable[Concatenate["SimulatedClient", P], R]:
-    def operation(self: "SimulatedClient", /, *args: P.args, **kwargs: P.kwargs) -> R:
+def _carried_out(build: Function) -> Function:
+    def method(self: "SimulatedClient", /, *args: Any, **kwargs: Any) -> Any:
         __tracebackhide__ = True
         return self.begun(build(self.requests, *args, **kwargs), _said(build, args, kwargs)).result()
 
-    functools.update_wrapper(operation, build)
-    return operation
+    return method
 
 
+@bind(requests=_begun, result=Pending)
 @attrs.define(eq=False, repr=False)
-class Beginning(Typed[Any]):
+class Beginning(ClientOperations[Any]):
     """The operations of a client, started and left under way; each returns a ``Pending``."""
 
     _client: "SimulatedClient"
@@ -154,36 +147,10 @@ class Beginning(Typed[Any]):
         """Refuse what takes several calls."""
         raise InvalidRequest("an operation over several keys takes more than one step, and is not left under way")
 
-    get = _begun(Requests.get)
-    fetch = _begun(Requests.fetch)
-    entry = _begun(Requests.entry)
-    exists = _begun(Requests.exists)
-    ttl = _begun(Requests.ttl)
-    set = _begun(Requests.set)
-    add = _begun(Requests.add)
-    replace = _begun(Requests.replace)
-    compare_and_set = _begun(Requests.compare_and_set)
-    get_and_set = _begun(Requests.get_and_set)
-    delete = _begun(Requests.delete)
-    get_and_delete = _begun(Requests.get_and_delete)
-    touch = _begun(Requests.touch)
-    persist = _begun(Requests.persist)
-    increment = _begun(Requests.increment)
-    append = _begun(Requests.append)
-    length = _begun(Requests.length)
-    range = _begun(Requests.range)
-    invalidate = _begun(Requests.invalidate)
-    invalidate_version = _begun(Requests.invalidate_version)
-    invalidate_tag = _begun(Requests.invalidate_tag)
-    invalidate_pattern = _begun(Requests.invalidate_pattern)
-    flush = _begun(Requests.flush)
-    publish = _begun(Requests.publish)
-    settings = _begun(Requests.settings)
-    configure = _begun(Requests.configure)
 
-
+@bind(requests=_carried_out)
 @attrs.define(eq=False, repr=False)
-class SimulatedClient(Typed[AtOnce]):
+class SimulatedClient(ClientOperations[AtOnce]):
     """A cache with the operations of `dynacache.Client`, except pipelines. Each call lets virtual time run."""
 
     name: str
@@ -196,34 +163,6 @@ class SimulatedClient(Typed[AtOnce]):
     memory: SessionMemory | None = None
     """What the session has seen, if this is one."""
 
-    get = _carried_out(Requests.get)
-    fetch = _carried_out(Requests.fetch)
-    entry = _carried_out(Requests.entry)
-    exists = _carried_out(Requests.exists)
-    ttl = _carried_out(Requests.ttl)
-    set = _carried_out(Requests.set)
-    add = _carried_out(Requests.add)
-    replace = _carried_out(Requests.replace)
-    compare_and_set = _carried_out(Requests.compare_and_set)
-    get_and_set = _carried_out(Requests.get_and_set)
-    delete = _carried_out(Requests.delete)
-    get_and_delete = _carried_out(Requests.get_and_delete)
-    touch = _carried_out(Requests.touch)
-    persist = _carried_out(Requests.persist)
-    increment = _carried_out(Requests.increment)
-    append = _carried_out(Requests.append)
-    length = _carried_out(Requests.length)
-    range = _carried_out(Requests.range)
-    invalidate = _carried_out(Requests.invalidate)
-    invalidate_version = _carried_out(Requests.invalidate_version)
-    invalidate_tag = _carried_out(Requests.invalidate_tag)
-    invalidate_pattern = _carried_out(Requests.invalidate_pattern)
-    flush = _carried_out(Requests.flush)
-    publish = _carried_out(Requests.publish)
-    settings = _carried_out(Requests.settings)
-    configure = _carried_out(Requests.configure)
-    owners = _carried_out(Requests.owners)
-    ping = _carried_out(Requests.ping)
     get_or_load = cache_aside.get_or_load
     cached = cache_aside.cached
     _driver_for = cache_aside.driver_for
@@ -239,14 +178,12 @@ class SimulatedClient(Typed[AtOnce]):
     def carry_steps(self, steps: Steps[R]) -> R:
         """Carry calls to their ends, one batch after the other, and return what they come to."""
         __tracebackhide__ = True
-        results: Any = None
-        while True:
-            try:
-                calls = steps.send(results)
-            except StopIteration as ended:
-                result: R = ended.value
-                return result
-            results = [pending.result() for pending in [self.begun(call, _said_of(call)) for call in calls]]
+
+        def take(calls: Any) -> None:
+            for pending in [self.begun(call, _said_of(call)) for call in calls]:
+                pending.result()
+
+        return perform(steps, take)
 
     def carry_load(self, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
         """Return a key's cached or loaded value. A background refresh runs while later calls let time pass."""
@@ -262,8 +199,9 @@ class SimulatedClient(Typed[AtOnce]):
                 return step.function()
             finally:
                 runtime.loading.pop()
-        if not isinstance(step, Sleep):
+        if isinstance(step, Sequence):
             return self._all(list(step), "get_or_load")
+        assert isinstance(step, Sleep)
         pause = Pending(self, self.requests.ping(), "get_or_load")
         pause.call.deadline_s = runtime.now_s() + step.seconds
 
@@ -310,7 +248,7 @@ class SimulatedClient(Typed[AtOnce]):
         """Return the values of those keys that have one, in the order asked for."""
         wanted = list(keys)
         calls = self._all(get_calls(self.requests, wanted, level, None, None), "get_many")
-        return found_values(wanted, calls, self.wall_ms())
+        return found_values(wanted, calls)
 
     def set_many(
         self, values: Mapping[Key, Any], *, ttl: Duration | None = None, level: LevelName | None = None

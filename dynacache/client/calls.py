@@ -134,7 +134,7 @@ def call_of(message: list[Any], key: bytes | None, decode: Decoder, timeout_s: f
     return Call(message, TIMEOUT_AT.get(kind, 0), key, decode, repeatable or reads, row.writes and not reads, timeout_s)
 
 
-def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
+def chunks(calls: Sequence[Call[Any]]) -> Iterable[Sequence[Call[Any]]]:
     """Split calls into consecutive batches within the limits.
 
     An invalidation can affect any key, so it never shares a batch with other kinds of call.
@@ -144,8 +144,11 @@ def chunks(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
         if kinds == {GET} or (
             kinds == {SET} and sum([len(call.message[PAYLOAD_AT]) for call in calls]) <= BATCH_LIMIT_BYTES
         ):
-            yield calls
-            return
+            return (calls,)
+    return _split(calls)
+
+
+def _split(calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
     batch: list[Call[Any]] = []
     batch_bytes, invalidating = 0, False
     for call in calls:

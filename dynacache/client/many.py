@@ -6,42 +6,91 @@ They are not transactions. To see the outcome for each key, use a pipeline.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from itertools import starmap
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
+from dynacache.client.results import Decode
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key, encode_keys, listed
-from dynacache.errors import DynacacheError, InvalidRequest
-from dynacache.wire.messages import PAYLOAD_RAW, VALUE
+from dynacache.errors import DynacacheError, InvalidRequest, ProtocolError
+from dynacache.types import Level
+from dynacache.wire.messages import GET, GET_HITS, HITS, HITS_LIMIT_KEYS, PAYLOAD_RAW, VALUE
+from dynacache.wire.requests import LEVEL_AT, TIMEOUT_AT, position
 
-R = TypeVar("R")
-Bulk = tuple[Sequence[Call[Any]], Callable[[int], R]]
-"""Calls to run, and a function that then takes the wall clock in milliseconds and returns their combined result."""
+Grouping = Callable[[list[bytes]], Iterable[list[bytes]]]
+"""Returns the keys that each node should be asked for. It may leave keys out."""
+_ReadOptions = tuple[LevelName | None, Duration | None, Duration | None]
+"""Level, timeout and maximum staleness."""
 
 _MISSING: Final = object()
+_LEAST_KEYS: Final = 8
+"""With fewer, the risk of a second round trip outweighs the gain."""
+_LEAST_TIMEOUT_S: Final = 0.001
+_HITS_TIMEOUT_AT, _KEYS_AT = TIMEOUT_AT[GET_HITS], position(GET_HITS, "keys")
 
 
-def set_many(
-    requests: Requests,
-    values: Mapping[Any, Any],
-    *,
-    ttl: Duration | None = None,
-    tags: Iterable[Key] = (),
-    level: LevelName | None = None,
-    timeout: Duration | None = None,
-) -> Bulk[None]:
-    """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
-    calls = set_calls(requests, values, ttl, level, timeout, tags)
-    return calls, lambda _: raise_failed(calls)
+def read_many(
+    requests: Requests, keys: list[Key], options: _ReadOptions, group: Grouping, clock: Callable[[], float]
+) -> Steps[dict[Key, Any]]:
+    """Return the keys that exist with their values, in order.
+
+    One message for each node brings the plain hits, and ordinary reads bring the rest in what is left of the timeout.
+    """
+    encoded, asked = _ask_for_hits(requests, keys, options, group)
+    if not asked:
+        if calls := get_calls(requests, keys, *options):
+            yield calls
+        return found_values(keys, calls)
+    yield asked
+    hits: dict[bytes, Any] = {}
+    for call in asked:
+        _take_hits(call, requests.codec.decode, hits)
+    rest = [] if len(hits) == len(keys) else [key for key, name in zip(keys, encoded, strict=True) if name not in hits]
+    if not rest:
+        return dict(zip(keys, map(hits.__getitem__, encoded), strict=True))
+    calls = get_calls(requests, rest, *options)
+    silent = tuple({each.endpoint: None for each in asked if each.reply is None and each.endpoint})
+    timeout_s = max(asked[0].deadline_s - clock(), _LEAST_TIMEOUT_S)
+    for call in calls:
+        call.timeout_s, call.tried = timeout_s, silent
+    yield calls
+    found, pairs = found_values(rest, calls), zip(keys, encoded, strict=True)
+    return {key: hits[name] if name in hits else found[key] for key, name in pairs if name in hits or key in found}
 
 
-def delete_many(
-    requests: Requests, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
-) -> Bulk[None]:
-    """Delete several keys. This is not atomic: if one delete fails, its error is raised and the others still apply."""
-    calls = delete_calls(requests, keys, level, timeout)
-    return calls, lambda _: raise_failed(calls)
+def _ask_for_hits(
+    requests: Requests, keys: list[Key], options: _ReadOptions, group: Grouping
+) -> tuple[list[bytes], list[Call[Any]]]:
+    """Return the encoded keys and the requests; none unless one replica may answer, without a session or near cache."""
+    if len(keys) < _LEAST_KEYS or requests.near is not None or requests.is_of_session:
+        return [], []
+    model = requests.get(keys[0], level=options[0], timeout=options[1], max_staleness=options[2])
+    level = model.message[LEVEL_AT[GET]]
+    if level > Level.ONE or requests.namespace in requests.strong:
+        return [], []
+    encoded, asked = encode_keys(keys, requests.head), list[Call[Any]]()
+    for owned in group(encoded):
+        for start in range(0, len(owned), HITS_LIMIT_KEYS):
+            message = [GET_HITS, 0, owned[start : start + HITS_LIMIT_KEYS], level, 0]
+            asked.append(
+                Call(message, _HITS_TIMEOUT_AT, owned[0], model.decode, True, False, model.timeout_s, once=True)
+            )
+    return encoded, asked
+
+
+def _take_hits(asked: Call[Any], decode: Decode, hits: dict[bytes, Any]) -> None:
+    """Keep the values of a reply. Whatever is wrong with it is left for the ordinary reads to report."""
+    reply = asked.reply
+    if reply is None or reply[0] != HITS:
+        return
+    try:
+        for name, flags, payload in zip(asked.message[_KEYS_AT], reply[2], reply[3], strict=True):
+            if payload is not None:
+                hits[name] = payload if flags == PAYLOAD_RAW else decode(flags, payload)
+    except (ProtocolError, AttributeError, IndexError, TypeError, ValueError):
+        return
 
 
 def get_calls(
@@ -88,7 +137,7 @@ def delete_calls(
     return [requests.delete(key, level=level, timeout=timeout) for key in listed("keys", keys)]
 
 
-def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]], wall_ms: int) -> dict[Key, Any]:
+def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]]) -> dict[Key, Any]:
     """Return the keys that exist with their values, in order. Raises as `raise_failed` does."""
     raise_failed(calls)
     found = {}
@@ -96,7 +145,7 @@ def found_values(keys: Sequence[Key], calls: Sequence[Call[Any]], wall_ms: int) 
         reply = call.reply
         if reply is not None and len(reply) == 4 and reply[0] == VALUE and reply[2] == PAYLOAD_RAW:
             found[key] = reply[3]  # as every codec would decode it
-        elif (value := call.result(wall_ms)) is not _MISSING:
+        elif (value := call.result(0)) is not _MISSING:  # a value does not depend on the clock
             found[key] = value
     return found
 

@@ -6,7 +6,7 @@ import attrs
 import pytest
 
 import dynacache
-from dynacache.client.many import set_many
+from dynacache.client.many import set_calls
 from dynacache.client.serializers import BUILT_IN, codec_of
 from dynacache.errors import InvalidRequest, UncertainError
 from tests.client.handles.cores import Cores
@@ -28,7 +28,7 @@ def test_every_way_to_set_takes_tags(cache):
     assert tags_after(requests.get_and_set("k", 3, tags=["c"])) == (b"c",)
     version = cache.carry(requests.fetch("k")).version
     assert tags_after(requests.compare_and_set("k", version, 4, tags=["d"])) == (b"d",)
-    calls, _ = set_many(requests, {"x": 1, "y": 2}, tags=iter(["e"]))
+    calls = set_calls(requests, {"x": 1, "y": 2}, None, None, None, tags=iter(["e"]))
     assert [tags_after(call) for call in calls] == [(b"e",), (b"e",)]
 
 

@@ -16,7 +16,7 @@ def test_found_values_leaves_misses_out_and_keeps_stored_nones() -> None:
     calls[0].reply = [VALUE, 1, 0, b"\xc0"]
     calls[1].reply = [MISS, 2, 0]
     calls[2].reply = [VALUE, 3, 0, b"\x01"]
-    assert found_values(["a", "b", "c"], calls, 0) == {"a": None, "c": 1}
+    assert found_values(["a", "b", "c"], calls) == {"a": None, "c": 1}
 
 
 def test_calls() -> None:
@@ -51,5 +51,5 @@ def test_one_key_needs_no_note() -> None:
     calls = get_calls(REQUESTS, ["a"], None, None, None)
     calls[0].error = NotEnoughReplicas("few")
     with pytest.raises(NotEnoughReplicas) as caught:
-        found_values(["a"], calls, 0)
+        found_values(["a"], calls)
     assert not hasattr(caught.value, "__notes__")

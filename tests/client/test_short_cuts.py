@@ -8,8 +8,8 @@ import pytest
 
 from dynacache import Client
 from dynacache.client import many
-from dynacache.client.calls import chunks
-from dynacache.client.io.blocking.session import BlockingSession
+from dynacache.client.calls import BATCH_LIMIT_BYTES, BATCH_LIMIT_CALLS, _split, chunks
+from dynacache.client.io.blocking import session
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
 from dynacache.client.retries import RetryPolicy
@@ -22,7 +22,6 @@ from dynacache.wire.requests import OPERATION_ID_AT
 from tests.client.fake_peer import FakePeer
 from tests.client.io.fake_node import ANSWER, HANG_UP, SERVE_AND_HANG_UP, FakeCluster
 from tests.client.test_routing import KEYS, router_of
-from tests.general_path import general_path
 
 PATIENT = RetryPolicy(attempt_timeout_s=30)
 
@@ -75,10 +74,17 @@ def history_of_calls(seed):
 
 
 @pytest.mark.parametrize("seed", range(2))
-def test_a_call_alone_ends_as_one_in_a_batch(seed) -> None:
+def test_a_call_alone_ends_as_one_in_a_batch(seed, monkeypatch) -> None:
     short = history_of_calls(seed)
-    with general_path([(BlockingSession._run, "len(calls) != 1", True), (chunks, "0 < len(calls)", False)]):
-        assert history_of_calls(seed) == short
+    monkeypatch.setattr(session, "_send", lambda pool, calls: session._take_rounds(pool, pool.rounds(calls)))
+    assert history_of_calls(seed) == short
+
+
+@pytest.mark.parametrize("count", [0, 2, 4, 5, BATCH_LIMIT_CALLS, BATCH_LIMIT_CALLS + 1])
+def test_calls_of_one_kind_are_split_as_any_others(count) -> None:
+    requests = Requests(Options(), b"c" * 8)
+    for call in (requests.get("k"), requests.set("k", b"v"), requests.set("k", bytes(BATCH_LIMIT_BYTES // 4))):
+        assert list(chunks([call] * count)) == list(_split([call] * count))
 
 
 @pytest.mark.parametrize("prefix", [b"", b"\0\3web"])
@@ -100,7 +106,7 @@ def test_found_values_equal_the_results_of_their_calls(serializer) -> None:
     for call, value in zip(calls, values, strict=False):
         call.reply = [VALUE, 1, *requests.codec.encode(value)]
     calls[-1].reply = [MISS, 1, 0]
-    assert many.found_values("abcdef", calls, 0) == dict(zip("abcde", values, strict=True))
+    assert many.found_values("abcdef", calls) == dict(zip("abcde", values, strict=True))
 
 
 def test_a_call_is_routed_as_its_key_is() -> None:

@@ -163,14 +163,14 @@ def _hashable(member: Any) -> Any:
 def _is_missing(method: Callable[..., Any], result: Any) -> bool:
     """Return whether the method found nothing."""
     returns = str(inspect.signature(method).return_annotation)
-    return result is _NOTHING or (result is None and "None]" in returns and "Call[None]" not in returns)
+    return result is _NOTHING or (result is None and "None" in returns and returns != "None")
 
 
 def _result(key: str, method: Callable[..., Any], result: Any, labels: tuple[str, str]) -> Result:
     """Format the return value of a method."""
     returns = str(inspect.signature(method).return_annotation)
     record = {"key": key, "result": list(result) if isinstance(result, set | bitmaps.Bits) else result}
-    if returns.endswith(".Call[typing.Any]"):
+    if returns == "typing.Any":
         return Result(record, text=format_value(result))
     if isinstance(result, bool):
         failed = not result and method.__name__ in _CONDITIONS

@@ -10,27 +10,27 @@ removal.
 """
 
 import functools
-from collections.abc import Callable, Coroutine, Generator, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import (
     Any,
     ClassVar,
     Concatenate,
     Final,
-    Generic,
     ParamSpec,
     Protocol,
     TypedDict,
     TypeVar,
     Unpack,
     cast,
-    overload,
 )
 
+from dynacache.client.bindings import ModeT, Operation, Several, Styled, described
 from dynacache.client.calls import Call
 from dynacache.client.options import Duration, optional_timeout_s, ttl_ms_of
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.results import Decode, Decoder, Reply
 from dynacache.client.serializers import Codec
+from dynacache.client.steps import Steps
 from dynacache.client.tags import tags_field
 from dynacache.client.values import Key, encode_key
 from dynacache.datatypes.operations import OPERATIONS
@@ -43,26 +43,6 @@ _TIMEOUT_POSITION: Final = TIMEOUT_AT[CALL]
 
 P = ParamSpec("P")
 R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
-
-
-class Awaited:
-    """Type parameter of an asynchronous client's handles, as in ``Hash[Awaited]``: methods are awaited."""
-
-
-class AtOnce:
-    """Type parameter of a synchronous client's handles, as in ``Hash[AtOnce]``: methods return their results."""
-
-
-class Noted:
-    """Type parameter of a pipeline's handles, as in ``Hash[Noted]``: methods return the position of their result."""
-
-
-ModeT = TypeVar("ModeT")
-"""One of the three above."""
-
-Steps = Generator[Sequence[Call[Any]], list[Any], R]
-"""An operation of several round trips: it yields the calls of each, is sent their results, and returns its own."""
 
 
 class Reading(TypedDict, total=False):
@@ -112,51 +92,31 @@ def returned(convert: Callable[[Any, Any], Any] = lambda result, _: result) -> D
     return decode
 
 
-class Operation(Protocol[P, R_co]):
-    """A method that makes one call. Its return type depends on the handle's mode."""
-
-    @overload
-    def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
-    @overload
-    def __get__(self, handle: "Handle[Awaited]", owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
-    @overload
-    def __get__(self, handle: "Handle[AtOnce]", owner: Any = None) -> Callable[P, R_co]: ...
-    @overload
-    def __get__(self, handle: "Handle[Noted]", owner: Any = None) -> Callable[P, int]: ...
-
-
-class Several(Protocol[P, R_co]):
-    """A method that makes several calls. It is not available in pipelines."""
-
-    @overload
-    def __get__(self, handle: None, owner: Any = None) -> Callable[..., Any]: ...
-    @overload
-    def __get__(self, handle: "Handle[Awaited]", owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
-    @overload
-    def __get__(self, handle: "Handle[AtOnce]", owner: Any = None) -> Callable[P, R_co]: ...
-
-
 def operation(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
     """Make a method from a function that builds a call."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._carrier.carry(build(self, *args, **kwargs))
 
-    functools.update_wrapper(method, build)
-    return cast("Operation[P, R]", method)
+    return cast("Operation[P, R]", described(method, build))
 
 
 def several(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
-    """Make a method from a generator of calls."""
+    """Make a method from a generator of steps."""
 
     def method(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Any:
         return self._carrier.carry_steps(build(self, *args, **kwargs))
 
-    functools.update_wrapper(method, build)
-    return cast("Several[P, R]", method)
+    return cast("Several[P, R]", described(method, build))
 
 
-class Handle(Generic[ModeT]):
+def results_of(calls: Sequence[Call[R]]) -> Steps[list[R]]:
+    """Run collection calls and return their results, which do not depend on the clock."""
+    yield calls
+    return [call.result(0) for call in calls]
+
+
+class Handle(Styled[ModeT]):
     """The operations of one data type on one key.
 
     Creating a handle sends nothing, and a missing key behaves as an empty collection. The client's ``ttl``, ``touch``,

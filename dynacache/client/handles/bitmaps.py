@@ -8,9 +8,11 @@ from typing import Any, Final, Unpack
 
 import attrs
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing, operation, returned, several
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.options import Duration
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.datatypes.arguments import ITEMS_LIMIT
 from dynacache.datatypes.bit_chunks import OFFSET_LIMIT, combined, count, positions
@@ -80,22 +82,22 @@ class Bitmap(Handle[ModeT]):
 
         Each bitmap is read separately, so this is not a snapshot. O(total size).
         """
-        return Bits(combined("or", (yield self._all(others, options))))
+        return Bits(combined("or", (yield from self._all(others, options))))
 
     @several
     def intersection(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in this bitmap and in all the others. Not a snapshot; see `union`."""
-        return Bits(combined("and", (yield self._all(others, options))))
+        return Bits(combined("and", (yield from self._all(others, options))))
 
     @several
     def difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in this bitmap and in none of the others. Not a snapshot; see `union`."""
-        return Bits(combined("difference", (yield self._all(others, options))))
+        return Bits(combined("difference", (yield from self._all(others, options))))
 
     @several
     def symmetric_difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[Bits]:
         """Return the bits that are set in an odd number of the bitmaps (XOR). Not a snapshot; see `union`."""
-        return Bits(combined("xor", (yield self._all(others, options))))
+        return Bits(combined("xor", (yield from self._all(others, options))))
 
     @several
     def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[int]:
@@ -103,9 +105,11 @@ class Bitmap(Handle[ModeT]):
 
         Safe to repeat after an error.
         """
-        chunks = combined("or", (yield [self._call("chunks", [], _plain, key=key, **options) for key in others]))
+        reads = [self._call("chunks", [], _plain, key=key, **options) for key in others]
+        chunks = combined("or", (yield from results_of(reads)))
         parts = [chunks[start : start + _PART] for start in range(0, len(chunks), _PART)]
-        return sum((yield [self._call("merge_in", [part], _plain, ttl=ttl, **options) for part in parts]))
+        writes = [self._call("merge_in", [part], _plain, ttl=ttl, **options) for part in parts]
+        return sum((yield from results_of(writes)))
 
-    def _all(self, others: tuple[Key, ...], options: Reading) -> list[Call[Any]]:
-        return [self._call("chunks", [], _plain, key=key, **options) for key in (self.key, *others)]
+    def _all(self, others: tuple[Key, ...], options: Reading) -> Steps[list[Any]]:
+        return results_of([self._call("chunks", [], _plain, key=key, **options) for key in (self.key, *others)])

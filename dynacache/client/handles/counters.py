@@ -2,8 +2,9 @@
 
 from typing import Any, Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, operation
+from dynacache.client.handles.base import Handle, Reading, operation
 from dynacache.client.options import Duration
 
 

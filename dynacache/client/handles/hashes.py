@@ -6,8 +6,9 @@ Writes to different fields never conflict. Of concurrent writes to one field, th
 from collections.abc import Iterable, Mapping
 from typing import Any, Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, operation, returned
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
 from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.results import Decode
 from dynacache.client.values import listed

@@ -5,10 +5,12 @@ Operations on several keys are computed in the client, because the keys live on 
 
 from typing import Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing, operation, returned, several
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.members import Member, encode_member
 from dynacache.client.options import Duration
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.datatypes.registers import estimate, merged
 
@@ -38,7 +40,7 @@ class HyperLogLog(Handle[ModeT]):
     def count_union(self, *others: Key, **options: Unpack[Reading]) -> Steps[int]:
         """Return the estimated number of distinct items in this and other HyperLogLogs together."""
         calls = [self._call("blocks", [], _plain, key=key, **options) for key in (self.key, *others)]
-        return estimate(merged((yield calls))[1::2])
+        return estimate(merged((yield from results_of(calls)))[1::2])
 
     @several
     def merge(self, *others: Key, ttl: Duration | None = None, **options: Unpack[Reading]) -> Steps[bool]:
@@ -46,6 +48,7 @@ class HyperLogLog(Handle[ModeT]):
 
         Safe to repeat after an error.
         """
-        blocks = merged((yield [self._call("blocks", [], _plain, key=key, **options) for key in others]))
-        changed: list[bool] = yield [self._call("merge_in", [blocks], _plain, ttl=ttl, **options)]
+        reads = [self._call("blocks", [], _plain, key=key, **options) for key in others]
+        blocks = merged((yield from results_of(reads)))
+        changed: list[bool] = yield from results_of([self._call("merge_in", [blocks], _plain, ttl=ttl, **options)])
         return changed[0]

@@ -5,8 +5,9 @@ Concurrent pushes are never lost, and all clients see the same order.
 
 from typing import Any, Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, operation, returned
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
 from dynacache.client.results import Decode
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 

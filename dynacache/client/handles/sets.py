@@ -7,9 +7,11 @@ live on different nodes.
 from collections.abc import Iterable
 from typing import Any, Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Steps, Writing, operation, returned, several
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, results_of, returned, several
 from dynacache.client.members import Member, decode_member, encode_member
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key, listed
 
 _number = returned()
@@ -88,20 +90,20 @@ class SetOf(Handle[ModeT]):
 
         Each set is read separately, so this is not a snapshot. O(total size).
         """
-        sets: list[set[Any]] = yield self._all(others, options)
+        sets: list[set[Any]] = yield from self._all(others, options)
         return sets[0].union(*sets[1:])
 
     @several
     def intersection(self, *others: Key, **options: Unpack[Reading]) -> Steps[set[Any]]:
         """Return the members that are in this set and in all the others. Not a snapshot; see `union`."""
-        sets: list[set[Any]] = yield self._all(others, options)
+        sets: list[set[Any]] = yield from self._all(others, options)
         return sets[0].intersection(*sets[1:])
 
     @several
     def difference(self, *others: Key, **options: Unpack[Reading]) -> Steps[set[Any]]:
         """Return the members that are in this set and in none of the others. Not a snapshot; see `union`."""
-        sets: list[set[Any]] = yield self._all(others, options)
+        sets: list[set[Any]] = yield from self._all(others, options)
         return sets[0].difference(*sets[1:])
 
-    def _all(self, others: tuple[Key, ...], options: Reading) -> list[Call[Any]]:
-        return [self._call("members", [], _set, key=key, **options) for key in (self.key, *others)]
+    def _all(self, others: tuple[Key, ...], options: Reading) -> Steps[list[Any]]:
+        return results_of([self._call("members", [], _set, key=key, **options) for key in (self.key, *others)])

@@ -7,8 +7,9 @@ import math
 from collections.abc import Iterable, Mapping
 from typing import Any, Unpack
 
+from dynacache.client.bindings import ModeT
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Handle, ModeT, Reading, Writing, operation, returned
+from dynacache.client.handles.base import Handle, Reading, Writing, operation, returned
 from dynacache.client.members import Member, decode_member, encode_member
 from dynacache.client.values import listed
 from dynacache.datatypes.sorted_sets import (

@@ -1,8 +1,9 @@
 """The methods that return handles, shared by clients, namespaces, sessions and pipelines."""
 
-from typing import Generic, cast
+from typing import cast
 
-from dynacache.client.handles.base import Carrier, ModeT
+from dynacache.client.bindings import ModeT, Styled
+from dynacache.client.handles.base import Carrier
 from dynacache.client.handles.bitmaps import Bitmap
 from dynacache.client.handles.counters import Counter
 from dynacache.client.handles.hashes import Hash
@@ -13,7 +14,7 @@ from dynacache.client.handles.sorted_sets import SortedSet
 from dynacache.client.values import Key
 
 
-class Typed(Generic[ModeT]):
+class Typed(Styled[ModeT]):
     """Methods that return a handle for each data type."""
 
     __slots__ = ()

@@ -1,50 +1,82 @@
-"""Pipelines: operations that are queued first and then sent together.
+"""Pipelines and atomic batches: operations that are queued first and then sent together.
 
-See `dynacache.client.ordering` for their order.
+See `dynacache.client.ordering` for the order in a pipeline.
 """
 
-import functools
-from collections.abc import Awaitable, Callable, Sequence
-from types import TracebackType
-from typing import Any, Concatenate, Final, ParamSpec
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final, Self
 
 import attrs
 
+from dynacache.client.batches import batch_call
+from dynacache.client.bindings import Function, Noted, bind
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import Noted, Steps
-from dynacache.client.handles.typed import Typed
-from dynacache.client.requests import Requests
+from dynacache.client.operations import BatchOperations, PipelineOperations
+from dynacache.client.options import Duration
+from dynacache.client.requests import LevelName, Requests
+from dynacache.client.steps import Steps
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest
 
 PIPELINE_LIMIT: Final = 65_536
 """The most operations in one pipeline."""
 
-P = ParamSpec("P")
 
-
-def _noted(build: Callable[Concatenate[Requests, P], Call[Any]]) -> Callable[Concatenate["_Collector", P], int]:
-    """Make a pipeline method that queues a call and returns its position."""
-
-    def operation(self: "_Collector", /, *args: P.args, **kwargs: P.kwargs) -> int:
-        return self.carry(build(self.requests, *args, **kwargs))
-
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-@attrs.define(eq=False)
-class _Collector(Typed[Noted]):
-    """The queued operations."""
-
+@attrs.define(eq=False, slots=False)
+class _Queue:
     requests: Requests = attrs.field(repr=False)
-    _calls: list[Call[Any]] = attrs.field(factory=list, init=False)
+    _run: Callable[[Sequence[Call[Any]]], Any] = attrs.field(repr=False)
+    _calls: list[Call[Any]] = attrs.field(factory=list, init=False, repr=False)
     results: list[Any] = attrs.field(factory=list, init=False)
-    """A result or a DynacacheError for each operation, once it has run."""
+    """The outcome of each operation, once they have run."""
 
     def __len__(self) -> int:
         return len(self._calls)
 
+    def _send(self) -> Iterator[Sequence[Call[Any]]]:
+        """Yield the calls to run, and then set ``results``."""
+        raise NotImplementedError
+
+
+class _BlockingQueue(_Queue):
+    def run(self) -> list[Any]:
+        """Send the queued operations and return their results. More can be queued afterwards."""
+        for calls in self._send():
+            self._run(calls)
+        return self.results
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and self._calls:
+            self.run()
+
+
+class _AsyncQueue(_Queue):
+    async def run(self) -> list[Any]:
+        """Send the queued operations and return their results. More can be queued afterwards."""
+        for calls in self._send():
+            await self._run(calls)
+        return self.results
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and self._calls:
+            await self.run()
+
+
+def _in_pipeline(build: Function) -> Function:
+    def method(self: "_Pipeline", /, *args: Any, **kwargs: Any) -> int:
+        return self.carry(build(self.requests, *args, **kwargs))
+
+    return method
+
+
+@bind(requests=_in_pipeline, result=int)
+class _Pipeline(_Queue, PipelineOperations[Noted]):
     def carry(self, call: Call[Any]) -> int:
         """Queue a call and return the position of its result."""
         if len(self._calls) >= PIPELINE_LIMIT:
@@ -56,39 +88,11 @@ class _Collector(Typed[Noted]):
         """Refuse an operation that needs several round trips."""
         raise InvalidRequest("an operation on several keys cannot be used in a pipeline")
 
-    def _take(self) -> list[Call[Any]]:
+    def _send(self) -> Iterator[Sequence[Call[Any]]]:
         calls, self._calls = self._calls, []
-        return calls
-
-    def _finish(self, calls: Sequence[Call[Any]]) -> list[Any]:
+        yield calls
         wall_ms = wall_ms_now()
         self.results = [_result_or_error(call, wall_ms) for call in calls]
-        return self.results
-
-    get = _noted(Requests.get)
-    fetch = _noted(Requests.fetch)
-    entry = _noted(Requests.entry)
-    exists = _noted(Requests.exists)
-    ttl = _noted(Requests.ttl)
-    set = _noted(Requests.set)
-    add = _noted(Requests.add)
-    replace = _noted(Requests.replace)
-    compare_and_set = _noted(Requests.compare_and_set)
-    publish = _noted(Requests.publish)
-    get_and_set = _noted(Requests.get_and_set)
-    delete = _noted(Requests.delete)
-    get_and_delete = _noted(Requests.get_and_delete)
-    touch = _noted(Requests.touch)
-    persist = _noted(Requests.persist)
-    increment = _noted(Requests.increment)
-    append = _noted(Requests.append)
-    length = _noted(Requests.length)
-    range = _noted(Requests.range)
-    invalidate = _noted(Requests.invalidate)
-    invalidate_version = _noted(Requests.invalidate_version)
-    invalidate_tag = _noted(Requests.invalidate_tag)
-    invalidate_pattern = _noted(Requests.invalidate_pattern)
-    flush = _noted(Requests.flush)
 
 
 def _result_or_error(call: Call[Any], wall_ms: int) -> Any:
@@ -98,8 +102,7 @@ def _result_or_error(call: Call[Any], wall_ms: int) -> Any:
         return error
 
 
-@attrs.define(eq=False)
-class Pipeline(_Collector):
+class Pipeline(_Pipeline, _BlockingQueue):
     """Operations sent together, from `Client.pipeline`.
 
     Each operation returns its position in ``results``, which will hold its result or its `DynacacheError`; these errors
@@ -110,44 +113,48 @@ class Pipeline(_Collector):
     operations.
     """
 
-    _run: Callable[[Sequence[Call[Any]]], None] = attrs.field(repr=False)
 
-    def run(self) -> list[Any]:
-        """Send the queued operations and return their results. The pipeline can then be reused."""
-        calls = self._take()
-        self._run(calls)
-        return self._finish(calls)
-
-    def __enter__(self) -> "Pipeline":
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if kind is None and self._calls:
-            self.run()
-
-
-@attrs.define(eq=False)
-class AsyncPipeline(_Collector):
+class AsyncPipeline(_Pipeline, _AsyncQueue):
     """Operations sent together, from `AsyncClient.pipeline`.
 
     Like `Pipeline`, with ``async with``; they are not awaited.
     """
 
-    _run: Callable[[Sequence[Call[Any]]], Awaitable[None]] = attrs.field(repr=False)
 
-    async def run(self) -> list[Any]:
-        """Send the queued operations and return their results. The pipeline can then be reused."""
-        calls = self._take()
-        await self._run(calls)
-        return self._finish(calls)
+def _in_batch(build: Function) -> Function:
+    def method(self: "_Batch", /, *args: Any, **kwargs: Any) -> int:
+        for name in ("level", "timeout"):
+            if kwargs.get(name) is not None:
+                raise InvalidRequest(f"{name}: applies to the whole batch; use atomic({name}=...)")
+        self._calls.append(build(self.requests, *args, **kwargs))
+        return len(self._calls) - 1
 
-    async def __aenter__(self) -> "AsyncPipeline":
-        return self
+    return method
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
-        if kind is None and self._calls:
-            await self.run()
+
+@bind(requests=_in_batch, result=int)
+@attrs.define(eq=False, slots=False)
+class _Batch(_Queue, BatchOperations[Noted]):
+    _level: LevelName | None = None
+    _timeout: Duration | None = None
+
+    def _send(self) -> Iterator[Sequence[Call[Any]]]:
+        if self._calls:
+            calls, self._calls, self.results = self._calls, [], []
+            yield [call := batch_call(self.requests.options, calls, self._level, self._timeout)]
+            self.results = call.result(wall_ms_now())
+
+
+class Batch(_Batch, _BlockingQueue):
+    """An atomic batch of writes, from `Client.atomic`.
+
+    Each operation returns its position in ``results``. The batch is applied when the ``with`` block exits, unless it
+    exits with an exception. If the batch fails, one error is raised for all of it.
+    """
+
+
+class AsyncBatch(_Batch, _AsyncQueue):
+    """An atomic batch of writes, from `AsyncClient.atomic`.
+
+    Like `Batch`, with ``async with``; operations are not awaited.
+    """

@@ -1,11 +1,10 @@
 """The part of a connection pool that does not depend on how a client waits."""
 
-import itertools
-import os
 import random
 import threading
 import time
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -13,55 +12,18 @@ import attrs
 from dynacache.client.calls import Call, chunks
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.link import Link
-from dynacache.client.near import NearStore
 from dynacache.client.ordering import route
-from dynacache.client.requests import CLIENT_ID_BYTES, Requests
 from dynacache.client.retries import give_up, settle_all
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
-from dynacache.errors import DynacacheError, ProtocolError, UnavailableError
+from dynacache.client.steps import Invoke, Sleep, Steps
+from dynacache.errors import ProtocolError, UnavailableError
 from dynacache.security.tls.contexts import context_of
 from dynacache.wire.messages import ERROR
 
 CLOSED: Final = "the client is closed"
-
-
-@attrs.define(eq=False)
-class OperationIds:
-    """Unique ids for writes. A forked process draws a new prefix: nodes would take its writes for retries."""
-
-    _process: int = 0
-    _prefix: bytes = b""
-    _sequence: Iterator[int] = attrs.field(factory=itertools.count)
-
-    def __call__(self) -> bytes:
-        """Return a new id. Threads that race after a fork each set a good prefix."""
-        if self._process != (process := os.getpid()):
-            self._prefix = os.urandom(CLIENT_ID_BYTES)
-            self._process = process
-        return self._prefix + next(self._sequence).to_bytes(8, "big")
-
-
-def requests_for(settings: Settings, router: Router, near: NearStore | None = None) -> Requests:
-    """Return the request builder of a new client."""
-    return Requests(
-        settings.options,
-        OperationIds(),
-        settings.namespace,
-        router.compressions,
-        settings.codec,
-        router.strong,
-        near_store=near,
-    )
-
-
-def connect_error(links: Sequence[Link]) -> DynacacheError:
-    """Return the error for links of which none became ready. A refusal comes first: it says what to change."""
-    for link in links:
-        if isinstance(link.failure, ProtocolError):
-            return link.failure
-    problems = (str(link.failure or f"{link.endpoint}: timed out") for link in links)
-    return UnavailableError("no node can be reached: " + "; ".join(problems))
+Rounds = Iterator[Sequence[Call[Any]] | Sleep]
+"""Steps that need no results and no cleanup, so a plain loop can take them."""
 
 
 def _with_tls_context(settings: Settings) -> Settings:
@@ -80,33 +42,70 @@ class Pool:
     """The state of the caching patterns (`dynacache.client.io.patterns`), from their first use."""
     _random: random.Random = attrs.field(factory=random.Random, init=False)
 
-    def start(self, calls: Sequence[Call[Any]]) -> Iterator[Sequence[Call[Any]]]:
-        """Start the timeouts of calls, and return the batches to send one after another."""
+    def rounds(self, calls: Sequence[Call[Any]]) -> Rounds:
+        """Start the timeouts of calls, and yield those to attempt once and the pauses, until all have ended."""
         now_s, timeout_s = time.monotonic(), self.settings.options.timeout_s
         for call in calls:
             call.deadline_s = now_s + (call.timeout_s or timeout_s)
-        return iter((calls,)) if len(calls) == 1 else chunks(calls)
+        for batch in (calls,) if len(calls) == 1 else chunks(calls):
+            if self.closed:
+                self._abandon(batch)
+                continue
+            yield batch
+            for call in batch:
+                if call.reply is None or call.reply[0] == ERROR:
+                    yield from self.retries(batch)
+                    break
+
+    def retries(self, calls: Sequence[Call[Any]]) -> Rounds:
+        """Continue `rounds` after an attempt in which a call has failed."""
+        while True:
+            with self.lock:
+                addresses = len(self.router.endpoints)
+                calls, delay_s = settle_all(calls, self.settings.policy, time.monotonic(), self._random, addresses)
+            if delay_s and not self.closed:
+                yield Sleep(delay_s)
+            if self.closed or not calls:
+                self._abandon(calls)
+                return
+            yield calls
 
     def route(self, calls: Sequence[Call[Any]], now_s: float) -> dict[Endpoint, list[Call[Any]]]:
         """Return the calls to send to each endpoint."""
         with self.lock:
             return route(calls, self.router, now_s)
 
-    def settle(self, calls: Sequence[Call[Any]]) -> tuple[Sequence[Call[Any]], float]:
-        """After an attempt of each call, return those to send again and the delay before that."""
-        for call in calls:
-            if call.reply is None or call.reply[0] == ERROR:
-                with self.lock:
-                    addresses = len(self.router.endpoints)
-                    return settle_all(calls, self.settings.policy, time.monotonic(), self._random, addresses)
-        return (), 0.0
-
-    def abandon(self, calls: Sequence[Call[Any]]) -> None:
-        """Fail calls because the client is closed."""
+    def _abandon(self, calls: Sequence[Call[Any]]) -> None:
         for call in calls:
             give_up(call, UnavailableError(CLOSED))
 
-    def connect_schedule(self) -> Iterator[tuple[Endpoint, float]]:
+    def connect(
+        self, link_to: Callable[[Endpoint, float], Link], wait: Callable[[list[Link], float], Any]
+    ) -> Steps[None]:
+        """Reach any seed and wait briefly for its topology. Without one, requests go to the seeds.
+
+        ``wait`` returns when one of some links has changed, or at a monotonic time.
+        """
+        links: list[Link] = []
+        for seed, until_s in self._connect_schedule():
+            if self.closed:
+                break
+            links.append(link_to(seed, until_s))
+            while any(link.failure is None for link in links) and time.monotonic() < until_s:
+                yield Invoke(partial(wait, links, until_s))
+                if ready := [link for link in links if link.ready and link.failure is None]:
+                    until_s = time.monotonic() + self.settings.policy.attempt_timeout_s
+                    while self.router.table is None and ready[0].failure is None and time.monotonic() < until_s:
+                        yield Invoke(partial(wait, ready, until_s))
+                    if not isinstance(ready[0].failure, ProtocolError):
+                        return
+        for link in links:
+            if isinstance(link.failure, ProtocolError):
+                raise link.failure  # a refusal says what to change
+        problems = (str(link.failure or f"{link.endpoint}: timed out") for link in links)
+        raise UnavailableError("no node can be reached: " + "; ".join(problems))
+
+    def _connect_schedule(self) -> Iterator[tuple[Endpoint, float]]:
         """Yield each seed with the time until which to wait before trying the next one as well."""
         seeds, timeout_s = self.router.seeds, self.settings.options.timeout_s
         deadline_s = time.monotonic() + timeout_s

@@ -25,10 +25,10 @@ from dynacache.client.options import Duration
 from dynacache.client.patterns.exact import set_exactly
 from dynacache.client.patterns.loading import MISSING, PENDING, Load, peek
 from dynacache.client.patterns.policy import TIMEOUT_S, Policy, checked_seconds
-from dynacache.client.patterns.steps import Invoke, Runtime, Steps
 from dynacache.client.patterns.stores import Change
 from dynacache.client.patterns.write_behind import PENDING_TTL_S, Queue, WriteBehind
 from dynacache.client.requests import LevelName, Requests
+from dynacache.client.steps import Invoke, Runtime, Steps
 from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
 from dynacache.types import WriteCondition

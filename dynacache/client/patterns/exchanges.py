@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from dynacache.client.calls import Call
 from dynacache.client.patterns.policy import TIMEOUT_S
-from dynacache.client.patterns.steps import Runtime, Sleep, Steps
 from dynacache.client.requests import Requests
+from dynacache.client.steps import Runtime, Sleep, Steps
 from dynacache.errors import UnavailableError, UncertainError
 
 _PING_PAUSE_S: Final = 0.2

@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.client import results
 from dynacache.client.calls import Call
-from dynacache.client.patterns.steps import Runtime, Sleep, Steps
+from dynacache.client.steps import Runtime, Sleep, Steps
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE
 from dynacache.wire.requests import LEASE_AT, TIMEOUT_AT

@@ -21,10 +21,10 @@ from dynacache.client.patterns.exchanges import exchange
 from dynacache.client.patterns.invocations import detached, fits_its_key
 from dynacache.client.patterns.leases import Lease, keep_renewed
 from dynacache.client.patterns.policy import TIMEOUT_S, Policy
-from dynacache.client.patterns.steps import Event, Invoke, Runtime, Sleep, Steps
 from dynacache.client.patterns.typed import decode_result, typed_requests
 from dynacache.client.requests import Requests
 from dynacache.client.results import Reply
+from dynacache.client.steps import Event, Invoke, Runtime, Sleep, Steps
 from dynacache.client.tags import tags_field
 from dynacache.client.values import Key, encode_key, is_too_large
 from dynacache.errors import (

@@ -17,8 +17,8 @@ import attrs
 
 from dynacache.client.options import Duration, seconds_of
 from dynacache.client.patterns.policy import checked_seconds
-from dynacache.client.patterns.steps import Invoke, Runtime, Sleep, Steps
 from dynacache.client.patterns.stores import Change, RowRefused
+from dynacache.client.steps import Invoke, Runtime, Sleep, Steps
 from dynacache.errors import InvalidRequest, Overloaded, TimedOut
 
 PENDING_TTL_S: Final = 60.0

@@ -7,11 +7,12 @@ import itertools
 from collections.abc import Iterator
 from typing import Any
 
+from dynacache.client.bindings import AtOnce
 from dynacache.client.calls import Call
-from dynacache.client.handles.base import AtOnce, Steps
 from dynacache.client.handles.typed import Typed
 from dynacache.client.options import Options
 from dynacache.client.requests import Requests
+from dynacache.client.steps import Steps, perform
 from tests.fake_cluster import FakeCluster
 
 __all__ = ["Cores"]
@@ -41,9 +42,4 @@ class Cores(Typed[AtOnce]):
 
     def carry_steps(self, steps: Steps[Any]) -> Any:
         """Ask nodes, one after the other."""
-        results: Any = None
-        try:
-            while True:
-                results = [self.carry(call) for call in steps.send(results)]
-        except StopIteration as ended:
-            return ended.value
+        return perform(steps, lambda calls: [self.carry(call) for call in calls])

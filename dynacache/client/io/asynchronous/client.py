@@ -1,122 +1,68 @@
-"""The asynchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
+"""The asynchronous client. Most of its operations are defined in `dynacache.client.requests`."""
 
-import functools
 import os
 import ssl
-import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
-from typing import Any, Concatenate, Literal, ParamSpec, Self, TypeVar, cast
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from typing import Any, Literal, Self, TypeVar
 
-from dynacache.client import many, many_reads
+import attrs
+
+from dynacache.client.bindings import Awaited, Function, bind
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
-from dynacache.client.handles.base import Awaited, Steps
-from dynacache.client.handles.typed import Typed
+from dynacache.client.io.asynchronous.driver import awaited, perform_in_task
 from dynacache.client.io.asynchronous.near_feed import AsyncNearFeed
-from dynacache.client.io.asynchronous.scan import AsyncScan
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.io.batches import AsyncBatch
 from dynacache.client.io.locks import AsyncLock
+from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import asynchronous as patterns
-from dynacache.client.io.pipelines import AsyncPipeline
-from dynacache.client.near import NearCache, NearCacheStatistics
-from dynacache.client.options import Duration, checked_timeout_s
-from dynacache.client.patterns import cache_aside
+from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline
+from dynacache.client.near import NearCache
+from dynacache.client.options import Duration
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import Settings, parse_settings
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
-from dynacache.types import KeyChange, Level
+from dynacache.types import KeyChange
 
-P = ParamSpec("P")
 R = TypeVar("R")
 
 _ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 1, 64
 
 
-def _awaited(
-    build: Callable[Concatenate[Requests, P], Call[R]],
-) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
-    """Make a client method from a function that builds one call."""
+def _request(build: Function) -> Function:
+    """Make a method from a method of `Requests`. A hit of ``get`` in the near cache builds no call."""
 
-    async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> R:
+    async def method(self: "AsyncOperations", /, *args: Any, **kwargs: Any) -> Any:
         return await self.carry(build(self.requests, *args, **kwargs))
 
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-def _near_first(
-    build: Callable[Concatenate[Requests, P], Call[R]],
-) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
-    """Make ``get``, whose hits in the near cache build no call."""
-
-    async def operation(self: "AsyncOperations", /, key: Key, default: Any = None, **options: Any) -> Any:
+    async def get(self: "AsyncOperations", /, key: Key, default: Any = None, **options: Any) -> Any:
         requests = self.requests
         if requests.near is not None and not options and (value := requests.near.peek(key, _ABSENT)) is not _ABSENT:
             return value
         return await self.carry(requests.get(key, default, **options) if options else requests.get(key, default))
 
-    return cast(Any, functools.update_wrapper(operation, build))  # type: ignore[no-any-return]
+    return get if build is Requests.get else method
 
 
-def _bulk(
-    build: Callable[Concatenate[Requests, P], many.Bulk[R]],
-) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, R]]:
-    """Make a client method from a function that builds several calls."""
-
-    async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> R:
-        calls, result = build(self.requests, *args, **kwargs)
-        await self.run(calls)
-        return result(wall_ms_now())
-
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-def _in_two_rounds(
-    build: Callable[Concatenate[Requests, P], many_reads.ManyReads],
-) -> Callable[Concatenate["AsyncOperations", P], Coroutine[Any, Any, dict[Key, Any]]]:
-    """Make ``get_many``."""
-
-    async def operation(self: "AsyncOperations", /, *args: P.args, **kwargs: P.kwargs) -> dict[Key, Any]:
-        reads, carrier = build(self.requests, *args, **kwargs), self.carrier
-        if calls := reads.first(functools.partial(carrier.pool.group, carrier.shortcuts.spreader.hot)):
-            await self.run(calls)
-        if calls := reads.second(time.monotonic()):
-            await self.run(calls)
-        return reads.result(wall_ms_now())
-
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-class AsyncOperations(Typed[Awaited]):
+@bind(requests=_request, steps=awaited)
+class AsyncOperations(SharedOperations[Awaited]):
     """The operations shared by clients, namespaces and sessions."""
 
     __slots__ = ()
-
-    requests: Requests
 
     @property
     def carrier(self) -> AsyncSession:
         """The object that holds the connections."""
         raise NotImplementedError
-
-    async def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Run calls until each has a reply or an error."""
-        raise NotImplementedError
-
-    async def run_one(self, call: Call[Any]) -> None:
-        """Run one call until it has a reply or an error."""
-        await self.run((call,))
 
     async def carry(self, call: Call[R]) -> R:
         """Run one call and return its result."""
@@ -125,53 +71,9 @@ class AsyncOperations(Typed[Awaited]):
 
     async def carry_steps(self, steps: Steps[R]) -> R:
         """Run an operation that needs several round trips, and return its result."""
-        results: Any = None
-        while True:
-            try:
-                calls = steps.send(results)
-            except StopIteration as ended:
-                result: R = ended.value
-                return result
-            await self.run(calls)
-            results = [call.result(wall_ms_now()) for call in calls]
+        return await perform_in_task(self.run, steps)
 
-    get = _near_first(Requests.get)
-    fetch = _awaited(Requests.fetch)
-    entry = _awaited(Requests.entry)
-    exists = _awaited(Requests.exists)
-    ttl = _awaited(Requests.ttl)
-    set = _awaited(Requests.set)
-    add = _awaited(Requests.add)
-    replace = _awaited(Requests.replace)
-    compare_and_set = _awaited(Requests.compare_and_set)
-    get_and_set = _awaited(Requests.get_and_set)
-    delete = _awaited(Requests.delete)
-    get_and_delete = _awaited(Requests.get_and_delete)
-    touch = _awaited(Requests.touch)
-    persist = _awaited(Requests.persist)
-    increment = _awaited(Requests.increment)
-    append = _awaited(Requests.append)
-    length = _awaited(Requests.length)
-    range = _awaited(Requests.range)
-    invalidate = _awaited(Requests.invalidate)
-    invalidate_version = _awaited(Requests.invalidate_version)
-    invalidate_tag = _awaited(Requests.invalidate_tag)
-    invalidate_pattern = _awaited(Requests.invalidate_pattern)
-    flush = _awaited(Requests.flush)
-    publish = _awaited(Requests.publish)
-    owners = _awaited(Requests.owners)
-    ping = _awaited(Requests.ping)
-    report = _awaited(Requests.report)
-    command = _awaited(Requests.command)
-    settings = _awaited(Requests.settings)
-    configure = _awaited(Requests.configure)
-    status = _awaited(Requests.status)
-    scan_page = _awaited(Requests.scan_page)
-    get_many = _in_two_rounds(many_reads.get_many)
-    set_many = _bulk(many.set_many)
-    delete_many = _bulk(many.delete_many)
     get_or_load = patterns.get_or_load
-    cached = cache_aside.cached
     _driver_for = patterns.driver_for
     backed_by = patterns.backed_by
 
@@ -192,17 +94,8 @@ class AsyncOperations(Typed[Awaited]):
         ``level="one"`` asks one replica of each partition; "quorum" and "all" merge the keys of a majority or of all.
         ``count`` is the page size, and ``timeout`` applies to each page.
         """
-        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
-        walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
-        return AsyncScan(functools.partial(self._next_page, walk))
-
-    async def _next_page(self, walk: ScanWalk) -> list[bytes] | None:
-        if walk.level != Level.ONE and self.carrier.router.table is None:
-            await self.ping(timeout=walk.timeout)  # a lazy client learns the topology when it connects
-        if not (calls := walk.calls()):
-            return None
-        await self.run(calls)
-        return walk.take(calls, wall_ms_now())
+        walk = self._walk(prefix, pattern, level, count, timeout)
+        return _Scan(lambda: self.carry_steps(self._next_page(walk)))
 
     def subscribe(
         self,
@@ -221,7 +114,7 @@ class AsyncOperations(Typed[Awaited]):
         return AsyncSubscription(
             self.carrier,
             watch(self.requests.head, prefix, changes),
-            checked_timeout_s(timeout or self.requests.options.timeout_s),
+            self._timeout_s(timeout),
             self.run,
         )
 
@@ -234,7 +127,7 @@ class AsyncOperations(Typed[Awaited]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        timeout_s = checked_timeout_s(timeout or self.requests.options.timeout_s)
+        timeout_s = self._timeout_s(timeout)
         return AsyncSubscription(self.carrier, interest, timeout_s, self.run)
 
     def lock(
@@ -248,11 +141,6 @@ class AsyncOperations(Typed[Awaited]):
         """
         return AsyncLock(self.carry, self.requests, name, ttl, timeout, renew)
 
-    def near_cache_statistics(self) -> NearCacheStatistics | None:
-        """Return the hits, misses and size of the client's near cache, or None if it has none."""
-        store = self.carrier.shortcuts.near
-        return None if store is None else store.statistics()
-
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""
         return AsyncPipeline(self.requests, self.run)
@@ -263,7 +151,7 @@ class AsyncOperations(Typed[Awaited]):
         The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
         condition fails, the batch raises ConditionFailed and changes nothing.
         """
-        return AsyncBatch(self.requests, level, timeout, run=self.run)
+        return AsyncBatch(self.requests, self.run, level, timeout)
 
     def namespace(self, name: str) -> "AsyncNamespace":
         """Return the same operations on another namespace; "" is the default one.
@@ -279,6 +167,41 @@ class AsyncOperations(Typed[Awaited]):
         token.
         """
         return AsyncCacheSession(self, SessionMemory() if token is None else parse_token(token))
+
+
+@attrs.define(eq=False, repr=False)
+class _Scan:
+    """Goes on after a cancelled step. An async generator would end there, as if there were no more keys."""
+
+    _next_page: Callable[[], Awaitable[list[bytes] | None]] | None
+    """Returns None after the last page."""
+    _keys: deque[bytes] = attrs.field(factory=deque, init=False)
+    _is_waiting: bool = attrs.field(default=False, init=False)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> bytes:
+        if self._is_waiting:
+            raise RuntimeError("another task is already waiting for this scan")
+        while not self._keys:
+            self._is_waiting = True
+            try:
+                page = None if self._next_page is None else await self._next_page()
+            except Exception:
+                self._next_page = None
+                raise
+            finally:
+                self._is_waiting = False
+            if page is None:
+                raise StopAsyncIteration
+            self._keys.extend(page)
+        return self._keys.popleft()
+
+    async def aclose(self) -> None:
+        """End the iteration."""
+        self._next_page = None
+        self._keys.clear()
 
 
 class AsyncNamespace(AsyncOperations):

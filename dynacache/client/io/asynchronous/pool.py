@@ -17,6 +17,7 @@ from anyio.lowlevel import checkpoint
 from dynacache.client.calls import Call
 from dynacache.client.endpoints import Endpoint
 from dynacache.client.io.asynchronous.background import Background
+from dynacache.client.io.asynchronous.cancellation import move_on_after
 from dynacache.client.io.asynchronous.link import AsyncLink
 from dynacache.client.io.asynchronous.waiting import EventWaiter, TrioWaiter, waiter_type
 from dynacache.client.io.pool import CLOSED, Pool
@@ -35,7 +36,7 @@ class AsyncPool(Pool):
 
     requests: Requests
     waiter: type[TrioWaiter] | type[EventWaiter] = attrs.field(factory=waiter_type, init=False)
-    progressed: anyio.Event = attrs.field(factory=anyio.Event, init=False)
+    _progressed: anyio.Event = attrs.field(factory=anyio.Event, init=False)
     """Set, and replaced, whenever a link changes."""
     background: Background = attrs.field(init=False)
     _tasks: anyio.abc.TaskGroup | None = attrs.field(default=None, init=False)
@@ -87,6 +88,11 @@ class AsyncPool(Pool):
         dirty, self._dirty = self._dirty, {}
         for link in dirty:
             link.send()
+
+    async def wait_for_links(self, _: object, until_s: float) -> None:
+        """Wait until any link changes, at most until a monotonic time."""
+        with move_on_after(until_s - time.monotonic()):
+            await self._progressed.wait()
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run ``work``, which must raise nothing, in a task that is cancelled when the client closes."""
@@ -150,8 +156,8 @@ class AsyncPool(Pool):
             links.remove(link)
             if not links:
                 del self._links[link.endpoint]
-        self.progressed.set()
-        self.progressed = anyio.Event()
+        self._progressed.set()
+        self._progressed = anyio.Event()
 
     def _drop_unknown(self) -> None:
         """Close idle links to endpoints that the router has forgotten."""

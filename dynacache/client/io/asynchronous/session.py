@@ -3,21 +3,21 @@
 import threading
 import time
 from collections.abc import Sequence
-from types import TracebackType
+from functools import partial
 from typing import Any, Final, Self
 
 import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
-from dynacache.client.io.asynchronous.link import AsyncLink
+from dynacache.client.io.asynchronous.driver import drive, perform_in_task
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.io.pool import connect_error, requests_for
-from dynacache.client.io.shortcuts import shortcuts_for
+from dynacache.client.io.session import Session
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
-from dynacache.errors import InvalidRequest, ProtocolError, UnavailableError
+from dynacache.client.steps import Sleep
+from dynacache.errors import InvalidRequest, UnavailableError
 
 _FLUSH_AT_ONCE: Final = 8
 """A batch of this size is sent without waiting for other tasks to join it."""
@@ -25,15 +25,14 @@ _BLOCKING_CONNECTIONS: Final = 16
 _NOT_OPEN: Final = "the client is not open, or was closed: use `async with` or `await client.open()`"
 
 
-class AsyncSession:
+class AsyncSession(Session):
     """The connections of one asynchronous client."""
 
     def __init__(self, settings: Settings) -> None:
         """Create a closed client. Use `dynacache.connect` instead of calling this."""
         self.config = settings
         self.router = Router.from_seeds(settings.addresses, settings.cluster_id)
-        self.shortcuts = shortcuts_for(settings, self.router)
-        self.requests = requests_for(settings, self.router, self.shortcuts.near)
+        super().__init__(settings, self.router)
         self._pool: AsyncPool | None = None
         self._opens_on_use = settings.lazy
         """True for a lazy client until `open` or `aclose` is called."""
@@ -68,16 +67,6 @@ class AsyncSession:
         pool.background.check_loop()
         return pool
 
-    @property
-    def timeout_s(self) -> float:
-        """The default timeout of an operation, in seconds."""
-        return self.requests.options.timeout_s
-
-    @property
-    def carrier(self) -> "AsyncSession":
-        """The object that holds the connections."""
-        return self
-
     async def open(self) -> Self:
         """Open the client in the running event loop, as ``async with`` does. Any task may call `aclose` later."""
         if self._opens_on_use:
@@ -88,7 +77,7 @@ class AsyncSession:
         self._pool = pool = AsyncPool(self.config, self.router, self.requests)
         if not pool.settings.lazy:
             try:
-                await _connect(pool)
+                await perform_in_task(self.run, pool.connect(lambda seed, _: pool.link_to(seed), pool.wait_for_links))
             except BaseException:
                 await self.aclose()
                 raise
@@ -114,67 +103,39 @@ class AsyncSession:
     async def __aenter__(self) -> Self:
         return await self.open()
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         pool, shortcuts = self.pool, self.shortcuts
-        is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
-        if is_plain:
-            await self._run(pool, calls)
-            if shortcuts.is_active:  # a key became hot meanwhile
-                shortcuts.wrote(calls)
+        takes_shortcuts = shortcuts.is_active or (calls and calls[0].staleness_s)
+        if takes_shortcuts:
+            await drive(partial(_send, pool), self._with_shortcuts(calls))
             return
-        plan = shortcuts.begin(calls)
+        await _send(pool, calls)
+        if shortcuts.is_active:  # a key became hot meanwhile
+            shortcuts.wrote(calls)
+
+
+async def _send(pool: AsyncPool, calls: Any) -> None:
+    """Run calls on the network."""
+    for todo in pool.rounds(calls):
+        if isinstance(todo, Sleep):
+            with move_on_after(todo.seconds):
+                await pool.background.finished.wait()
+            continue
+        now_s, waiter = time.monotonic(), pool.waiter(len(todo))
+        for call in todo:
+            call.waiter = waiter
+        for endpoint, group in pool.route(todo, now_s).items():
+            pool.submit(pool.link_to(endpoint), group, now_s)
+        pool.callers += 1
         try:
-            while plan.todo:
-                await self._run(pool, plan.todo)
-                shortcuts.advance(plan)
+            if pool.callers == 1 or len(todo) >= _FLUSH_AT_ONCE:
+                pool.flush()
+            elif not pool.is_gathering:
+                await pool.flush_soon()
+            await waiter.wait()
         finally:
-            shortcuts.end(plan)
-
-    async def _run(self, pool: AsyncPool, calls: Sequence[Call[Any]]) -> None:
-        for todo in pool.start(calls):
-            while todo and not pool.closed:
-                now_s, waiter = time.monotonic(), pool.waiter(len(todo))
-                for call in todo:
-                    call.waiter = waiter
-                for endpoint, group in pool.route(todo, now_s).items():
-                    pool.submit(pool.link_to(endpoint), group, now_s)
-                pool.callers += 1
-                try:
-                    if pool.callers == 1 or len(todo) >= _FLUSH_AT_ONCE:
-                        pool.flush()
-                    elif not pool.is_gathering:
-                        await pool.flush_soon()
-                    await waiter.wait()
-                finally:
-                    pool.callers -= 1
-                todo, delay_s = pool.settle(todo)
-                if delay_s:
-                    with move_on_after(delay_s):
-                        await pool.background.finished.wait()
-            if todo:
-                pool.abandon(todo)
-
-
-async def _connect(pool: AsyncPool) -> None:
-    """Reach any seed and wait briefly for its topology. Without one, requests go to the seeds."""
-    links: list[AsyncLink] = []
-    for seed, until_s in pool.connect_schedule():
-        if pool.closed:
-            break
-        links.append(pool.link_to(seed))
-        while any(link.failure is None for link in links) and time.monotonic() < until_s:
-            with move_on_after(until_s - time.monotonic()):
-                await pool.progressed.wait()
-            if ready := [link for link in links if link.ready and link.failure is None]:
-                with move_on_after(pool.settings.policy.attempt_timeout_s):
-                    while pool.router.table is None and ready[0].failure is None:
-                        await pool.progressed.wait()
-                if not isinstance(ready[0].failure, ProtocolError):
-                    return
-    raise connect_error(links)
+            pool.callers -= 1

@@ -1,113 +1,66 @@
-"""The synchronous client. Its operations are defined in `dynacache.client.requests` and `dynacache.client.many`."""
+"""The synchronous client. Most of its operations are defined in `dynacache.client.requests`."""
 
-import functools
 import os
 import ssl
-import time
 import weakref
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Concatenate, Literal, ParamSpec, TypeVar, cast
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, Literal, TypeVar
 
-from dynacache.client import many, many_reads
+from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
-from dynacache.client.handles.base import AtOnce, Steps
-from dynacache.client.handles.typed import Typed
-from dynacache.client.io.batches import Batch
+from dynacache.client.io.blocking.driver import blocking, perform_here
 from dynacache.client.io.blocking.near_feed import NearFeed
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
 from dynacache.client.io.locks import Lock
+from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import blocking as patterns
-from dynacache.client.io.pipelines import Pipeline
-from dynacache.client.near import NearCache, NearCacheStatistics
-from dynacache.client.options import Duration, checked_timeout_s
+from dynacache.client.io.pipelines import Batch, Pipeline
+from dynacache.client.near import NearCache
+from dynacache.client.options import Duration
 from dynacache.client.patterns import cache_aside
 from dynacache.client.requests import LevelName, Requests
 from dynacache.client.retries import RetryPolicy
-from dynacache.client.scanning import ScanWalk, selection
 from dynacache.client.serializers import Serializer
 from dynacache.client.sessions import SessionMemory, parse_token, requests_of_session
 from dynacache.client.settings import parse_settings
+from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
-from dynacache.types import KeyChange, Level
+from dynacache.types import KeyChange
 
-P = ParamSpec("P")
 R = TypeVar("R")
 
 _ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 16, 1024
 
 
-def _carried_out(
-    build: Callable[Concatenate[Requests, P], Call[R]],
-) -> Callable[Concatenate["Operations", P], R]:
-    """Make a client method from a function that builds one call."""
+def _request(build: Function) -> Function:
+    """Make a method from a method of `Requests`. A hit of ``get`` in the near cache builds no call."""
 
-    def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> R:
+    def method(self: "Operations", /, *args: Any, **kwargs: Any) -> Any:
         return self.carry(build(self.requests, *args, **kwargs))
 
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-def _near_first(build: Callable[Concatenate[Requests, P], Call[R]]) -> Callable[Concatenate["Operations", P], R]:
-    """Make ``get``, whose hits in the near cache build no call."""
-
-    def operation(self: "Operations", /, key: Key, default: Any = None, **options: Any) -> Any:
+    def get(self: "Operations", /, key: Key, default: Any = None, **options: Any) -> Any:
         requests = self.requests
         if requests.near is not None and not options and (value := requests.near.peek(key, _ABSENT)) is not _ABSENT:
             return value
         return self.carry(requests.get(key, default, **options) if options else requests.get(key, default))
 
-    return cast(Any, functools.update_wrapper(operation, build))  # type: ignore[no-any-return]
+    return get if build is Requests.get else method
 
 
-def _bulk(build: Callable[Concatenate[Requests, P], many.Bulk[R]]) -> Callable[Concatenate["Operations", P], R]:
-    """Make a client method from a function that builds several calls."""
-
-    def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> R:
-        calls, result = build(self.requests, *args, **kwargs)
-        self.run(calls)
-        return result(wall_ms_now())
-
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-def _in_two_rounds(
-    build: Callable[Concatenate[Requests, P], many_reads.ManyReads],
-) -> Callable[Concatenate["Operations", P], dict[Key, Any]]:
-    """Make ``get_many``."""
-
-    def operation(self: "Operations", /, *args: P.args, **kwargs: P.kwargs) -> dict[Key, Any]:
-        reads, carrier = build(self.requests, *args, **kwargs), self.carrier
-        if calls := reads.first(functools.partial(carrier.pool.group, carrier.shortcuts.spreader.hot)):
-            self.run(calls)
-        if calls := reads.second(time.monotonic()):
-            self.run(calls)
-        return reads.result(wall_ms_now())
-
-    functools.update_wrapper(operation, build)
-    return operation
-
-
-class Operations(Typed[AtOnce]):
+@bind(requests=_request, steps=blocking)
+class Operations(SharedOperations[AtOnce]):
     """The operations shared by clients, namespaces and sessions."""
 
     __slots__ = ()
 
-    requests: Requests
-
     @property
     def carrier(self) -> BlockingSession:
         """The object that holds the connections."""
-        raise NotImplementedError
-
-    def run(self, calls: Sequence[Call[Any]]) -> None:
-        """Run calls until each has a reply or an error."""
         raise NotImplementedError
 
     def carry(self, call: Call[R]) -> R:
@@ -117,53 +70,9 @@ class Operations(Typed[AtOnce]):
 
     def carry_steps(self, steps: Steps[R]) -> R:
         """Run an operation that needs several round trips, and return its result."""
-        results: Any = None
-        while True:
-            try:
-                calls = steps.send(results)
-            except StopIteration as ended:
-                result: R = ended.value
-                return result
-            self.run(calls)
-            results = [call.result(wall_ms_now()) for call in calls]
+        return perform_here(self.run, steps)
 
-    get = _near_first(Requests.get)
-    fetch = _carried_out(Requests.fetch)
-    entry = _carried_out(Requests.entry)
-    exists = _carried_out(Requests.exists)
-    ttl = _carried_out(Requests.ttl)
-    set = _carried_out(Requests.set)
-    add = _carried_out(Requests.add)
-    replace = _carried_out(Requests.replace)
-    compare_and_set = _carried_out(Requests.compare_and_set)
-    get_and_set = _carried_out(Requests.get_and_set)
-    delete = _carried_out(Requests.delete)
-    get_and_delete = _carried_out(Requests.get_and_delete)
-    touch = _carried_out(Requests.touch)
-    persist = _carried_out(Requests.persist)
-    increment = _carried_out(Requests.increment)
-    append = _carried_out(Requests.append)
-    length = _carried_out(Requests.length)
-    range = _carried_out(Requests.range)
-    invalidate = _carried_out(Requests.invalidate)
-    invalidate_version = _carried_out(Requests.invalidate_version)
-    invalidate_tag = _carried_out(Requests.invalidate_tag)
-    invalidate_pattern = _carried_out(Requests.invalidate_pattern)
-    flush = _carried_out(Requests.flush)
-    publish = _carried_out(Requests.publish)
-    owners = _carried_out(Requests.owners)
-    ping = _carried_out(Requests.ping)
-    report = _carried_out(Requests.report)
-    command = _carried_out(Requests.command)
-    settings = _carried_out(Requests.settings)
-    configure = _carried_out(Requests.configure)
-    status = _carried_out(Requests.status)
-    scan_page = _carried_out(Requests.scan_page)
-    get_many = _in_two_rounds(many_reads.get_many)
-    set_many = _bulk(many.set_many)
-    delete_many = _bulk(many.delete_many)
     get_or_load = cache_aside.get_or_load
-    cached = cache_aside.cached
     _driver_for = patterns.driver_for
     carry_load = patterns.carry_load
     backed_by = patterns.backed_by
@@ -185,16 +94,8 @@ class Operations(Typed[AtOnce]):
         ``level="one"`` asks one replica of each partition; "quorum" and "all" merge the keys of a majority or of all.
         ``count`` is the page size, and ``timeout`` applies to each page.
         """
-        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
-        walk = ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
-        return self._walk(walk)
-
-    def _walk(self, walk: ScanWalk) -> Iterator[bytes]:
-        if walk.level != Level.ONE and self.carrier.pool.router.table is None:
-            self.ping(timeout=walk.timeout)  # a lazy client learns the topology when it connects
-        while calls := walk.calls():
-            self.run(calls)
-            yield from walk.take(calls, wall_ms_now())
+        walk = self._walk(prefix, pattern, level, count, timeout)
+        return (key for page in iter(lambda: self.carry_steps(self._next_page(walk)), None) for key in page)
 
     def subscribe(
         self,
@@ -213,7 +114,7 @@ class Operations(Typed[AtOnce]):
         return Subscription(
             self.carrier,
             watch(self.requests.head, prefix, changes),
-            checked_timeout_s(timeout or self.requests.options.timeout_s),
+            self._timeout_s(timeout),
         )
 
     def listen(
@@ -225,7 +126,7 @@ class Operations(Typed[AtOnce]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        return Subscription(self.carrier, interest, checked_timeout_s(timeout or self.requests.options.timeout_s))
+        return Subscription(self.carrier, interest, self._timeout_s(timeout))
 
     def lock(self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True) -> Lock:
         """Return a distributed lock, to use as ``with cache.lock("name") as lock:``. It needs no setup.
@@ -235,11 +136,6 @@ class Operations(Typed[AtOnce]):
         namespace, and are separate from its keys.
         """
         return Lock(self.carry, self.requests, name, ttl, timeout, renew)
-
-    def near_cache_statistics(self) -> NearCacheStatistics | None:
-        """Return the hits, misses and size of the client's near cache, or None if it has none."""
-        store = self.carrier.shortcuts.near
-        return None if store is None else store.statistics()
 
     def pipeline(self) -> Pipeline:
         """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""
@@ -251,7 +147,7 @@ class Operations(Typed[AtOnce]):
         The keys must share a hash tag, like ``{user:7}:cart`` and ``{user:7}:profile``, and each may appear once. If a
         condition fails, the batch raises ConditionFailed and changes nothing.
         """
-        return Batch(self.requests, level, timeout, run=self.run)
+        return Batch(self.requests, self.run, level, timeout)
 
     def namespace(self, name: str) -> "Namespace":
         """Return the same operations on another namespace; "" is the default one.

@@ -8,7 +8,7 @@ import attrs
 
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
-from dynacache.client.io.shortcuts import after_fork
+from dynacache.client.io.session import after_fork
 from dynacache.client.near import NearStore, Tracking
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts

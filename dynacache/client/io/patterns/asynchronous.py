@@ -15,20 +15,21 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
+from dynacache.client.io.asynchronous.driver import Run, drive, invoke, perform_in_task, take_step
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.patterns.blocking import load_through
 from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOG
-from dynacache.client.io.patterns.tasks import Run, TaskRuntime, drive, invoke, perform_in_task, take_step, wrap_async
+from dynacache.client.io.patterns.tasks import TaskRuntime, wrap_async
 from dynacache.client.options import Duration
 from dynacache.client.patterns.backing import Backing
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import MISSING, Load, checked_load, peek
 from dynacache.client.patterns.policy import LoadOptions, Policy
-from dynacache.client.patterns.steps import Invoke, Step, Steps
 from dynacache.client.patterns.stores import AsyncStore, Store
 from dynacache.client.patterns.write_behind import WriteBehind
 from dynacache.client.requests import Requests
+from dynacache.client.steps import Invoke, Step, Steps
 from dynacache.client.values import Key
 from dynacache.entropy import wall_ms_now
 from dynacache.errors import InvalidRequest, UnavailableError, UncertainError

@@ -6,32 +6,29 @@ import inspect
 import os
 import sys
 import threading
-import time
 import weakref
 from collections.abc import Callable, Sequence
-from functools import partial
 from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.io.blocking.driver import perform_here
 from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
-from dynacache.client.io.patterns.tasks import LoopRuntime, perform_in_task, wrap_async
+from dynacache.client.io.patterns.runtime import LOG, RealRuntime
 from dynacache.client.options import Duration
 from dynacache.client.patterns import cache_aside
 from dynacache.client.patterns.backing import Backing
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import Load
 from dynacache.client.patterns.policy import LoadOptions, Policy
-from dynacache.client.patterns.steps import Invoke, Sleep, Step, Steps, perform
 from dynacache.client.patterns.stores import Store
 from dynacache.client.patterns.write_behind import WriteBehind
 from dynacache.client.requests import Requests
+from dynacache.client.steps import Invoke, Steps
 from dynacache.client.values import Key
-from dynacache.errors import InvalidRequest
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -84,7 +81,7 @@ class BlockingRuntime(RealRuntime):
 
     def start(self, steps: Steps[Any]) -> None:
         """Run steps in a new thread, with the caller's context variables."""
-        arguments = _perform, self._session.run, steps
+        arguments = perform_here, self._session.run, steps
         threading.Thread(target=contextvars.copy_context().run, args=arguments, name="dynacache", daemon=True).start()
 
     def add_queue(self, owner: object, queue: Any) -> Any:
@@ -97,37 +94,14 @@ class BlockingRuntime(RealRuntime):
         """Flush the write-behind queues, because the client is closing."""
         atexit.unregister(self._exit)
         self.subscription_pool.close()
-        _perform(self._session.run, self.finish_queues())
+        perform_here(self._session.run, self.finish_queues())
 
     def _exit(self) -> None:
         if self._process == os.getpid():  # a forked process inherits the handler, but not the threads
             try:
-                _perform(self._session.run, self.finish_queues())
+                perform_here(self._session.run, self.finish_queues())
             except Exception as error:
                 LOG.error("write-behind could not finish at exit: %r", error)
-
-
-def _perform(run: Callable[[Sequence[Call[Any]]], None], steps: Steps[T]) -> T:
-    def take(step: Step) -> Any:
-        if isinstance(step, Invoke):
-            return _invoke(step)
-        if isinstance(step, Sleep):
-            return (time.sleep if step.event is None else step.event.wait)(step.seconds)
-        return run(step)
-
-    return perform(steps, take)
-
-
-def _invoke(step: Invoke) -> Any:
-    token = LOADING.set((*LOADING.get(), step.key))
-    try:
-        result = step.function()
-    finally:
-        LOADING.reset(token)
-    if inspect.iscoroutine(result):
-        result.close()
-        raise InvalidRequest("an async function needs the asynchronous client, from dynacache.connect")
-    return result
 
 
 def carry_load(self: _Cache, key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
@@ -144,23 +118,23 @@ def load_through(
     tags: Sequence[Key],
 ) -> Any:
     """Like `carry_load`, for any namespace."""
-    return _perform(cache.run, Load(BlockingRuntime.of(cache), requests, key, Invoke(loader), policy, tags).run())
+    return perform_here(cache.run, Load(BlockingRuntime.of(cache), requests, key, Invoke(loader), policy, tags).run())
 
 
 def driver_for(self: _Cache, function: object) -> Driver:
     """Return the driver of a cached function. An async one runs in its task, and its requests in worker threads."""
     if not inspect.iscoroutinefunction(function):
         return attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
+    from dynacache.client.io.patterns import tasks  # only a program with async functions pays for Trio and AnyIO
 
     def load(key: Key, loader: Callable[[], Any], policy: Policy, tags: Sequence[Key]) -> Any:
-        runtime = LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops)
-        steps = Load(runtime, self.requests, key, Invoke(loader), policy, tags).run()
-        return perform_in_task(partial(runtime.in_thread, self.run), steps)
+        runtime = tasks.LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops)
+        return runtime.perform(self.run, Load(runtime, self.requests, key, Invoke(loader), policy, tags).run())
 
     async def remove(call: Call[Any]) -> None:
-        await LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops).in_thread(self.carry, call)
+        await tasks.LoopRuntime.of(self.carrier, BlockingRuntime.of(self).in_loops).in_thread(self.carry, call)
 
-    return Driver(self.requests, load, remove, LOG.warning, wrap_async)
+    return Driver(self.requests, load, remove, LOG.warning, tasks.wrap_async)
 
 
 def backed_by(
@@ -232,4 +206,4 @@ class BackedCache(Generic[K, V]):
         self.close()
 
     def _run(self, operation: Callable[..., Steps[T]], *arguments: Any) -> T:
-        return _perform(self._cache.run, operation(BlockingRuntime.of(self._cache), *arguments))
+        return perform_here(self._cache.run, operation(BlockingRuntime.of(self._cache), *arguments))

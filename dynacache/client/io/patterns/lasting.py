@@ -17,7 +17,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.patterns.steps import Invoke, Step
+from dynacache.client.steps import Invoke, Step
 
 
 @attrs.define(eq=False)

@@ -9,8 +9,8 @@ from contextvars import ContextVar
 from typing import Final
 
 from dynacache.client.io.pool import Pool
-from dynacache.client.patterns.steps import Runtime, Steps
 from dynacache.client.patterns.stores import RowRefused
+from dynacache.client.steps import Runtime, Steps
 from dynacache.errors import DynacacheError
 
 LOG: Final = logging.getLogger("dynacache")

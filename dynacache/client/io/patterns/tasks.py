@@ -1,6 +1,5 @@
-"""Performs the steps of caching patterns in tasks of asyncio or Trio."""
+"""The runtimes of the caching patterns in tasks of asyncio or Trio."""
 
-import inspect
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, MutableMapping, Sequence
 from functools import partial
@@ -11,17 +10,16 @@ import anyio.to_thread
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.background import Background, current_loop
-from dynacache.client.io.asynchronous.cancellation import move_on_after
+from dynacache.client.io.asynchronous.driver import Run, perform_in_task
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.io.patterns.runtime import LOADING, LOG, RealRuntime
+from dynacache.client.io.patterns.runtime import LOG, RealRuntime
 from dynacache.client.io.pool import Pool
 from dynacache.client.patterns.loading import MISSING
-from dynacache.client.patterns.steps import Invoke, Sleep, Step, Steps
+from dynacache.client.steps import Invoke, Steps
 from dynacache.client.values import Key
 
 T = TypeVar("T")
 
-Run = Callable[[Sequence[Call[Any]]], Awaitable[None]]
 _Work = Callable[[], Coroutine[Any, Any, None]]
 
 
@@ -65,6 +63,10 @@ class LoopRuntime(TaskRuntime):
         """Return the runtime in the running event loop."""
         loop = current_loop()
         return by_loop.get(loop) or by_loop.setdefault(loop, cls(session))
+
+    def perform(self, run: Callable[[Sequence[Call[Any]]], None], steps: Steps[T]) -> Awaitable[T]:
+        """Run steps in the calling task, and their calls in worker threads."""
+        return perform_in_task(partial(self.in_thread, run), steps)
 
     async def in_thread(self, function: Callable[[Any], T], argument: Any) -> T:
         """Call a function of the client. If the task is cancelled, the thread goes on alone."""
@@ -110,50 +112,3 @@ def wrap_async(key_of: Callable[..., Key], near: Callable[[Key], Any], load: Cal
         return await load(name, args, kwargs) if value is MISSING else value
 
     return wrapper
-
-
-def perform_in_task(run: Run, steps: Steps[T]) -> Awaitable[T]:
-    """Run steps to their end, and return their result."""
-    return drive(partial(take_step, run), steps)
-
-
-async def drive(take: Callable[[Step], Awaitable[Any]], steps: Steps[T]) -> T:
-    """Run steps to their end with a function that awaits each."""
-    resume: Callable[[Any], Step] = steps.send
-    outcome: Any = None
-    while True:
-        try:
-            step = resume(outcome)
-        except StopIteration as ended:
-            result: T = ended.value
-            return result
-        try:
-            resume, outcome = steps.send, await take(step)
-        except BaseException as error:
-            resume, outcome = steps.throw, error
-
-
-async def take_step(run: Run, step: Step) -> Any:
-    """Take one step."""
-    if isinstance(step, Invoke):
-        return await invoke(step)
-    if not isinstance(step, Sleep):
-        await run(step)
-    elif step.event is None:
-        await anyio.sleep(step.seconds)
-    else:
-        with move_on_after(step.seconds):
-            await step.event.wait()
-    return None
-
-
-async def invoke(step: Invoke) -> Any:
-    """Call the application's code, and await its result if it is awaitable."""
-    outer = LOADING.get()
-    LOADING.set((*outer, step.key))
-    try:
-        in_thread = step.blocks and not inspect.iscoroutinefunction(step.function)
-        result = await anyio.to_thread.run_sync(step.function) if in_thread else step.function()
-        return await result if inspect.isawaitable(result) else result
-    finally:
-        LOADING.set(outer)

@@ -1,7 +1,7 @@
-"""How a caching pattern runs without doing I/O.
+"""How the client's operations run without doing I/O.
 
-A pattern is a generator that yields steps. The synchronous client, the asynchronous client and the simulator each have
-a `Runtime` that performs them, sends back the result of an `Invoke`, and throws in any exception.
+What takes several round trips is a generator that yields steps. A driver performs each step, sends back its result, and
+throws in any exception. There is one driver for threads, one for tasks and one in the simulator.
 """
 
 from collections import OrderedDict
@@ -34,38 +34,49 @@ class Sleep:
 
 @attrs.define
 class Invoke:
-    """Call the application's code. An asynchronous runtime awaits the result if it is awaitable."""
+    """Call a function, such as the application's loader. A task awaits the result if it is awaitable."""
 
     function: Callable[[], Any]
     key: bytes = b""
     """The key that it loads."""
     blocks: bool = False
-    """It may block, so an asynchronous runtime calls it in a thread."""
+    """It may block, so a task calls it in a thread."""
 
 
-Step = Sequence[Call[Any]] | Sleep | Invoke
+@attrs.define
+class Shielded:
+    """Run steps, which must have a time limit, to their end even if the task is cancelled."""
+
+    steps: "Steps[Any]"
+
+
+Step = Sequence[Call[Any]] | Sleep | Invoke | Shielded
 """Calls are run until each has a reply or an error."""
 Steps = Generator[Step, Any, T]
 
 
 def perform(steps: Steps[T], take: Callable[[Step], Any]) -> T:
-    """Run steps to their end with a function that blocks for each, and return their result."""
+    """Run steps to their end with a function that blocks for each, and return their result.
+
+    The steps also get an exception that a signal handler raises between two of them.
+    """
     resume: Callable[[Any], Step] = steps.send
     outcome: Any = None
     while True:
         try:
-            step = resume(outcome)
-        except StopIteration as ended:
-            result: T = ended.value
-            return result
-        try:
-            resume, outcome = steps.send, take(step)
+            while True:
+                resume, outcome = steps.send, take(resume(outcome))
         except BaseException as error:
-            resume, outcome = steps.throw, error
+            if steps.gi_suspended:  # type: ignore[attr-defined]
+                resume, outcome = steps.throw, error
+            elif isinstance(error, StopIteration):
+                return error.value  # type: ignore[no-any-return]
+            else:
+                raise
 
 
 class Runtime:
-    """What the patterns of one client share in one process."""
+    """What the caching patterns of one client share in one process."""
 
     def __init__(self, lock: AbstractContextManager[Any], random: Random) -> None:
         self.lock = lock

@@ -1,0 +1,124 @@
+"""Turns one definition of a method into the method of each I/O style.
+
+A definition builds a `Call`, or is a generator of `Steps`. A class decorated with `bind` gets a real function for each
+definition that it inherits, with the signature and docstring that a user expects. Its mode tells type checkers what
+these functions return.
+"""
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, get_args, overload
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.steps import Steps
+
+P = ParamSpec("P")
+R = TypeVar("R")
+R_co = TypeVar("R_co", covariant=True)
+ClassT = TypeVar("ClassT", bound=type)
+
+Function = Callable[..., Any]
+
+
+class Awaited:
+    """Type parameter of an asynchronous client's handles, as in ``Hash[Awaited]``: methods are awaited."""
+
+
+class AtOnce:
+    """Type parameter of a synchronous client's handles, as in ``Hash[AtOnce]``: methods return their results."""
+
+
+class Noted:
+    """Type parameter of a pipeline's handles, as in ``Hash[Noted]``: methods return the position of their result."""
+
+
+ModeT = TypeVar("ModeT")
+"""One of the three above."""
+
+
+class Styled(Generic[ModeT]):
+    """An object whose methods return what its mode specifies."""
+
+    __slots__ = ()
+
+
+class Several(Protocol[P, R_co]):
+    """A method that takes several steps. It is not available in pipelines."""
+
+    @overload
+    def __get__(self, it: Styled[Awaited], owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
+    @overload
+    def __get__(self, it: Styled[AtOnce], owner: Any = None) -> Callable[P, R_co]: ...
+    @overload
+    def __get__(self, it: None, owner: type[Styled[AtOnce]]) -> Callable[Concatenate[Any, P], R_co]: ...
+    @overload
+    def __get__(self, it: None, owner: Any = None) -> Callable[Concatenate[Any, P], Any]: ...
+
+
+class Operation(Protocol[P, R_co]):
+    """A method that makes one call."""
+
+    @overload
+    def __get__(self, it: Styled[Awaited], owner: Any = None) -> Callable[P, Coroutine[Any, Any, R_co]]: ...
+    @overload
+    def __get__(self, it: Styled[AtOnce], owner: Any = None) -> Callable[P, R_co]: ...
+    @overload
+    def __get__(self, it: Styled[Noted], owner: Any = None) -> Callable[P, int]: ...
+    @overload
+    def __get__(self, it: None, owner: type[Styled[AtOnce]]) -> Callable[Concatenate[Any, P], R_co]: ...
+    @overload
+    def __get__(self, it: None, owner: Any = None) -> Callable[Concatenate[Any, P], Any]: ...
+
+
+@attrs.frozen
+class _Definition:
+    build: Function
+    is_stepwise: bool
+
+
+def request(build: Callable[Concatenate[Any, P], Call[R]]) -> Operation[P, R]:
+    """Define a method by a method of `Requests`."""
+    return cast("Operation[P, R]", _Definition(build, False))
+
+
+def stepwise(build: Callable[Concatenate[Any, P], Steps[R]]) -> Several[P, R]:
+    """Define a method by its steps."""
+    return cast("Several[P, R]", _Definition(build, True))
+
+
+def bind(
+    *,
+    requests: Callable[[Function], Function] | None = None,
+    steps: Callable[[Function], Function] | None = None,
+    result: Any = None,
+) -> Callable[[ClassT], ClassT]:
+    """Return a class decorator. ``requests`` and ``steps`` make a method from a definition of their kind."""
+
+    def decorate(cls: ClassT) -> ClassT:
+        for name in dir(cls):
+            if isinstance(found := getattr(cls, name), _Definition):
+                make = steps if found.is_stepwise else requests
+                assert make is not None
+                method = described(make(found.build), found.build, result)
+                method.__module__, method.__qualname__ = cls.__module__, f"{cls.__qualname__}.{name}"
+                setattr(cls, name, method)
+        return cls
+
+    return decorate
+
+
+_signature = functools.cache(inspect.signature)
+
+
+def described(method: Any, build: Function, result: Any = None) -> Any:
+    """Give a method the name, docstring and parameters of its definition, and the type of the final result."""
+    signature = _signature(build)
+    result = result or get_args(signature.return_annotation)[-1]
+    result = None if result is type(None) else result
+    functools.update_wrapper(method, build)
+    method.__signature__ = signature.replace(return_annotation=result)
+    method.__annotations__ = {**build.__annotations__, "return": result}
+    return method

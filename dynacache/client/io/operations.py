@@ -1,0 +1,106 @@
+"""The operations that are the same for clients, namespaces and sessions of both I/O styles."""
+
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from dynacache.client.bindings import ModeT, stepwise
+from dynacache.client.calls import Call
+from dynacache.client.io.session import Session
+from dynacache.client.many import delete_calls, raise_failed, read_many, set_calls
+from dynacache.client.near import NearCacheStatistics
+from dynacache.client.operations import ClientOperations
+from dynacache.client.options import Duration, checked_timeout_s
+from dynacache.client.patterns import cache_aside
+from dynacache.client.requests import LevelName, Requests
+from dynacache.client.scanning import ScanWalk, selection
+from dynacache.client.steps import Steps
+from dynacache.client.values import Key, listed
+from dynacache.entropy import wall_ms_now
+from dynacache.types import Level
+
+
+class SharedOperations(ClientOperations[ModeT]):
+    """Each style adds the methods that return objects of its own, such as locks."""
+
+    __slots__ = ()
+
+    requests: Requests
+
+    @property
+    def carrier(self) -> Session:
+        """The object that holds the connections."""
+        raise NotImplementedError
+
+    def run(self, calls: Sequence[Call[Any]]) -> Any:
+        """Run calls until each has a reply or an error."""
+        raise NotImplementedError
+
+    def _run(self, calls: Sequence[Call[Any]]) -> Any:
+        return self.run(calls)
+
+    cached = cache_aside.cached
+
+    @stepwise
+    def get_many(
+        self,
+        keys: Iterable[Key],
+        *,
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+        max_staleness: Duration | None = None,
+    ) -> Steps[dict[Key, Any]]:
+        """Return a dict of the keys that exist and their values, in the order given.
+
+        If any read fails, raises that error with a note of how many failed.
+        """
+        wanted, carrier = listed("keys", keys), self.carrier
+        group = partial(carrier.pool.group, carrier.shortcuts.spreader.hot)
+        return read_many(self.requests, wanted, (level, timeout, max_staleness), group, time.monotonic)
+
+    @stepwise
+    def set_many(
+        self,
+        values: Mapping[Any, Any],
+        *,
+        ttl: Duration | None = None,
+        tags: Iterable[Key] = (),
+        level: LevelName | None = None,
+        timeout: Duration | None = None,
+    ) -> Steps[None]:
+        """Set several keys. This is not atomic: if one write fails, its error is raised and the others still apply."""
+        yield (calls := set_calls(self.requests, values, ttl, level, timeout, tags))
+        raise_failed(calls)
+
+    @stepwise
+    def delete_many(
+        self, keys: Iterable[Key], *, level: LevelName | None = None, timeout: Duration | None = None
+    ) -> Steps[None]:
+        """Delete several keys. This is not atomic: if one fails, its error is raised and the others still apply."""
+        yield (calls := delete_calls(self.requests, keys, level, timeout))
+        raise_failed(calls)
+
+    def near_cache_statistics(self) -> NearCacheStatistics | None:
+        """Return the hits, misses and size of the client's near cache, or None if it has none."""
+        store = self.carrier.shortcuts.near
+        return None if store is None else store.statistics()
+
+    def _timeout_s(self, timeout: Duration | None) -> float:
+        return checked_timeout_s(timeout or self.requests.options.timeout_s)
+
+    def _walk(
+        self, prefix: Key, pattern: Key | None, level: LevelName | None, count: int | None, timeout: Duration | None
+    ) -> ScanWalk:
+        wanted, pool = selection(self.requests.head, prefix, pattern, count), self.carrier.pool
+        return ScanWalk.of(wanted, level, timeout, pool.owners_of, pool.router.numbers_of)
+
+    def _next_page(self, walk: ScanWalk) -> Steps[list[bytes] | None]:
+        """Return the next keys of a scan, or None after the last page."""
+        if walk.level != Level.ONE and self.carrier.pool.router.table is None:
+            yield [ping := self.requests.ping(timeout=walk.timeout)]  # a lazy client learns the topology on connecting
+            ping.result(wall_ms_now())
+        if not (calls := walk.calls()):
+            return None
+        yield calls
+        return walk.take(calls, wall_ms_now())

@@ -1,0 +1,115 @@
+"""What a client of either I/O style holds: its request builder, and its shortcuts with their clock and lock."""
+
+import itertools
+import os
+import threading
+import time
+import weakref
+from collections.abc import Iterator, Sequence
+from typing import Any, Self
+
+import attrs
+
+from dynacache.client.calls import Call
+from dynacache.client.io.pool import Pool
+from dynacache.client.near import NearStore
+from dynacache.client.requests import CLIENT_ID_BYTES, Requests
+from dynacache.client.routing import Router
+from dynacache.client.settings import Settings
+from dynacache.client.shortcuts import Shortcuts
+from dynacache.client.steps import Steps
+from dynacache.types import Level
+
+_all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
+
+
+@attrs.define(eq=False)
+class OperationIds:
+    """Unique ids for writes. A forked process draws a new prefix: nodes would take its writes for retries."""
+
+    _process: int = 0
+    _prefix: bytes = b""
+    _sequence: Iterator[int] = attrs.field(factory=itertools.count)
+
+    def __call__(self) -> bytes:
+        """Return a new id. Threads that race after a fork each set a good prefix."""
+        if self._process != (process := os.getpid()):
+            self._prefix = os.urandom(CLIENT_ID_BYTES)
+            self._process = process
+        return self._prefix + next(self._sequence).to_bytes(8, "big")
+
+
+class Session:
+    """The connections of one client."""
+
+    def __init__(self, settings: Settings, router: Router) -> None:
+        self.shortcuts = _shortcuts_for(settings, router)
+        self.requests = Requests(
+            settings.options,
+            OperationIds(),
+            settings.namespace,
+            router.compressions,
+            settings.codec,
+            router.strong,
+            near_store=self.shortcuts.near,
+        )
+
+    @property
+    def pool(self) -> Pool:
+        """The connections."""
+        raise NotImplementedError
+
+    @property
+    def timeout_s(self) -> float:
+        """The default timeout of an operation, in seconds."""
+        return self.requests.options.timeout_s
+
+    @property
+    def carrier(self) -> Self:
+        """The object that holds the connections."""
+        return self
+
+    def run(self, calls: Sequence[Call[Any]]) -> Any:
+        """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
+        raise NotImplementedError
+
+    def _with_shortcuts(self, calls: Sequence[Call[Any]]) -> Steps[None]:
+        """Yield the calls that the near cache cannot answer, and again those that one replica could not."""
+        shortcuts = self.shortcuts
+        plan = shortcuts.begin(calls)
+        try:
+            while plan.todo:
+                yield plan.todo
+                shortcuts.advance(plan)
+        finally:
+            shortcuts.end(plan)
+
+
+def _shortcuts_for(settings: Settings, router: Router) -> Shortcuts:
+    """Return the shortcuts of a new client. One that reads at level ``strong`` gets no near cache."""
+    near, options, lock = settings.near_cache, settings.options, threading.RLock()
+    store = None
+    if near is not None and options.read_level != Level.STRONG:
+        bound_s = min(near.max_staleness, options.max_staleness or near.max_staleness)
+        store = NearStore(attrs.evolve(near, max_staleness=bound_s), time.monotonic, lock)
+    shortcuts = Shortcuts(time.monotonic, lock, store)
+    router.on_hot = shortcuts.set_hot
+    _all.add(shortcuts)
+    return shortcuts
+
+
+def after_fork(shortcuts: Shortcuts) -> None:
+    """Start afresh: the subscription is the parent's, and one of its threads may have held the lock."""
+    shortcuts.lock = threading.RLock()
+    shortcuts.spreader.forget(None)
+    if shortcuts.near is not None:
+        shortcuts.near.lock = shortcuts.lock
+        shortcuts.near.reset()
+
+
+def _reset_all() -> None:
+    for shortcuts in list(_all):
+        after_fork(shortcuts)
+
+
+os.register_at_fork(after_in_child=_reset_all)
