@@ -22,11 +22,16 @@ if TYPE_CHECKING:
     from dynacache.client.handles.lists import List
     from dynacache.client.handles.sets import SetOf
     from dynacache.client.handles.sorted_sets import SortedSet
-    from dynacache.client.io.asynchronous.client import AsyncCacheSession, AsyncClient, AsyncNamespace, connect
+    from dynacache.client.io.asynchronous.client import (
+        AsyncCacheSession,
+        AsyncClient,
+        AsyncLock,
+        AsyncNamespace,
+        connect,
+    )
     from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-    from dynacache.client.io.blocking.client import CacheSession, Client, Namespace
+    from dynacache.client.io.blocking.client import CacheSession, Client, Lock, Namespace
     from dynacache.client.io.blocking.subscription import Subscription
-    from dynacache.client.io.locks import AsyncLock, Lock
     from dynacache.client.io.patterns.asynchronous import AsyncBackedCache
     from dynacache.client.io.patterns.blocking import BackedCache
     from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline, Batch, Pipeline
@@ -160,7 +165,7 @@ _HOMES = {
     "AsyncBatch": "dynacache.client.io.pipelines",
     "AsyncCacheSession": "dynacache.client.io.asynchronous.client",
     "AsyncClient": "dynacache.client.io.asynchronous.client",
-    "AsyncLock": "dynacache.client.io.locks",
+    "AsyncLock": "dynacache.client.io.asynchronous.client",
     "AsyncNamespace": "dynacache.client.io.asynchronous.client",
     "AsyncPipeline": "dynacache.client.io.pipelines",
     "AsyncStore": "dynacache.client.patterns.stores",
@@ -185,7 +190,7 @@ _HOMES = {
     "Level": "dynacache.types",
     "List": "dynacache.client.handles.lists",
     "LoadOptions": "dynacache.client.patterns.policy",
-    "Lock": "dynacache.client.io.locks",
+    "Lock": "dynacache.client.io.blocking.client",
     "Message": "dynacache.client.channels",
     "MissReason": "dynacache.types",
     "Namespace": "dynacache.client.io.blocking.client",

@@ -1,4 +1,4 @@
-"""The rules of a lock, without I/O. `dynacache.client.io.locks` runs them in both clients.
+"""The rules of a lock, without I/O. `dynacache.client.io.locks` makes a lock of them.
 
 Each acquisition has an owner id of its own, which makes every request safe to repeat. The holder counts its lease from
 the moment it sent the request, so it always considers the lease over before the cluster does.
@@ -6,7 +6,7 @@ the moment it sent the request, so it always considers the lease over before the
 
 import contextlib
 import math
-from collections.abc import Callable, Generator
+from collections.abc import Callable
 from random import Random
 from typing import Final
 
@@ -15,6 +15,7 @@ import attrs
 from dynacache.client import results
 from dynacache.client.calls import Call, call_of
 from dynacache.client.options import Duration, seconds_of, ttl_ms_of
+from dynacache.client.steps import Sleep, Steps
 from dynacache.errors import DynacacheError, InvalidRequest, LockLost
 from dynacache.wire.messages import LOCK
 from dynacache.wire.requests import build
@@ -24,9 +25,6 @@ _LONGEST_PAUSE_S: Final = 0.1
 _RENEWALS_PER_TTL: Final = 3
 _GIVING_UP_S: Final = 1.0
 """How long an interrupted acquisition waits for its last request, and then for its release."""
-
-LockSteps = Generator[Call[int] | float, int, bool]
-"""Yields a call and is sent its result, or yields seconds to sleep."""
 
 
 def lease_ms_of(ttl: Duration) -> int:
@@ -72,29 +70,30 @@ class Lease:
         """Return how long to wait before renewing. Like the TTL, it counts from when the last request began."""
         return max(0.0, self.sent_s + self.renewal_s - now_s)
 
-    def acquire(self, clock: Callable[[], float], deadline_s: float) -> LockSteps:
+    def acquire(self, clock: Callable[[], float], deadline_s: float) -> Steps[bool]:
         """Ask for the lock until a deadline, and return whether it was granted. After an exception, run `withdraw`."""
         source, pause_s = Random(self.owner), _FIRST_PAUSE_S
         while True:
             self._asked = self.hold(clock(), None)
-            if self.held((yield self._asked), self.sent_s):
+            yield [self._asked]
+            if self.held(self._asked.result(0), self.sent_s):
                 return True
             if (left_s := deadline_s - clock()) <= 0:
                 return False
-            yield min(source.uniform(pause_s / 4, pause_s), left_s)
+            yield Sleep(min(source.uniform(pause_s / 4, pause_s), left_s))
             pause_s = min(2 * pause_s, _LONGEST_PAUSE_S)
 
-    def withdraw(self, clock: Callable[[], float], error: BaseException) -> LockSteps:
-        """Release the lock if a failed `acquire` may have got it, and return whether it may have."""
+    def withdraw(self, clock: Callable[[], float], error: BaseException) -> Steps[None]:
+        """Try to release the lock if a failed `acquire` may have got it."""
         asked, until_s = self._asked, clock() + _GIVING_UP_S
         if asked is None or (isinstance(error, DynacacheError) and error.definite):
-            return False
+            return
         while asked.endpoint and asked.reply is None and asked.error is None and clock() < until_s:
-            yield _FIRST_PAUSE_S  # over another connection, the release could overtake the request
+            yield Sleep(_FIRST_PAUSE_S)  # over another connection, the release could overtake the request
         call = self.release()
         call.timeout_s = _GIVING_UP_S
-        yield call
-        return True
+        with contextlib.suppress(DynacacheError):
+            yield [call]
 
     def hold(self, now_s: float, timeout_s: float | None) -> Call[int]:
         """Return the call that acquires the lock, or renews it once it has been acquired."""

@@ -11,7 +11,7 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.patterns.loading import Load
 from dynacache.client.patterns.policy import Policy
-from dynacache.client.steps import Invoke, Runtime, Sleep, Steps
+from dynacache.client.steps import Invoke, Runtime, Shielded, Sleep, Steps
 from dynacache.wire.messages import FLAG_RECEIPT, GET
 
 from ..recording.history import OperationKind
@@ -131,6 +131,7 @@ class SimRuntime(Runtime):
         if isinstance(step, Invoke):
             self._resume(steps, step.function)
         else:
+            assert not isinstance(step, Shielded)
             self.wait(step, partial(self._resume, steps, lambda: None))
 
 

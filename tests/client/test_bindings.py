@@ -77,5 +77,7 @@ async def tasks(cache: dynacache.AsyncClient, users: dynacache.AsyncBackedCache[
 @pytest.mark.slow
 def test_a_type_checker_sees_the_real_signatures():
     command = [sys.executable, "-m", "mypy", "--follow-imports=silent", "-c", TYPED]
-    done = subprocess.run(command, cwd=Path(dynacache.__file__).parent.parent, capture_output=True, text=True, check=False)
+    done = subprocess.run(
+        command, cwd=Path(dynacache.__file__).parent.parent, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stdout + done.stderr

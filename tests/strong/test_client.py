@@ -84,16 +84,17 @@ def answering(done):
     """Grant a lock, fail its first renewal, and call ``done`` at the third."""
     renewals = []
 
-    def carry(call):
+    def run(calls):
+        (call,) = calls
         if call.message[4] and call.message[6]:
             renewals.append(call)
             if len(renewals) == 1:
-                raise ConnectionLost("closed")
+                lost(call)
             if len(renewals) == 3:
                 done()
-        return 7
+        call.reply = [NUMBER, 0, 7]
 
-    return carry
+    return run
 
 
 def test_a_thread_renews_a_lock_despite_errors():
@@ -109,11 +110,11 @@ def test_a_task_renews_a_lock_despite_errors(backend):
         renewed = anyio.Event()
         answer = answering(renewed.set)
 
-        async def carry(call):
-            return answer(call)
+        async def run(calls):
+            answer(calls)
 
         with anyio.fail_after(60):
-            async with AsyncLock(carry, REQUESTS, "name", 0.003, None, True) as lock:
+            async with AsyncLock(run, REQUESTS, "name", 0.003, None, True) as lock:
                 await renewed.wait()
                 return lock.token
 
@@ -138,17 +139,18 @@ def test_a_lease_outlasts_a_first_node_that_never_answers(ttl_s):
 def test_a_lock_stays_with_the_process_that_acquired_it(kind, monkeypatch):
     sent = []
 
-    def carry(call):
+    def run(calls):
+        (call,) = calls
         sent.append((call.message[3], call.message[4]))
-        return 7
+        call.reply = [NUMBER, 0, 7]
 
-    async def carry_later(call):
-        return carry(call)
+    async def run_later(calls):
+        run(calls)
 
     def do(method, *arguments):
         return method(*arguments) if kind is Lock else anyio.run(method, *arguments)
 
-    lock = kind(carry if kind is Lock else carry_later, REQUESTS, "name", 600, None, False)
+    lock = kind(run if kind is Lock else run_later, REQUESTS, "name", 600, None, False)
     do(lock.acquire)
     with monkeypatch.context() as child:
         child.setattr(os, "getpid", lambda: -1)

@@ -1,5 +1,6 @@
 """The asynchronous client. Most of its operations are defined in `dynacache.client.requests`."""
 
+import contextlib
 import os
 import ssl
 from collections import deque
@@ -11,11 +12,12 @@ import attrs
 from dynacache.client.bindings import Awaited, Function, bind
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
+from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.driver import awaited, perform_in_task
 from dynacache.client.io.asynchronous.near_feed import AsyncNearFeed
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.io.locks import AsyncLock
+from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import asynchronous as patterns
 from dynacache.client.io.pipelines import AsyncBatch, AsyncPipeline
@@ -30,12 +32,35 @@ from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
+from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange
 
 R = TypeVar("R")
 
 _ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 1, 64
+
+
+@bind(steps=awaited)
+class AsyncLock(BaseLock[Awaited]):
+    """A distributed lock, from an asynchronous client's ``lock`` method. Use it in an ``async with`` statement.
+
+    Entering raises LockTimeout if the wait times out. Leaving raises LockLost if the lock expired meanwhile. A
+    cancelled task releases the lock.
+    """
+
+    def _in_background(self, steps: Steps[None]) -> Callable[[], Any]:
+        return Background(lambda _: perform_in_task(self._run, steps)).stop
+
+    async def __aenter__(self) -> Self:
+        if not await self.acquire():
+            raise self._timed_out()
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._lease is not None:
+            with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
+                await self.release()
 
 
 def _request(build: Function) -> Function:
@@ -139,7 +164,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         it is held. ``timeout`` is how long to wait for it: None for ever, 0 not at all. Lock names belong to the
         namespace, and are separate from its keys.
         """
-        return AsyncLock(self.carry, self.requests, name, ttl, timeout, renew)
+        return AsyncLock(self.run, self.requests, name, ttl, timeout, renew)
 
     def pipeline(self) -> AsyncPipeline:
         """Return a pipeline, which queues operations and sends them together when its ``async with`` block exits."""

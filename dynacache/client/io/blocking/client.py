@@ -1,19 +1,20 @@
 """The synchronous client. Most of its operations are defined in `dynacache.client.requests`."""
 
+import contextlib
 import os
 import ssl
 import weakref
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, Literal, TypeVar
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Any, Literal, Self, TypeVar
 
 from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
-from dynacache.client.io.blocking.driver import blocking, perform_here
+from dynacache.client.io.blocking.driver import Worker, blocking, perform_here
 from dynacache.client.io.blocking.near_feed import NearFeed
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.blocking.subscription import Subscription
-from dynacache.client.io.locks import Lock
+from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import blocking as patterns
 from dynacache.client.io.pipelines import Batch, Pipeline
@@ -29,12 +30,34 @@ from dynacache.client.steps import Steps
 from dynacache.client.values import Key
 from dynacache.client.watching import KeyEvent, watch
 from dynacache.entropy import wall_ms_now
+from dynacache.errors import DynacacheError
 from dynacache.types import KeyChange
 
 R = TypeVar("R")
 
 _ABSENT = object()
 _CONNECTIONS, _CONNECTIONS_LIMIT = 16, 1024
+
+
+@bind(steps=blocking)
+class Lock(BaseLock[AtOnce]):
+    """A distributed lock, from a client's ``lock`` method. Use it in a ``with`` statement.
+
+    Entering raises LockTimeout if the wait times out. Leaving raises LockLost if the lock expired meanwhile.
+    """
+
+    def _in_background(self, steps: Steps[None]) -> Callable[[], Any]:
+        return Worker(self._run, steps, "dynacache-lock").stop
+
+    def __enter__(self) -> Self:
+        if not self.acquire():
+            raise self._timed_out()
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if self._lease is not None:
+            with contextlib.suppress(*([DynacacheError] if kind else [])):  # never hide the block's own exception
+                self.release()
 
 
 def _request(build: Function) -> Function:
@@ -135,7 +158,7 @@ class Operations(SharedOperations[AtOnce]):
         it is held. ``timeout`` is how long to wait for it: None for ever, 0 not at all. Lock names belong to the
         namespace, and are separate from its keys.
         """
-        return Lock(self.carry, self.requests, name, ttl, timeout, renew)
+        return Lock(self.run, self.requests, name, ttl, timeout, renew)
 
     def pipeline(self) -> Pipeline:
         """Return a pipeline, which queues operations and sends them together when its ``with`` block exits."""

@@ -63,6 +63,7 @@ class Worker:
     def __init__(self, run: Run, steps: Steps[None], name: str) -> None:
         self._run, self._stopping = run, threading.Event()
         self.thread = threading.Thread(target=self._work, args=(steps,), name=name, daemon=True)
+        self.thread.start()
 
     def stop(self) -> None:
         """End a sleep at once, and from now on raise an exception after every step. Does not wait."""
