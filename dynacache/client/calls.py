@@ -140,11 +140,13 @@ def chunks(calls: Sequence[Call[Any]]) -> Iterable[Sequence[Call[Any]]]:
     An invalidation can affect any key, so it never shares a batch with other kinds of call.
     """
     if 0 < len(calls) <= BATCH_LIMIT_CALLS:
-        kinds = {call.message[0] for call in calls}
-        if kinds == {GET} or (
-            kinds == {SET} and sum([len(call.message[PAYLOAD_AT]) for call in calls]) <= BATCH_LIMIT_BYTES
-        ):
+        kind = calls[0].message[0]
+        if kind == GET and {call.message[0] for call in calls} == {GET}:
             return (calls,)
+        if kind == SET:
+            sizes = [len(call.message[PAYLOAD_AT]) for call in calls if call.message[0] == SET]
+            if len(sizes) == len(calls) and sum(sizes) <= BATCH_LIMIT_BYTES:
+                return (calls,)
     return _split(calls)
 
 

@@ -39,7 +39,7 @@ def test_the_synchronous_client_imports_no_event_loop():
     program = """
 import sys, dynacache, dynacache.patterns.stores
 with dynacache.Client("127.0.0.1:7400", lazy=True) as cache:
-    cache.cached(lambda: 1), cache.lock("name"), cache.pipeline(), cache.atomic()
+    cache.cached(key="k")(lambda: 1), cache.lock("name"), cache.pipeline(), cache.atomic()
     dynacache.Lock, dynacache.Subscription, dynacache.BackedCache
 assert dynacache.patterns.stores.Change is dynacache.Change
 print(*{"anyio", "asyncio", "trio"} & sys.modules.keys())

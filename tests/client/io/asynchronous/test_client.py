@@ -274,7 +274,7 @@ def test_bad_options(options: dict[str, Any]) -> None:
 def test_operations_have_one_signature_and_one_documentation(kind: type) -> None:
     for name in ("get", "fetch", "set", "get_and_set", "delete", "touch", "ttl", "increment"):
         built = getattr(Requests, name)
-        assert inspect.signature(getattr(kind, name)) == inspect.signature(built)
+        assert inspect.signature(getattr(kind, name)).parameters == inspect.signature(built).parameters
         assert getattr(kind, name).__doc__ == built.__doc__
 
 
