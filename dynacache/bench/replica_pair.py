@@ -179,7 +179,7 @@ class ReplicaPair:
 
     def total(self, counter: str) -> int:
         """Return the sum of a counter of both anti-entropy cores."""
-        return sum(getattr(replica.exchange.ground.counters, counter) for replica in self.replicas)
+        return sum(getattr(replica.exchange.context.counters, counter) for replica in self.replicas)
 
     def number(self) -> int:
         """Return a new sequence number."""

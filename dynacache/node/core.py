@@ -330,7 +330,7 @@ class Node:
         turn.wall_ms = now.wall_ms
         clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if turn.clock_safe else 0)
         turn.now_ms = clock.last >> 16
-        if turn.now_ms >= self.exchange.ground.sync.next_due_ms:
+        if turn.now_ms >= self.exchange.context.sync.next_due_ms:
             self.exchange.mark_stale()
         if not self._started:
             self._started = True

@@ -96,7 +96,7 @@ class StateChanges:
         if node.members.table is not self._table or node.cluster.version != self._version:
             self._log_cluster()
             self.required = self.records.position
-        if (engine.warming, engine.stale, node.exchange.ground.departing) != self._partitions:
+        if (engine.warming, engine.stale, node.exchange.context.departing) != self._partitions:
             self._log_partitions()
             self._sync_times_due_ms = min(self._sync_times_due_ms, node.turn.now_ms + _SYNC_TIMES_SOON_MS)
         if node.turn.now_ms >= self._sync_times_due_ms:
@@ -108,12 +108,12 @@ class StateChanges:
 
     def log_sync_times(self) -> None:
         """Log when each replica last agreed with another. The cluster is repeated, in case its frame is damaged."""
-        node, sync = self.node, self.node.exchange.ground.sync
+        node, sync = self.node, self.node.exchange.context.sync
         times = list(sync.times_ms)
         for partition, synced_ms in node.transfer.plan.synced_ms.items():
             times[partition] = min(times[partition], synced_ms)
         by_second: dict[int, BitMap] = {}
-        for partition in node.exchange.ground.owned | node.exchange.departing:
+        for partition in node.exchange.context.owned | node.exchange.departing:
             by_second.setdefault(times[partition] // 1000, BitMap()).add(partition)
         self._add(_NODE, b"synced", [[second, pack_partitions(each)] for second, each in by_second.items()])
         self._log_cluster()
@@ -255,15 +255,15 @@ class StateLoader:
 
     def _load_partitions(self) -> None:
         """A replica is stale if it was out of contact for too long, and warming if it may lack acknowledged writes."""
-        node, ground = self.node, self.node.exchange.ground
+        node, context = self.node, self.node.exchange.context
         end = node.members.placement.numbers_end
         warming, stale, departing = (unpack_partitions(each, end) for each in self._row(b"partitions", [b""] * 3))
-        ground.departing = departing - ground.owned
-        node.engine.stale |= stale & (ground.owned | ground.departing)
+        context.departing = departing - context.owned
+        node.engine.stale |= stale & (context.owned | context.departing)
         for second, partitions in self._row(b"synced", []):
             for partition in unpack_partitions(partitions, end):
-                ground.sync.completed(partition, second * 1000)
+                context.sync.completed(partition, second * 1000)
         node.exchange.mark_stale()
-        recent = BitMap() if self.stored.damaged else ground.owned - warming
-        node.transfer.resume(ground.owned & warming if self.is_exact else ground.owned, recent, ground.sync.times_ms)
+        recent = BitMap() if self.stored.damaged else context.owned - warming
+        node.transfer.resume(context.owned & warming if self.is_exact else context.owned, recent, context.sync.times_ms)
         node.exchange.repair_now()

@@ -12,9 +12,9 @@ from typing import Any
 from dynacache.coordinator.replica import Replica
 from dynacache.node.quarantine import Quarantine
 from dynacache.repair.anti_entropy import decisions as exchange_decisions
-from dynacache.repair.anti_entropy.context import ExchangeGround
+from dynacache.repair.anti_entropy.context import AntiEntropyContext
 from dynacache.repair.anti_entropy.core import Exchange
-from dynacache.repair.anti_entropy.responder import ExchangeAnswers
+from dynacache.repair.anti_entropy.responder import Responder
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.storage.eviction.ghosts import Ghosts
 from dynacache.versioning import packed
@@ -150,7 +150,7 @@ BUGS = (
     Bug(
         "stale copies meet complete ones", "I3",
         "a stale copy is compared, and gives what it has, like any other",
-        (Patch(ExchangeAnswers, "_may_meet", _true), Patch(ExchangeGround, "excluded", _none_excluded)),
+        (Patch(Responder, "_may_meet", _true), Patch(AntiEntropyContext, "excluded", _none_excluded)),
         _away_too_long,
     ),
     Bug(

@@ -74,9 +74,9 @@ def _as_if_by_quorum(original: Callable[..., None]) -> Callable[..., None]:
 def _drop_what_is_lost(original: Callable[..., None]) -> Callable[..., None]:
     def table_changed(self: Exchange, before: Placement, after: Placement) -> None:
         original(self, before, after)
-        for partition in self.ground.departing:
+        for partition in self.context.departing:
             self.engine.replica.clear(partition)
-        self.ground.departing = BitMap()
+        self.context.departing = BitMap()
 
     return table_changed
 

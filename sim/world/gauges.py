@@ -122,7 +122,7 @@ def _settings(node: Node) -> dict[bytes, tuple[int, bytes]]:
 
 def repair_spent(nodes: Iterable[Node]) -> dict[str, int]:
     """Return what repair has cost and found at these nodes since they began."""
-    counters = [node.exchange.ground.counters for node in nodes]
+    counters = [node.exchange.context.counters for node in nodes]
     return {
         "repair_bytes": sum(each.bytes_sent for each in counters),
         "differences": sum(each.differences for each in counters),

@@ -133,5 +133,5 @@ def differing(nodes: Iterable[Node], full: Collection[int] = ()) -> str:
 
 def settled_partitions(node: Node) -> set[tuple[str, str, int]]:
     """Return (node, peer, partition) of every partition in which the node has settled a difference with a peer."""
-    views = node.exchange.ground.peers
+    views = node.exchange.context.peers
     return {(node.node_id, name, partition) for name, view in views.items() for partition in view.settled._trees}

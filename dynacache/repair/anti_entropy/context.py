@@ -77,7 +77,7 @@ def size_of(value: object) -> int:
 
 
 @attrs.define(eq=False)
-class ExchangeGround:
+class AntiEntropyContext:
     """One node's anti-entropy state. ``owned`` has the partitions for which it receives writes."""
 
     port: RepairPort

@@ -17,10 +17,10 @@ from pyroaring import BitMap
 from dynacache.cluster.placement.placement import Placement
 from dynacache.cluster.placement.ring_rules import witnesses
 from dynacache.config.repair import RepairConfig
-from dynacache.repair.anti_entropy.context import ExchangeGround, Fresh
+from dynacache.repair.anti_entropy.context import AntiEntropyContext, Fresh
 from dynacache.repair.anti_entropy.pace import Pace
 from dynacache.repair.anti_entropy.peer import PeerView
-from dynacache.repair.anti_entropy.responder import ExchangeAnswers
+from dynacache.repair.anti_entropy.responder import Responder
 from dynacache.repair.anti_entropy.rounds import exchange, hand_over, hand_over_batch
 from dynacache.repair.anti_entropy.scheduler import Runner
 from dynacache.repair.anti_entropy.session import Session
@@ -57,10 +57,10 @@ class Exchange:
     reconcile: Callable[[bytes], None] | None = None
     verify: Callable[[bytes], bool] | None = None
     has_heard: Callable[[NodeId, int], bool] = lambda node_id, since_ms: True
-    """See ``ExchangeGround`` for these three."""
-    ground: ExchangeGround = attrs.field(init=False)
+    """See ``AntiEntropyContext`` for these three."""
+    context: AntiEntropyContext = attrs.field(init=False)
     runner: Runner = attrs.field(init=False)
-    answers: ExchangeAnswers = attrs.field(init=False)
+    answers: Responder = attrs.field(init=False)
     _handed_over: dict[int, list[NodeId]] = attrs.field(init=False, factory=dict)
     """For each departing partition, the current owners that have received it."""
 
@@ -74,12 +74,12 @@ class Exchange:
         pace = Pace(settings.repair_bytes_per_s, settings.pause_load, settings.busy_pause_s)
         sync = SyncTimes.since(port.now_ms, placement.numbers_end, self.grace_ms)
         forest = Forest.of(placement)
-        self.ground = ExchangeGround(
+        self.context = AntiEntropyContext(
             port, settings, self.engine, self.fresh, forest, sync, pace, self.reconcile, self.verify, self.has_heard
         )
-        self.runner = Runner(self.ground)
-        self.answers = ExchangeAnswers(self.ground)
-        self.ground.follow(placement)
+        self.runner = Runner(self.context)
+        self.answers = Responder(self.context)
+        self.context.follow(placement)
 
     # The ``Core`` interface
 
@@ -91,7 +91,7 @@ class Exchange:
         """Continue running sessions, and start those that are due."""
         now_ms = self.port.now_ms
         if now_ms < self._seen_ms - _CLOCK_BACK_MS:
-            self.ground.sync.set_back(now_ms)
+            self.context.sync.set_back(now_ms)
         self._seen_ms = now_ms
         if now_ms >= self.stale_due_ms:
             self.mark_stale()
@@ -102,7 +102,7 @@ class Exchange:
         self.answers.tick()
         if self.port.now_s >= self._strays_due_s:
             self._find_strays()
-        if self.ground.departing:
+        if self.context.departing:
             self._hand_over()
         if len(self.runner.running) < self.settings.session_limit:
             self._begin()
@@ -115,28 +115,28 @@ class Exchange:
 
     def table_changed(self, before: Placement, after: Placement) -> None:
         """Adopt a new placement: stop all sessions, and schedule the handover of lost partitions."""
-        me, ground = self.port.node_id, self.ground
+        me, context = self.port.node_id, self.context
         self.runner.stop_all()
         # A sole owner has missed nothing so far.
-        ground.sync.synced_all(ground.owned - ground.shared, self.port.now_ms)
-        ground.follow(after)
-        lost = before.owned_by(me) - ground.owned
-        for partition in ground.departing & ground.owned:
+        context.sync.synced_all(context.owned - context.shared, self.port.now_ms)
+        context.follow(after)
+        lost = before.owned_by(me) - context.owned
+        for partition in context.departing & context.owned:
             self._handed_over.pop(partition, None)
-        ground.departing = (ground.departing | lost) - ground.owned
+        context.departing = (context.departing | lost) - context.owned
         for partition in lost:
             self._handed_over[partition] = []
-        self.engine.dirty &= ground.owned
+        self.engine.dirty &= context.owned
 
     def statistics(self) -> Mapping[str, object]:
-        ground = self.ground
+        context = self.context
         return {
-            **attrs.asdict(ground.counters),
-            "pauses": ground.pace.pauses,
+            **attrs.asdict(context.counters),
+            "pauses": context.pace.pauses,
             "running": len(self.runner.running),
-            "settled": sum(view.settled.count for view in ground.peers.values()),
-            "departing_partitions": len(ground.departing),
-            "stale_partitions": len(self.engine.stale & ground.owned),
+            "settled": sum(view.settled.count for view in context.peers.values()),
+            "departing_partitions": len(context.departing),
+            "stale_partitions": len(self.engine.stale & context.owned),
         }
 
     # Queries and commands
@@ -144,45 +144,47 @@ class Exchange:
     @property
     def departing(self) -> BitMap:
         """Partitions that this node no longer owns and has not yet handed over."""
-        return self.ground.departing
+        return self.context.departing
 
     @property
     def stale_due_ms(self) -> int:
         """The hybrid millisecond from which ``mark_stale`` must run before anything is served or reaped."""
-        return self.ground.sync.next_due_ms
+        return self.context.sync.next_due_ms
 
     def mark_stale(self) -> None:
         """Mark replicas that have not synchronized for too long as stale.
 
         This includes departing ones, whose new owners may forget deletes that this node never saw.
         """
-        ground, engine = self.ground, self.engine
-        overdue = ground.sync.overdue(ground.shared | ground.departing, engine.warming | engine.stale, self.port.now_ms)
+        context, engine = self.context, self.engine
+        overdue = context.sync.overdue(
+            context.shared | context.departing, engine.warming | engine.stale, self.port.now_ms
+        )
         if overdue:
             engine.stale |= overdue
-            ground.counters.became_stale += len(overdue)
+            context.counters.became_stale += len(overdue)
             self.port.note("copy.stale", "warning", partitions=len(overdue))
-            for view in ground.peers.values():
+            for view in context.peers.values():
                 view.due_s = min(view.due_s, self.port.now_s)
 
     def _clear_stale_sole_replicas(self) -> None:
         """A sole owner cannot be stale."""
-        engine, ground = self.engine, self.ground
-        for partition in (engine.stale & ground.owned) - ground.shared - engine.warming:
+        engine, context = self.engine, self.context
+        for partition in (engine.stale & context.owned) - context.shared - engine.warming:
             engine.stale.discard(partition)
-            ground.sync.completed(partition, self.port.now_ms)
+            context.sync.completed(partition, self.port.now_ms)
 
     def synced(self, partition: int, since_ms: int) -> None:
         """Record that state transfer made a replica complete as of a hybrid millisecond."""
-        self.ground.sync.completed(partition, since_ms)
+        self.context.sync.completed(partition, since_ms)
 
     def last_sync_ms(self, partition: int) -> int:
         """Return the hybrid millisecond at which a replica last agreed with a complete one."""
-        return self.ground.sync.times_ms[partition]
+        return self.context.sync.times_ms[partition]
 
     def is_repaired(self, peer: NodeId, written_ms: int) -> bool:
         """Return whether anti-entropy with a peer has covered the writes up to a time; if not, bring it forward."""
-        view, from_ms = self.ground.peers.get(peer), written_ms + self.settings.young_ms
+        view, from_ms = self.context.peers.get(peer), written_ms + self.settings.young_ms
         if view is None or view.repaired_ms > from_ms:
             return True
         if self.port.now_ms > from_ms >= view.finished_ms:
@@ -191,27 +193,27 @@ class Exchange:
 
     def is_clean(self, partition: int, prefix: int) -> bool:
         """Return whether every other owner is known to have seen the contents of a prefix's leaf."""
-        ground, engine = self.ground, self.engine
-        if partition in engine.warming or partition in engine.stale or partition not in ground.owned:
+        context, engine = self.context, self.engine
+        if partition in engine.warming or partition in engine.stale or partition not in context.owned:
             return False
-        ground.absorb()
+        context.absorb()
         level = engine.trees.level(partition)
         return all(
-            view.is_clean(partition, prefix, level) for view in ground.peers.values() if partition in view.shared
+            view.is_clean(partition, prefix, level) for view in context.peers.values() if partition in view.shared
         )
 
     def replicated_ms(self, partition: int) -> int:
         """Return the millisecond before which every other owner has received this replica's deletes."""
-        if partition in self.engine.warming or partition in self.engine.stale or partition not in self.ground.owned:
+        if partition in self.engine.warming or partition in self.engine.stale or partition not in self.context.owned:
             return 0
-        others = self.ground.other_owners(partition)
+        others = self.context.other_owners(partition)
         times = [view.replicated_ms if partition in view.replicated else 0 for view in others]
         return min(times, default=self.port.now_ms + 1)
 
     def repair_now(self, partitions: BitMap | None = None) -> None:
         """Start a session with every peer now, and compare all or some partitions in full."""
         self._requests += 1
-        for view in self.ground.peers.values():
+        for view in self.context.peers.values():
             wanted = view.shared if partitions is None else view.shared & partitions
             if wanted:
                 view.requested |= wanted
@@ -220,7 +222,7 @@ class Exchange:
 
     def progress(self) -> dict[str, object]:
         """Return the state of repair with each peer, and what remains of the last ``repair_now``."""
-        ground = self.ground
+        context = self.context
         now_ms, now_s = self.port.now_ms, self.port.now_s
         rows = [
             {
@@ -233,15 +235,15 @@ class Exchange:
                 "last_ms_ago": now_ms - view.finished_ms if view.finished_ms else None,
                 "due_in_ms": max(0, int((view.due_s - now_s) * 1000)),
             }
-            for view in ground.peers.values()
+            for view in context.peers.values()
         ]
-        oldest_ms = min((ground.sync.times_ms[partition] for partition in ground.owned), default=now_ms)
+        oldest_ms = min((context.sync.times_ms[partition] for partition in context.owned), default=now_ms)
         return {
             "requests": self._requests,
-            "requested_partitions": sum(len(view.requested) for view in ground.peers.values()),
+            "requested_partitions": sum(len(view.requested) for view in context.peers.values()),
             "running": len(self.runner.running),
-            "departing_partitions": len(ground.departing),
-            "stale_partitions": len(self.engine.stale & ground.owned),
+            "departing_partitions": len(context.departing),
+            "stale_partitions": len(self.engine.stale & context.owned),
             "oldest_sync_ms_ago": now_ms - oldest_ms,
             "peers": rows,
         }
@@ -250,16 +252,16 @@ class Exchange:
 
     def _idle_peers(self) -> list[PeerView]:
         running = [each.node_id for each in self.runner.running]
-        return [view for view in self.ground.peers.values() if view.node_id not in running]
+        return [view for view in self.context.peers.values() if view.node_id not in running]
 
     def _expedite_priority(self) -> None:
         """Bring forward the sessions that can compare partitions on the store's priority list."""
-        dirty, ground = self.engine.dirty, self.ground
+        dirty, context = self.engine.dirty, self.context
         if not dirty:
             return
         soon_s = self.port.now_s + self.settings.exchange_interval_s * _URGENT_SHARE
-        for view in ground.peers.values():
-            if view.due_s > soon_s and not dirty.isdisjoint(view.shared - ground.excluded(view)):
+        for view in context.peers.values():
+            if view.due_s > soon_s and not dirty.isdisjoint(view.shared - context.excluded(view)):
                 view.due_s = soon_s
 
     def _begin(self) -> None:
@@ -267,7 +269,7 @@ class Exchange:
         port = self.port
         due = sorted((view.due_s, view.node_id) for view in self._idle_peers() if view.due_s <= port.now_s)
         for _, node_id in due:
-            view = self.ground.peers[node_id]
+            view = self.context.peers[node_id]
             if not port.is_up(node_id):
                 view.due_s = port.now_s + _UNREACHABLE_RETRY_S
                 continue
@@ -275,8 +277,8 @@ class Exchange:
                 return
             if not self.engine.cleanup.sweep(port.now_ms):
                 return
-            session = Session(self.ground, view, port.now_ms)
-            self.ground.counters.exchanges += 1
+            session = Session(self.context, view, port.now_ms)
+            self.context.counters.exchanges += 1
             self.runner.start(node_id, exchange(session), partial(self.ended, session))
 
     def ended(self, session: Session, finished: bool) -> None:
@@ -284,10 +286,10 @@ class Exchange:
         port, view, result = self.port, session.view, session.result
         interval_s = self.settings.exchange_interval_s * (0.9 + 0.2 * port.random.random())
         if not finished:
-            self.ground.counters.exchanges_failed += 1
+            self.context.counters.exchanges_failed += 1
             view.due_s = port.now_s + min(_FAILED_RETRY_S, interval_s)
             return
-        self.ground.counters.exchanges_equal += result.is_equal
+        self.context.counters.exchanges_equal += result.is_equal
         view.finished_ms = port.now_ms
         view.unexplained = 0 if result.is_explained else view.unexplained + 1
         view.refusals = min(view.refusals + 1, REFUSAL_DOUBLINGS) if result.refused > result.gained else 0
@@ -305,16 +307,16 @@ class Exchange:
     def _find_strays(self) -> None:
         """Hand a partition over again if a record arrived after it was dropped."""
         self._strays_due_s = self.port.now_s + self.settings.exchange_interval_s
-        if others := self.ground.owned.flip(0, self.port.placement.numbers_end):
+        if others := self.context.owned.flip(0, self.port.placement.numbers_end):
             roots = self.engine.replica.roots
-            self.ground.departing.update([each for each in others if roots[each]])
+            self.context.departing.update([each for each in others if roots[each]])
 
     def _hand_over(self) -> None:
         """Push departing partitions to their owners, and drop those that enough owners have."""
-        ground, port = self.ground, self.port
+        context, port = self.context, self.port
         placement = port.placement
         missing: dict[NodeId, list[int]] = {}
-        for partition in ground.departing:
+        for partition in context.departing:
             owners = placement.new(partition)
             done = self._handed_over.setdefault(partition, [])
             # Enough new owners to overlap every past write quorum.
@@ -322,7 +324,7 @@ class Exchange:
             if not owners or len([node_id for node_id in owners if node_id in done]) >= needed:
                 self.engine.replica.clear(partition)
                 self.engine.stale.discard(partition)
-                ground.departing.discard(partition)
+                context.departing.discard(partition)
                 del self._handed_over[partition]
                 continue
             for node_id in owners:
@@ -335,10 +337,10 @@ class Exchange:
                 self._push(node_id, BitMap(missing[node_id]))
 
     def _push(self, node_id: NodeId, partitions: BitMap) -> None:
-        ground = self.ground
-        session = Session(ground, PeerView(node_id, ground.forest), self.port.now_ms, one_way=True)
+        context = self.context
+        session = Session(context, PeerView(node_id, context.forest), self.port.now_ms, one_way=True)
         batch = hand_over_batch(session, partitions)
-        before_ms = self.port.now_ms - ground.sync.limit_ms
+        before_ms = self.port.now_ms - context.sync.limit_ms
         for partition in batch & self.engine.stale:
             self.engine.replica.discard_older(partition, before_ms)
             self.engine.stale.discard(partition)

@@ -56,13 +56,13 @@ class Decisions:
     def decide(self, partition: int, level: int, mine: Side, theirs: Side, their_watermark: int = 0) -> None:
         """Decide about the differing entries of one partition."""
         session = self.session
-        ground = session.ground
-        now_ms, our_room = ground.port.now_ms, ground.engine.admission.room()
-        young_ms = now_ms - ground.settings.young_ms
-        soon_s = (now_ms + ground.settings.young_ms) // 1000
+        context = session.context
+        now_ms, our_room = context.port.now_ms, context.engine.admission.room()
+        young_ms = now_ms - context.settings.young_ms
+        soon_s = (now_ms + context.settings.young_ms) // 1000
         self._levels[partition] = level
         witness: list[Entry] = []
-        our_watermark = ground.engine.absence.watermark(partition)
+        our_watermark = context.engine.absence.watermark(partition)
         for fingerprint in sorted(mine.keys() | theirs.keys()):
             our, our_key = mine.get(fingerprint, (None, None))
             their, their_key = theirs.get(fingerprint, (None, None))
@@ -70,11 +70,11 @@ class Decisions:
             action = decide(our, their, has_room(our_room, key), has_room(self.their_room, key))
             only, watermark = (their, our_watermark) if our is None else (our, 0 if their else their_watermark)
             if action == LEAVE:
-                ground.counters.forgotten_differences += watermark > 0
+                context.counters.forgotten_differences += watermark > 0
                 continue
-            leaf = ground.forest.node(partition, level, fingerprint >> 64 - level)
+            leaf = context.forest.node(partition, level, fingerprint >> 64 - level)
             if only and key and self._is_below(partition, only, key, watermark):
-                ground.counters.forgotten_differences += 1
+                context.counters.forgotten_differences += 1
                 if only.kind == RESIDENT and action != WITNESS and not session.one_way:
                     self._verify(partition, leaf, key, our)
                 elif only.kind == RESIDENT and our is None and self._goes_to_last_owner(partition):
@@ -82,7 +82,7 @@ class Decisions:
                         Entry(fingerprint, 0, only.time_ms + 1, 0, REAPED)
                     )
                 continue
-            ground.counters.differences += 1
+            context.counters.differences += 1
             sides = [entry for entry in (our, their) if entry is not None]
             if session.one_way:
                 # A hot key is always young at the receiver, so do not wait for it. Send ours once, even if theirs is
@@ -103,8 +103,8 @@ class Decisions:
             elif action == WITNESS and their is not None:
                 witness.append(their)
             elif action == EVICT and our_key is not None:
-                ground.engine.absence.evict(partition, our_key)
-        session.result.gained += ground.remember(partition, witness)
+                context.engine.absence.evict(partition, our_key)
+        session.result.gained += context.remember(partition, witness)
 
     def orders(self) -> list[list[object]]:
         """Return and clear the ghosts for the peer to store. The third field is unused since protocol 2."""
@@ -117,13 +117,13 @@ class Decisions:
             raise ValueError(f"records: got {payload!r:.80}, expected keys and records in turn")
         if self.session.one_way:
             return
-        ground, result = self.session.ground, self.session.result
+        context, result = self.session.context, self.session.result
         for index in range(0, len(payload), 2):
             key, record = payload[index], payload[index + 1]
             try:
-                _, _, back = ground.take(key, record)
+                _, _, back = context.take(key, record)
             except DynacacheError:
-                ground.counters.refused += 1
+                context.counters.refused += 1
                 result.refused += 1
                 if type(key) is bytes:
                     self.later.add(self.leaf(key))
@@ -137,7 +137,7 @@ class Decisions:
 
     def leaf(self, key: bytes) -> int:
         """Return the leaf of a key, at the level at which its partition was listed."""
-        forest = self.session.ground.forest
+        forest = self.session.context.forest
         id_ = forest.id_of(key)
         return forest.leaf_of_id(id_, self._levels.get(id_ >> PREFIX_BITS, 0))
 
@@ -145,23 +145,23 @@ class Decisions:
         """Return whether the side that lacks an entry may have forgotten it, or a newer one."""
         if entry.time_ms << 16 >= watermark:
             return False
-        return entry.kind != RESIDENT or self.session.ground.engine.store.may_evict(partition, key)
+        return entry.kind != RESIDENT or self.session.context.engine.store.may_evict(partition, key)
 
     def _goes_to_last_owner(self, partition: int) -> bool:
         """Return whether we leave a single owner behind. It has nobody to ask about a delete that it missed and we
         have forgotten, so it must drop the values that we abstain on."""
-        placement = self.session.ground.port.placement
+        placement = self.session.context.port.placement
         return self.session.one_way and len(placement.new(partition)) == 1 < placement.factor_of(partition)
 
     def _verify(self, partition: int, leaf: int, key: bytes, our: Entry | None) -> None:
         """Let a read of all owners decide about a value below a watermark: theirs is fetched if a quorum confirms it,
         and ours is evicted unless one does."""
-        ground = self.session.ground
-        if our is not None and not ground.abstains(self.session.view, partition, our.fingerprint):
+        context = self.session.context
+        if our is not None and not context.abstains(self.session.view, partition, our.fingerprint):
             return
-        if ground.verify is not None and ground.can_vote(partition):
-            ground.counters.verified += 1
-            if not ground.verify(key):
+        if context.verify is not None and context.can_vote(partition):
+            context.counters.verified += 1
+            if not context.verify(key):
                 self.later.add(leaf)
 
     def _is_reconciled(self, partition: int, key: bytes | None, their_key: bytes | None) -> bool:
@@ -169,20 +169,20 @@ class Decisions:
 
         This does not work between two stale replicas, because a read trusts neither.
         """
-        ground, view = self.session.ground, self.session.view
-        if key is None or their_key is None or ground.reconcile is None or self.session.one_way:
+        context, view = self.session.context, self.session.view
+        if key is None or their_key is None or context.reconcile is None or self.session.one_way:
             return False
-        if partition in ground.engine.stale and partition in view.stale:
+        if partition in context.engine.stale and partition in view.stale:
             return False
-        record = ground.engine.peek(partition, key)
+        record = context.engine.peek(partition, key)
         if record is None or not is_large(record):
             return False
-        ground.reconcile(key)
+        context.reconcile(key)
         return True
 
     def _send(self, partition: int, leaf: int, key: bytes | None) -> None:
         assert key is not None
-        record = self.session.ground.engine.peek(partition, key)
+        record = self.session.context.engine.peek(partition, key)
         if record is None:
             self.later.add(leaf)  # removed since it was listed
         else:

@@ -85,7 +85,7 @@ def take_batch(records: deque[tuple[int, bytes, bytes]], limit_bytes: int) -> li
 
 def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
     """Group leaves by partition and partitions into messages, with priority partitions first."""
-    forest, dirty = session.ground.forest, session.ground.engine.dirty
+    forest, dirty = session.context.forest, session.context.engine.dirty
     leaves: dict[tuple[bool, int, int], list[int]] = {}
     for node in nodes:
         partition, level, leaf = forest.locate(node)
@@ -106,9 +106,9 @@ def _chunks(session: Session, nodes: Iterable[int]) -> Iterator[list[_Part]]:
 
 def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: set[int]) -> Steps[None]:
     """Compare and repair the entries of some leaves."""
-    ground = session.ground
-    forest, engine, now_ms = ground.forest, ground.engine, ground.port.now_ms
-    multiplier = ground.port.random.getrandbits(64) | 1
+    context = session.context
+    forest, engine, now_ms = context.forest, context.engine, context.port.now_ms
+    multiplier = context.port.random.getrandbits(64) | 1
     requests: list[list[object]] = []
     listings: dict[int, tuple[int, list[Listed]]] = {}
     for partition, level, leaves in parts:
@@ -116,7 +116,7 @@ def _repair_parts(session: Session, parts: list[_Part], later: set[int], more: s
             later.update(forest.node(partition, level, leaf) for leaf in leaves)
             continue
         listed = engine.replica.leaf_entries(partition, level, BitMap(leaves), now_ms)
-        ground.counters.entries_listed += len(listed)
+        context.counters.entries_listed += len(listed)
         listings[partition] = level, listed
         counts = Counter(each[0] for each in listed)
         tags = pack_numbers("I", tags_of(listed, multiplier))
@@ -158,7 +158,7 @@ def _discard_old(session: Session, partition: int, mine: Side, theirs: Side) -> 
         and theirs[number][0].time_ms <= entry.time_ms
     }
     keys = {number: key for number, (_, key) in mine.items() if number not in ghosts and number not in needed}
-    kept, changed = session.ground.discard(partition, keys, session.keep_from_ms)
+    kept, changed = session.context.discard(partition, keys, session.keep_from_ms)
     for number in keys.keys() - kept:
         del mine[number]
     return changed
@@ -177,12 +177,12 @@ def _side(packed_entries: object, keys: object) -> Side:
 
 def _exchange_records(session: Session, decisions: Decisions) -> Steps[None]:
     """Send and request records until none are left."""
-    ground = session.ground
+    context = session.context
     orders = decisions.orders()
     while orders or decisions.records or decisions.wanted:
-        batch = take_batch(decisions.records, ground.pace.bytes_per_s)
+        batch = take_batch(decisions.records, context.pace.bytes_per_s)
         wanted = list(islice(decisions.wanted, WANTED_LIMIT))
-        ground.counters.records_sent += len(batch)
+        context.counters.records_sent += len(batch)
         payload = [field for _, key, record in batch for field in (key, record)]
         answer = yield Ask(RECORDS, (payload, wanted, orders))
         orders = []

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 import attrs
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy.context import ExchangeGround
+from dynacache.repair.anti_entropy.context import AntiEntropyContext
 from dynacache.repair.anti_entropy.differences import ENTRY_BYTES, Entry, pack_entries
 from dynacache.repair.anti_entropy.entry_tags import tags_of, unmatched
 from dynacache.repair.anti_entropy.leaf_repair import LARGE_RECORD_BYTES
@@ -41,7 +41,7 @@ class Budget:
 class Listing:
     """The reply about some leaves of one partition."""
 
-    ground: ExchangeGround
+    context: AntiEntropyContext
     partition: int
     level: int
     missing: list[int] = attrs.field(factory=list)
@@ -61,9 +61,9 @@ class Listing:
         self, leaves: Sequence[int], counts: Sequence[int], tags: Sequence[int], multiplier: int, budget: Budget
     ) -> None:
         """Compare the initiator's tags with our entries, leaf by leaf."""
-        ground, partition, level = self.ground, self.partition, self.level
-        ours = ground.engine.replica.leaf_entries(partition, level, BitMap(leaves), ground.port.now_ms)
-        ground.counters.entries_listed += len(ours)
+        context, partition, level = self.context, self.partition, self.level
+        ours = context.engine.replica.leaf_entries(partition, level, BitMap(leaves), context.port.now_ms)
+        context.counters.entries_listed += len(ours)
         by_leaf: dict[int, list[Listed]] = {}
         for each in ours:
             by_leaf.setdefault(each[0], []).append(each)
@@ -73,7 +73,7 @@ class Listing:
             extra, missing = unmatched(tags_of(mine, multiplier), tags[first : first + count])
             size_bytes = sum(ENTRY_BYTES + len(mine[index][6] or b"") for index in extra) + 4 * len(missing)
             if size_bytes and not budget.admits(size_bytes):
-                self.more.append(ground.forest.node(partition, level, leaf))
+                self.more.append(context.forest.node(partition, level, leaf))
             else:
                 self.missing += [first + index for index in missing]
                 self.entries += [Entry.of(mine[index]) for index in extra]

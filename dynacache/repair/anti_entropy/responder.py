@@ -17,7 +17,7 @@ from pyroaring import BitMap
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.errors import DynacacheError
 from dynacache.events import ConnectionId, Message
-from dynacache.repair.anti_entropy.context import ExchangeGround, size_of
+from dynacache.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.repair.anti_entropy.differences import unpack_entries
 from dynacache.repair.anti_entropy.leaf_repair import LEAVES_LIMIT, MESSAGE_LIMIT_BYTES, SCAN_LIMIT, WANTED_LIMIT
 from dynacache.repair.anti_entropy.listing import Budget, Listing
@@ -37,10 +37,10 @@ _NOTHING: _Body = (b"", b"", [], None)
 
 
 @attrs.define(eq=False)
-class ExchangeAnswers:
+class Responder:
     """Answers the requests of initiators."""
 
-    ground: ExchangeGround
+    context: AntiEntropyContext
     waiting: deque[tuple[ConnectionId, Message]] = attrs.field(factory=deque)
     """Replies that wait for the rate limit."""
 
@@ -52,33 +52,33 @@ class ExchangeAnswers:
 
     def compare(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Report which of the initiator's digests differ from ours."""
-        ground = self.ground
-        engine, forest = ground.engine, ground.forest
+        context = self.context
+        engine, forest = context.engine, context.forest
         _, request_id, clock, _, state, excluded, packed_nodes, packed_digests = message[:8]
         nodes = list(unpack_numbers("I", packed_nodes, NODES_LIMIT))
         digests = unpack_numbers("Q", packed_digests, NODES_LIMIT)
         if len(nodes) != len(digests) or not all(map(forest.is_node, nodes)):
             raise ValueError("compare: nodes and digests do not fit each other")
-        view = ground.peers.get(node_id) or PeerView(node_id, forest)
-        ground.absorb()
-        view.note_state(*unpack_state(state, ground.port.placement.numbers_end))
-        left_out = unpack_partitions(excluded, ground.port.placement.numbers_end)
+        view = context.peers.get(node_id) or PeerView(node_id, forest)
+        context.absorb()
+        view.note_state(*unpack_state(state, context.port.placement.numbers_end))
+        left_out = unpack_partitions(excluded, context.port.placement.numbers_end)
         if nodes[:1] == [TOP]:
             self._yield_turn(view)
         outcome, body = WAS_COMPARED, _NOTHING
-        if not engine.cleanup.sweep(ground.port.now_ms):
+        if not engine.cleanup.sweep(context.port.now_ms):
             outcome = NOT_NOW
         elif not self._comparable(view, nodes, left_out):
             outcome = OTHER_SET
         else:
             body = self._compared(view, nodes, digests, clock >> 16)
-        answer = (COMPARED, request_id, ground.port.hybrid, ground.state_for(view), outcome, *body)
+        answer = (COMPARED, request_id, context.port.hybrid, context.state_for(view), outcome, *body)
         self._reply(connection, message, answer)
 
     def _compared(self, view: PeerView, nodes: list[int], digests: Any, at_ms: int) -> _Body:
-        ground = self.ground
-        forest, engine = ground.forest, ground.engine
-        comparable = view.shared - ground.excluded(view)
+        context = self.context
+        forest, engine = context.forest, context.engine
+        comparable = view.shared - context.excluded(view)
         deeper: dict[int, int] = {}
         for node in nodes:
             level = forest.level(node)
@@ -89,7 +89,7 @@ class ExchangeAnswers:
             for index, node in enumerate(nodes)
             if forest.level(node) <= 0 or forest.level(node) <= deeper.get(forest.partition(node), PREFIX_BITS)
         ]
-        ours = ground.digests([nodes[index] for index in indexes], comparable)
+        ours = context.digests([nodes[index] for index in indexes], comparable)
         unequal = [(index, our) for index, our in zip(indexes, ours, strict=True) if our != digests[index]]
         differing = {index for index, _ in unequal}
         equal = [nodes[index] for index in indexes if index not in differing]
@@ -108,62 +108,62 @@ class ExchangeAnswers:
 
     def _record_equal(self, view: PeerView, nodes: list[int], comparable: BitMap, at_ms: int) -> None:
         """Record equal partitions. Two equal stale replicas both become complete."""
-        ground = self.ground
-        forest, engine = ground.forest, ground.engine
+        context = self.context
+        forest, engine = context.forest, context.engine
         for node in nodes:
             level = forest.level(node)
             if level > 0:
                 continue
             first, end = forest.partitions(node)
             agreed = comparable & BitMap(range(first, end)) if level else comparable & BitMap([first])
-            ground.sync.synced_all(agreed, at_ms)
-            ground.visited(agreed)
-            if not level and first in engine.stale and first in view.stale and ground.is_informed(view):
+            context.sync.synced_all(agreed, at_ms)
+            context.visited(agreed)
+            if not level and first in engine.stale and first in view.stale and context.is_informed(view):
                 engine.stale.discard(first)
-                ground.sync.completed(first, at_ms)
+                context.sync.completed(first, at_ms)
 
     def _comparable(self, view: PeerView, nodes: list[int], left_out: BitMap) -> bool:
         """Return whether both sides mean the same partitions and may compare them."""
-        ground = self.ground
-        forest = ground.forest
+        context = self.context
+        forest = context.forest
         for node in nodes:
             if forest.level(node) >= 0:
                 if not self._may_meet(view, forest.partition(node)):
                     return False
-            elif left_out != ground.excluded(view) or not view.shared:
+            elif left_out != context.excluded(view) or not view.shared:
                 return False
         return True
 
     def _may_meet(self, view: PeerView, partition: int) -> bool:
         """Return whether a partition may be compared with the initiator's, or is being handed over to us."""
-        ground = self.ground
-        engine = ground.engine
+        context = self.context
+        engine = context.engine
         if partition not in view.shared:
-            return partition in ground.owned
+            return partition in context.owned
         if partition in engine.warming or partition in view.warming:
             return False
         return partition not in engine.stale or partition in view.stale
 
     def _yield_turn(self, view: PeerView) -> None:
         """Postpone our next session, because peers take turns. A stale replica can only catch up as the initiator."""
-        ground = self.ground
-        ground.counters.answered += 1
-        if not view.requested and not view.walk and ground.engine.stale.isdisjoint(view.shared):
-            jitter = 0.9 + 0.2 * ground.port.random.random()
-            view.due_s = ground.port.now_s + ground.settings.exchange_interval_s * jitter * 2**view.refusals
+        context = self.context
+        context.counters.answered += 1
+        if not view.requested and not view.walk and context.engine.stale.isdisjoint(view.shared):
+            jitter = 0.9 + 0.2 * context.port.random.random()
+            view.due_s = context.port.now_s + context.settings.exchange_interval_s * jitter * 2**view.refusals
 
     # ENTRIES
 
     def entries(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Report the differing entries of some leaves."""
-        ground = self.ground
+        context = self.context
         _, request_id, _, _, multiplier, questions = message[:6]
         if not isinstance(questions, list) or len(questions) > SCAN_LIMIT:
             raise ValueError(f"entries: got {questions!r:.80}, expected at most {SCAN_LIMIT} partitions")
         if type(multiplier) is not int or not multiplier & 1 or not 0 < multiplier < 1 << 64:
             raise ValueError(f"entries: got {multiplier!r:.40}, expected an odd number of 64 bits")
-        view = ground.peers.get(node_id) or PeerView(node_id, ground.forest)
-        budget = Budget(min(MESSAGE_LIMIT_BYTES, ground.pace.bytes_per_s))
+        view = context.peers.get(node_id) or PeerView(node_id, context.forest)
+        budget = Budget(min(MESSAGE_LIMIT_BYTES, context.pace.bytes_per_s))
         listings: list[Listing] = []
         later: list[int] = []
         leaves_left = LEAVES_LIMIT
@@ -173,26 +173,26 @@ class ExchangeAnswers:
             counts = unpack_numbers("I", packed_counts, LEAVES_LIMIT)
             tags = unpack_numbers("I", packed_tags, len(packed_tags))
             self._check_leaves(partition, level, leaves)
-            if self._may_meet(view, partition) and level <= ground.engine.trees.level(partition):
-                listing = Listing(ground, partition, level)
+            if self._may_meet(view, partition) and level <= context.engine.trees.level(partition):
+                listing = Listing(context, partition, level)
                 listing.compare(leaves, counts, tags, multiplier, budget)
                 listings.append(listing)
             else:
-                later += [ground.forest.node(partition, level, leaf) for leaf in leaves]
+                later += [context.forest.node(partition, level, leaf) for leaf in leaves]
         answer = (
             DIFFERENCES,
             request_id,
-            ground.port.hybrid,
-            ground.engine.admission.room(),
+            context.port.hybrid,
+            context.engine.admission.room(),
             [listing.fields() for listing in listings],
             pack_numbers("I", later),
             pack_numbers("I", [node for listing in listings for node in listing.more]),
-            [ground.engine.absence.watermark(listing.partition) for listing in listings],
+            [context.engine.absence.watermark(listing.partition) for listing in listings],
         )
         self._reply(connection, message, answer)
 
     def _check_leaves(self, partition: object, level: object, leaves: list[int]) -> None:
-        if type(partition) is not int or not self.ground.port.placement.has(partition):
+        if type(partition) is not int or not self.context.port.placement.has(partition):
             raise ValueError(f"entries: got partition {partition!r:.40}, expected one that there is")
         if type(level) is not int or not 0 <= level <= PREFIX_BITS or any(leaf >> level for leaf in leaves):
             raise ValueError(f"entries: got level {level!r:.40}, expected 0 to {PREFIX_BITS} and leaves that fit it")
@@ -201,19 +201,19 @@ class ExchangeAnswers:
 
     def records(self, connection: ConnectionId, node_id: NodeId, message: Message) -> None:
         """Merge records and store ghosts. Reply with the requested records, and merged ones that differ."""
-        ground = self.ground
+        context = self.context
         _, request_id, _, _, payload, wanted, orders = message[:7]
         if not isinstance(payload, list) or len(payload) & 1 or len(payload) > 2 * GROUP_LIMIT_KEYS:
             raise ValueError(f"records: got {payload!r:.80}, expected keys and records in turn")
         if not isinstance(wanted, list) or len(wanted) > WANTED_LIMIT or not all(type(key) is bytes for key in wanted):
             raise ValueError(f"records: got {wanted!r:.80}, expected at most {WANTED_LIMIT} keys")
-        view = ground.peers.get(node_id) or PeerView(node_id, ground.forest)
+        view = context.peers.get(node_id) or PeerView(node_id, context.forest)
         self._store_ghosts(view, orders)
-        budget = Budget(min(MESSAGE_LIMIT_BYTES, ground.pace.bytes_per_s))
+        budget = Budget(min(MESSAGE_LIMIT_BYTES, context.pace.bytes_per_s))
         outgoing: list[bytes] = []
         exceptions = self._merge(view, payload, budget, outgoing)
         served = self._serve_requested(view, wanted, budget, outgoing)
-        answer = (WRITE_ACK, request_id, ground.port.hybrid, exceptions or None, outgoing, served)
+        answer = (WRITE_ACK, request_id, context.port.hybrid, exceptions or None, outgoing, served)
         self._reply(connection, message, answer)
 
     def _merge(self, view: PeerView, payload: list[object], budget: Budget, outgoing: list[bytes]) -> list[list[int]]:
@@ -221,18 +221,18 @@ class ExchangeAnswers:
 
         A merged record that does not fit in the reply is left to the next session.
         """
-        ground = self.ground
+        context = self.context
         exceptions: list[list[int]] = []
         for index in range(0, len(payload), 2):
             try:
-                partition, key, back = ground.take(payload[index], payload[index + 1])
+                partition, key, back = context.take(payload[index], payload[index + 1])
             except DynacacheError as error:
-                ground.counters.refused += 1
+                context.counters.refused += 1
                 exceptions.append([index >> 1, error.code])
                 continue
             if back is not None and partition in view.shared and budget.admits(len(key) + len(back)):
                 outgoing += (key, back)
-                ground.counters.records_sent += 1
+                context.counters.records_sent += 1
         return exceptions
 
     def _serve_requested(self, view: PeerView, wanted: list[bytes], budget: Budget, outgoing: list[bytes]) -> int:
@@ -240,16 +240,16 @@ class ExchangeAnswers:
 
         A key that is gone or may no longer be compared counts as served.
         """
-        ground = self.ground
+        context = self.context
         for served, key in enumerate(wanted):
-            partition = partition_of_key(key, ground.port.placement.shift)
-            record = ground.engine.peek(partition, key)
+            partition = partition_of_key(key, context.port.placement.shift)
+            record = context.engine.peek(partition, key)
             if record is None or partition not in view.shared or not self._may_meet(view, partition):
                 continue
             if not budget.admits(len(key) + len(record)):
                 return served
             outgoing += (key, packed.wire(record))
-            ground.counters.records_sent += 1
+            context.counters.records_sent += 1
         return len(wanted)
 
     def _store_ghosts(self, view: PeerView, orders: object) -> None:
@@ -259,32 +259,32 @@ class ExchangeAnswers:
         for partition, entries in [(partition, unpack_entries(ghosts)) for partition, ghosts, _ in orders]:
             self._check_leaves(partition, 0, [])
             if self._may_meet(view, partition):
-                self.ground.remember(partition, entries)
+                self.context.remember(partition, entries)
 
     # Sending
 
     def tick(self) -> None:
         """Send replies that waited for the rate limit."""
-        ground = self.ground
-        while self.waiting and ground.pace.room_bytes(ground.port.now_s):
+        context = self.context
+        while self.waiting and context.pace.room_bytes(context.port.now_s):
             self._send(*self.waiting.popleft())
 
     def next_due_s(self) -> float:
-        return self.ground.pace.ready_s(self.ground.port.now_s, 0.0) if self.waiting else float("inf")
+        return self.context.pace.ready_s(self.context.port.now_s, 0.0) if self.waiting else float("inf")
 
     def _reply(self, connection: ConnectionId, question: Message, answer: Message) -> None:
-        ground = self.ground
+        context = self.context
         received = size_of(question)
-        ground.counters.bytes_received += received
-        ground.pace.moved(received, ground.port.now_s)
-        if self.waiting or not ground.pace.room_bytes(ground.port.now_s):
+        context.counters.bytes_received += received
+        context.pace.moved(received, context.port.now_s)
+        if self.waiting or not context.pace.room_bytes(context.port.now_s):
             self.waiting.append((connection, answer))
         else:
             self._send(connection, answer)
 
     def _send(self, connection: ConnectionId, answer: Message) -> None:
-        ground = self.ground
+        context = self.context
         sent = size_of(answer)
-        ground.counters.bytes_sent += sent
-        ground.pace.moved(sent, ground.port.now_s)
-        ground.port.reply(connection, answer)
+        context.counters.bytes_sent += sent
+        context.pace.moved(sent, context.port.now_s)
+        context.port.reply(connection, answer)

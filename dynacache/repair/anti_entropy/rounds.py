@@ -27,11 +27,11 @@ _HAND_OVER_ROUNDS = 10
 
 def exchange(session: Session) -> Steps[None]:
     """Run one session: repair the complete replicas, then catch up the stale ones."""
-    ground, view, result = session.ground, session.view, session.result
-    now_s = ground.port.now_s
-    if view.settled.count and now_s >= view.reopen_due_s and ground.engine.admission.admits():
+    context, view, result = session.context, session.view, session.result
+    now_s = context.port.now_s
+    if view.settled.count and now_s >= view.reopen_due_s and context.engine.admission.admits():
         view.reopen()
-        view.reopen_due_s = now_s + ground.settings.walk_interval_s
+        view.reopen_due_s = now_s + context.settings.walk_interval_s
     opened = yield from session.open()
     unfinished = BitMap()
     if not opened.unequal:
@@ -43,20 +43,20 @@ def exchange(session: Session) -> Steps[None]:
             unfinished = yield from _repair_below(session, frontier)
     if not result.more:
         resolved = session.comparable - unfinished
-        ground.sync.synced_all(resolved, session.started_ms)
+        context.sync.synced_all(resolved, session.started_ms)
         view.requested -= resolved
         view.repaired_ms = session.started_ms
-        ground.visited(resolved)
+        context.visited(resolved)
         if result.is_explained and not result.refused:
-            view.replicated = session.comparable - ground.excluded(view)
-            view.replicated_ms = session.started_ms - ground.settings.young_ms
+            view.replicated = session.comparable - context.excluded(view)
+            view.replicated_ms = session.started_ms - context.settings.young_ms
     yield from _catch_up(session)
 
 
 def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]:
     """Push what an owner lacks of partitions that we no longer own. Finished ones are added to ``done``."""
-    ground = session.ground
-    frontier = [ground.forest.node(partition, 0, 0) for partition in partitions]
+    context = session.context
+    frontier = [context.forest.node(partition, 0, 0) for partition in partitions]
     nodes = yield from session.narrow(frontier)
     for _ in range(_HAND_OVER_ROUNDS):
         if not nodes:
@@ -64,10 +64,10 @@ def hand_over(session: Session, partitions: BitMap, done: BitMap) -> Steps[None]
         later = yield from repair_leaves(session, nodes)
         nodes = sorted(later)
         if nodes:
-            yield Pause(ground.settings.young_ms / 1000)
-    left = BitMap([ground.forest.partition(node) for node in nodes])
+            yield Pause(context.settings.young_ms / 1000)
+    left = BitMap([context.forest.partition(node) for node in nodes])
     done |= partitions - left
-    ground.counters.pushed_partitions += len(partitions - left)
+    context.counters.pushed_partitions += len(partitions - left)
 
 
 def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
@@ -75,7 +75,7 @@ def hand_over_batch(session: Session, partitions: BitMap) -> BitMap:
     batch = BitMap()
     leaves = 0
     for partition in partitions:
-        leaves += 1 << session.ground.engine.trees.level(partition)
+        leaves += 1 << session.context.engine.trees.level(partition)
         if batch and leaves > HAND_OVER_LEAVES:
             break
         batch.add(partition)
@@ -96,11 +96,11 @@ def _repair_below(session: Session, frontier: list[int]) -> Steps[BitMap]:
 
 
 def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
-    ground, view, result = session.ground, session.view, session.result
-    forest, counters = ground.forest, ground.counters
+    context, view, result = session.context, session.view, session.result
+    forest, counters = context.forest, context.counters
     if nodes:
         result.is_explained = True
-        yield Pause(ground.settings.confirm_s)
+        yield Pause(context.settings.confirm_s)
         nodes = yield from session.narrow(nodes)
     if not nodes:
         return BitMap()
@@ -117,13 +117,13 @@ def _repair_and_settle(session: Session, nodes: list[int]) -> Steps[BitMap]:
 
 def _catch_up(session: Session) -> Steps[None]:
     """Catch up our stale replicas from the peer's, unless those are warming."""
-    ground, view = session.ground, session.view
-    engine, forest = ground.engine, ground.forest
+    context, view = session.context, session.view
+    engine, forest = context.engine, context.forest
     stale = (engine.stale & view.shared) - engine.warming - view.warming
     stale = BitMap(stale[:CATCH_UP_LIMIT])
     if not stale:
         return
-    session.keep_from_ms = ground.port.now_ms - ground.sync.limit_ms
+    session.keep_from_ms = context.port.now_ms - context.sync.limit_ms
     session.outdated = stale - view.stale
     roots = [forest.node(partition, 0, 0) for partition in stale]
     session.result.more = False
@@ -132,11 +132,11 @@ def _catch_up(session: Session) -> Steps[None]:
         return
     # A peer that is stale too learns from this that both are now equal.
     yield from session.differing(roots)
-    if not ground.is_informed(view):
+    if not context.is_informed(view):
         return
     caught_up = (stale - unfinished) & engine.stale
     engine.stale -= caught_up
     for partition in caught_up:
-        ground.sync.completed(partition, session.started_ms)
+        context.sync.completed(partition, session.started_ms)
     if caught_up:
-        ground.port.note("copy.caught_up", peer=view.node_id, partitions=len(caught_up))
+        context.port.note("copy.caught_up", peer=view.node_id, partitions=len(caught_up))

@@ -12,7 +12,7 @@ import attrs
 
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
-from dynacache.repair.anti_entropy.context import ExchangeGround, size_of
+from dynacache.repair.anti_entropy.context import AntiEntropyContext, size_of
 from dynacache.types import NodeId
 
 _T = TypeVar("_T")
@@ -55,9 +55,9 @@ class _Running:
 
     def answered(self, message: Message) -> None:
         size_bytes = size_of(message)
-        ground = self.runner.ground
-        ground.counters.bytes_received += size_bytes
-        ground.pace.moved(size_bytes, ground.port.now_s)
+        context = self.runner.context
+        context.counters.bytes_received += size_bytes
+        context.pace.moved(size_bytes, context.port.now_s)
         self.runner.proceed(self, message)
 
     def failed(self) -> None:
@@ -68,7 +68,7 @@ class _Running:
 class Runner:
     """The running sessions, oldest first."""
 
-    ground: ExchangeGround
+    context: AntiEntropyContext
     running: list[_Running] = attrs.field(factory=list)
 
     def start(self, node_id: NodeId, steps: Steps[None], ended: Callable[[bool], None]) -> None:
@@ -82,7 +82,7 @@ class Runner:
 
     def tick(self) -> None:
         """Continue the sessions whose delay has passed."""
-        now_s = self.ground.port.now_s
+        now_s = self.context.port.now_s
         for running in list(self.running):
             if running.wake_s <= now_s:
                 if running.held is not None:
@@ -113,7 +113,7 @@ class Runner:
             self.end(running, False)
             raise
         if isinstance(step, Pause):
-            running.wake_s = self.ground.port.now_s + step.seconds
+            running.wake_s = self.context.port.now_s + step.seconds
         else:
             self._ask(running, step)
 
@@ -125,15 +125,15 @@ class Runner:
         running.ended(finished)
 
     def _ask(self, running: _Running, ask: Ask) -> None:
-        ground = self.ground
-        port, pace = ground.port, ground.pace
+        context = self.context
+        port, pace = context.port, context.pace
         ready_s = pace.ready_s(port.now_s, port.load)
         if ready_s > port.now_s:
             running.held, running.wake_s = ask, ready_s
             return
         running.held, running.wake_s = None, float("inf")
         size_bytes = size_of(ask.fields)
-        ground.counters.bytes_sent += size_bytes
+        context.counters.bytes_sent += size_bytes
         pace.moved(size_bytes, port.now_s)
         pace.stepped(port.now_s)
-        port.ask(running.node_id, ask.kind, (port.digest, *ask.fields), running, ground.settings.answer_timeout_ms)
+        port.ask(running.node_id, ask.kind, (port.digest, *ask.fields), running, context.settings.answer_timeout_ms)

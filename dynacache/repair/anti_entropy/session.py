@@ -16,7 +16,7 @@ from itertools import islice
 import attrs
 from pyroaring import BitMap
 
-from dynacache.repair.anti_entropy.context import ExchangeGround
+from dynacache.repair.anti_entropy.context import AntiEntropyContext
 from dynacache.repair.anti_entropy.peer import PeerView
 from dynacache.repair.anti_entropy.scheduler import Ask, GaveUp, Pause, Steps
 from dynacache.repair.anti_entropy.tree_nodes import PREFIX_BITS, TOP, WALK_LEVELS, pack_numbers, unpack_numbers
@@ -77,7 +77,7 @@ class SessionResult:
 class Session:
     """One anti-entropy session with one peer."""
 
-    ground: ExchangeGround
+    context: AntiEntropyContext
     view: PeerView
     started_ms: int
     comparable: BitMap = attrs.field(factory=BitMap)
@@ -98,7 +98,7 @@ class Session:
     def open(self) -> Steps[Compared]:
         """Agree on the comparable partitions, and compare the top digest."""
         for _ in range(_OPEN_TRIES):
-            self.comparable = self.view.shared - self.ground.excluded(self.view)
+            self.comparable = self.view.shared - self.context.excluded(self.view)
             compared = yield from self._compare([TOP])
             if compared.outcome == WAS_COMPARED:
                 return compared
@@ -115,7 +115,7 @@ class Session:
 
     def search(self, frontier: Iterable[int], limit: int) -> Steps[tuple[dict[int, int], list[int]]]:
         """Like ``differing``, but stop at about ``limit`` leaves and also return the unvisited nodes."""
-        ground, view = self.ground, self.view
+        context, view = self.context, self.view
         stack = sorted(frontier, reverse=True)
         found: dict[int, int] = {}
         while stack and len(found) < limit:
@@ -135,59 +135,59 @@ class Session:
                     view.clear([node], self.comparable, asked=True)
                 else:
                     found[node] = mine ^ theirs
-                    view.dirty.add_range(*ground.forest.ids(node))
+                    view.dirty.add_range(*context.forest.ids(node))
             stack.extend(sorted(again, reverse=True))
         return found, stack
 
     def frontier(self, theirs: list[int] | None) -> list[int]:
         """Return where to look after the top digests differed: the dirty leaves, or the first step of a walk."""
-        ground, view = self.ground, self.view
-        now_s = ground.port.now_s
+        context, view = self.context, self.view
+        now_s = context.port.now_s
         walk = view.walk or view.unexplained >= _UNEXPLAINED_LIMIT or now_s >= view.walk_due_s
         if not walk and theirs is not None:
-            leaves = ground.forest.leaves(view.dirty, self.comparable, ground.engine.trees.level)
+            leaves = context.forest.leaves(view.dirty, self.comparable, context.engine.trees.level)
             mine = list(islice(leaves, DIRECT_LIMIT + 1))
             if len(mine) <= DIRECT_LIMIT:
-                roots = [ground.forest.node(partition, 0, 0) for partition in view.requested & self.comparable]
+                roots = [context.forest.node(partition, 0, 0) for partition in view.requested & self.comparable]
                 return sorted({*mine, *theirs, *roots})
         self.result.was_walk = True
-        ground.counters.walks += 1
+        context.counters.walks += 1
         return self._below(TOP)
 
     def _compare(self, nodes: list[int]) -> Steps[Compared]:
         """Compare tree nodes with the peer, and clear the dirty marks under equal ones."""
-        ground, view = self.ground, self.view
-        engine, comparable = ground.engine, self.comparable
+        context, view = self.context, self.view
+        engine, comparable = context.engine, self.comparable
         for _ in range(_NOT_NOW_TRIES):
-            if engine.cleanup.sweep(ground.port.now_ms):
+            if engine.cleanup.sweep(context.port.now_ms):
                 if any(self._folded(node) != node for node in nodes):
                     raise GaveUp  # a tree has shrunk meanwhile
-                ground.absorb()
+                context.absorb()
                 view.fresh.clear()
-                mine = ground.digests(nodes, comparable)
+                mine = context.digests(nodes, comparable)
                 expected = [view.expected(node, digest) for node, digest in zip(nodes, mine, strict=True)]
                 answer = yield Ask(
                     COMPARE,
                     (
-                        ground.state_for(view),
-                        pack_partitions(ground.excluded(view)),
+                        context.state_for(view),
+                        pack_partitions(context.excluded(view)),
                         pack_numbers("I", nodes),
                         pack_numbers("Q", expected),
                     ),
                 )
                 outcome = answer[4]
-                view.note_state(*unpack_state(answer[3], ground.port.placement.numbers_end))
+                view.note_state(*unpack_state(answer[3], context.port.placement.numbers_end))
                 if outcome == OTHER_SET:
                     return Compared(OTHER_SET, [], {}, None)
                 if outcome == WAS_COMPARED:
-                    ground.absorb()
+                    context.absorb()
                     return self._read(nodes, mine, answer)
             yield Pause(_NOT_NOW_PAUSE_S)
         raise GaveUp
 
     def _read(self, nodes: list[int], mine: Iterable[int], answer: list[object]) -> Compared:
         """Decode a reply, and clear the dirty marks under equal nodes."""
-        ground, view = self.ground, self.view
+        context, view = self.context, self.view
         positions = unpack_numbers("H", answer[5], NODES_LIMIT)
         theirs = unpack_numbers("Q", answer[6], NODES_LIMIT)
         deeper = self._read_levels(answer[7])
@@ -199,7 +199,7 @@ class Session:
         equal = [node for node in nodes if node not in differing and not self._is_deeper(node, deeper)]
         view.clear(equal, self.comparable, asked=True)
         dirty = None if answer[8] is None else list(unpack_numbers("I", answer[8], DIRECT_LIMIT))
-        forest = ground.forest
+        forest = context.forest
         if dirty and not all(forest.is_node(n) and forest.level(n) >= 0 for n in dirty):
             raise ValueError("changed leaves: got a number that is no leaf")
         if dirty is not None:
@@ -207,7 +207,7 @@ class Session:
         return Compared(WAS_COMPARED, unequal, deeper, dirty)
 
     def _read_levels(self, levels: object) -> dict[int, int]:
-        placement = self.ground.port.placement
+        placement = self.context.port.placement
         if not isinstance(levels, list) or len(levels) > DEEPER_LIMIT:
             raise ValueError(f"levels: got {levels!r:.80}, expected at most {DEEPER_LIMIT} pairs")
         found: dict[int, int] = {}
@@ -227,23 +227,23 @@ class Session:
         If leaves were settled one level up, the peer's tree was shallower then. Asking deeper would reopen them in
         every session.
         """
-        level = min(self.ground.engine.trees.level(partition), self.levels.get(partition, PREFIX_BITS))
+        level = min(self.context.engine.trees.level(partition), self.levels.get(partition, PREFIX_BITS))
         return level - 1 if self.view.settled.level(partition) == level - 1 else level
 
     def _folded(self, node: int) -> int:
-        forest = self.ground.forest
+        forest = self.context.forest
         if forest.level(node) <= 0:
             return node
         return forest.fold(node, self._limit(forest.partition(node)))
 
     def _is_deeper(self, node: int, deeper: dict[int, int]) -> bool:
-        forest = self.ground.forest
+        forest = self.context.forest
         level = forest.level(node)
         return bool(deeper) and level > 0 and level > deeper.get(forest.partition(node), PREFIX_BITS)
 
     def _below(self, node: int) -> list[int]:
         """Return the next nodes of a walk below a differing one. A leaf has none."""
-        forest = self.ground.forest
+        forest = self.context.forest
         level = forest.level(node)
         if level < 0:
             step = min(WALK_LEVELS, -level)

@@ -100,13 +100,13 @@ def _unmarked(world: World) -> tuple[str, str, int] | None:
     names = sorted(world.owners)
     for owner in world.owners.values():
         assert owner.engine.cleanup.sweep(owner.now_ms)
-        owner.exchange.ground.absorb()
+        owner.exchange.context.absorb()
     for first in names:
         for second in names:
             if first >= second:
                 continue
             one, other = world.owners[first], world.owners[second]
-            views = (one.exchange.ground.peers[second], other.exchange.ground.peers[first])
+            views = (one.exchange.context.peers[second], other.exchange.context.peers[first])
             for partition in range(world.partitions):
                 level = min(one.engine.trees.level(partition), other.engine.trees.level(partition))
                 leaves = range(1 << level)
@@ -180,8 +180,8 @@ def test_a_lost_mark_is_found_by_a_walk() -> None:
     world.run(40)
     world.write(b"key7", b"other", "a", reaches=())
     for owner in world.owners.values():
-        owner.exchange.ground.absorb()
-        for view in owner.exchange.ground.peers.values():
+        owner.exchange.context.absorb()
+        for view in owner.exchange.context.peers.values():
             view.dirty.clear()
     world.forget_traffic()
     world.run(50)
@@ -216,7 +216,7 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
     world.run(57)
     replace_method(world.owners["b"].engine.cleanup, "collect", lambda now_ms, budget_count=None: 0)
     for owner in world.owners.values():
-        for view in owner.exchange.ground.peers.values():
+        for view in owner.exchange.context.peers.values():
             view.due_s = world.now_s + 3.02
     world.forget_traffic()
     world.run(30)
@@ -299,7 +299,7 @@ def test_settled_differences_cost_nothing_under_writes_either() -> None:
     for index in range(1500):
         world.write(b"key%d" % index, bytes(60), "ab"[index % 2], ("a", "b") if index % 3 else ())
     world.run(300)
-    settled = sum(view.settled.count for name in "ab" for view in _exchange(world, name).ground.peers.values())
+    settled = sum(view.settled.count for name in "ab" for view in _exchange(world, name).context.peers.values())
     assert settled > 10
     listed = world.total("entries_listed")
     keys = [key for p in range(16) for key, _ in world.owners["a"].engine.store.items(p)]

@@ -46,11 +46,11 @@ def test_the_rate_holds_and_large_values_are_sent_alone() -> None:
     for index in range(200):
         world.write(b"small%d" % index, bytes(5_000), "a", reaches=())
     world.forget_traffic()
-    start_s, moved = world.now_s, [_exchange(world, name).ground.pace.moved_bytes for name in "ab"]
+    start_s, moved = world.now_s, [_exchange(world, name).context.pace.moved_bytes for name in "ab"]
     while not world.equal():
         world.run(2.0)
         for name, before in zip("ab", moved, strict=True):
-            pace = _exchange(world, name).ground.pace
+            pace = _exchange(world, name).context.pace
             assert pace.moved_bytes - before <= 300_000 * (world.now_s - start_s) + 300_000 + 800_000
         assert world.now_s - start_s < 120
     assert max(world.sizes) < 410_000
@@ -82,7 +82,7 @@ def test_refused_records_are_retried_with_backoff() -> None:
     world.run(300)
     assert world.total("refused") > 0
     assert all(
-        view.refusals <= REFUSAL_DOUBLINGS for name in "ab" for view in _exchange(world, name).ground.peers.values()
+        view.refusals <= REFUSAL_DOUBLINGS for name in "ab" for view in _exchange(world, name).context.peers.values()
     )
     assert world.kinds.count(RECORDS) + world.kinds.count(DIFFERENCES) < 30
 
@@ -90,11 +90,11 @@ def test_refused_records_are_retried_with_backoff() -> None:
 def test_a_stale_replica_that_refuses_records_backs_off_less() -> None:
     world = World()
     exchange = _exchange(world, "a")
-    view = exchange.ground.peers["b"]
+    view = exchange.context.peers["b"]
     pauses = []
     for stale in (BitMap(), BitMap([3])):
         exchange.engine.stale |= stale
-        session = Session(exchange.ground, view, world.owners["a"].now_ms)
+        session = Session(exchange.context, view, world.owners["a"].now_ms)
         session.result.refused, view.refusals = 1, REFUSAL_DOUBLINGS
         exchange.ended(session, finished=True)
         pauses.append(view.due_s - world.now_s)
@@ -233,7 +233,7 @@ def test_warming_replicas_are_excluded_on_both_sides_and_compared_afterwards() -
     assert not any(b.roots[p] for p in range(8))
     sync_ms = _exchange(world, "a").last_sync_ms
     assert sync_ms(3) < sync_ms(12)
-    b.warming.clear()
+    world.owners["b"].engine.warming.clear()
     _exchange(world, "b").synced(3, world.owners["b"].now_ms)
     assert _exchange(world, "b").last_sync_ms(3) == world.owners["b"].now_ms
     world.run(60)
@@ -341,8 +341,8 @@ def test_repair_now_walks_at_once_and_reports_progress() -> None:
     world.write(b"key", b"value", "a", reaches=())
     world.run(2.5)
     for owner in world.owners.values():
-        owner.exchange.ground.absorb()
-        for view in owner.exchange.ground.peers.values():
+        owner.exchange.context.absorb()
+        for view in owner.exchange.context.peers.values():
             view.dirty.clear()
     exchange = _exchange(world, "a")
     exchange.repair_now()
@@ -366,8 +366,8 @@ def test_repair_now_of_one_partition_compares_that_one() -> None:
     world.write(b"key", b"value", "a", reaches=())
     world.run(2.5)
     for owner in world.owners.values():
-        owner.exchange.ground.absorb()
-        for view in owner.exchange.ground.peers.values():
+        owner.exchange.context.absorb()
+        for view in owner.exchange.context.peers.values():
             view.dirty.clear()
     _exchange(world, "a").repair_now(BitMap([partition]))
     world.run(3)

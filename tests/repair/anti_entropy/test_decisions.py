@@ -24,8 +24,8 @@ class _Case:
         for key in self.keys:
             self.owner.make(key, b"value")
         world.now_s += 10
-        ground = self.owner.exchange.ground
-        self.session = Session(ground, ground.peers["b"], self.owner.now_ms, one_way=one_way)
+        context = self.owner.exchange.context
+        self.session = Session(context, context.peers["b"], self.owner.now_ms, one_way=one_way)
         self.decisions = Decisions(self.session, their_room, set())
 
     def fingerprint(self, key: bytes) -> int:
@@ -151,14 +151,14 @@ def test_a_large_collection_is_left_to_a_read_unless_both_replicas_are_stale(
     stale_here: bool, stale_there: bool
 ) -> None:
     case = _Case()
-    key, ground = case.keys[0], case.session.ground
+    key, context = case.keys[0], case.session.context
     edits = [Edit(b"%d" % number, b"", ()) for number in range(3_000)]
     record, _ = collect(None, case.owner.issuer, case.owner.now_ms, edits)
     case.owner.engine.put(PARTITION, key, record)
     reconciled: list[bytes] = []
-    ground.reconcile = reconciled.append
+    context.reconcile = reconciled.append
     if stale_here:
-        ground.engine.stale.add(PARTITION)
+        context.engine.stale.add(PARTITION)
     if stale_there:
         case.session.view.stale.add(PARTITION)
     case.decisions.decide(PARTITION, 3, case.side(key, age_ms=5_000), case.side(key, age_ms=6_000))

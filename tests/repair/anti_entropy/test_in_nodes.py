@@ -135,7 +135,7 @@ def test_under_load_nothing_is_transferred() -> None:
         _set(cluster, "n1", keys, b"value %d" % step)
         cluster.run(0.3)
     assert RECORDS not in _traffic(cluster)
-    assert sum(node.exchange.ground.counters.records_sent for node in cluster.nodes.values()) == 0
+    assert sum(node.exchange.context.counters.records_sent for node in cluster.nodes.values()) == 0
 
 
 def test_a_delete_is_reaped_early_everywhere_and_a_late_value_does_not_come_back() -> None:

@@ -57,7 +57,7 @@ def test_missing_records_are_requested_in_bounded_messages() -> None:
     world.run(25)
     for index in range(1_500):
         world.write(b"key%d" % index, bytes(1_000), "b", reaches=())
-    world.owners["b"].exchange.ground.peers["a"].due_s = world.now_s + 1e6
+    world.owners["b"].exchange.context.peers["a"].due_s = world.now_s + 1e6
     world.forget_traffic()
     world.run(30)
     assert world.equal()
@@ -77,7 +77,7 @@ def test_two_sides_that_cannot_agree_do_not_loop() -> None:
     world.write(b"key", b"of b", "b", reaches=())
     b_record = b.held(b"key")
     assert b_record is not None
-    b.exchange.ground.fresh = lambda partition, key, record: b_record
+    b.exchange.context.fresh = lambda partition, key, record: b_record
     world.forget_traffic()
     world.run(30)
     assert world.kinds.count(RECORDS) < 20

@@ -137,7 +137,7 @@ def test_a_replica_stays_stale_until_its_node_has_the_peers_invalidations(deaf: 
             since_ms.append(at_ms)
             return name not in unheard
 
-        owner.exchange.ground.has_heard = has_heard
+        owner.exchange.context.has_heard = has_heard
     world.run(100)
     assert since_ms[-1] < world.owners["a"].now_ms - 160_000, "for as long as a copy may be without a sync"
     assert {name for name, owner in world.owners.items() if owner.engine.stale} == unheard
@@ -201,11 +201,11 @@ def test_a_removed_node_that_was_away_too_long_hands_over_only_what_is_young() -
 
 def test_a_batch_to_hand_over_is_bounded_in_leaves() -> None:
     world = World()
-    ground = world.owners["a"].exchange.ground
-    session = Session(ground, PeerView("b", ground.forest), 0)
+    context = world.owners["a"].exchange.context
+    session = Session(context, PeerView("b", context.forest), 0)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap(range(16))
-    replace_method(ground.engine.trees, "level", lambda partition: 13)
+    replace_method(context.engine.trees, "level", lambda partition: 13)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap([0, 1])
-    replace_method(ground.engine.trees, "level", lambda partition: 15)
+    replace_method(context.engine.trees, "level", lambda partition: 15)
     assert hand_over_batch(session, BitMap(range(16))) == BitMap([0])
     assert HAND_OVER_LEAVES == 1 << 14

@@ -32,14 +32,14 @@ def _world() -> tuple[World, Runner, list[object]]:
     world = World(("a", "b"))
     asked: list[object] = []
     world.ask = lambda owner, to, kind, fields, waiter, timeout_ms: asked.append((to, kind, fields, waiter))  # type: ignore[method-assign]
-    return world, Runner(world.owners["a"].exchange.ground), asked
+    return world, Runner(world.owners["a"].exchange.context), asked
 
 
 def test_requests_and_replies_alternate() -> None:
     _, runner, asked = _world()
     story = _Story()
     runner.start("b", story.steps(Ask(COMPARE, (1,)), Ask(COMPARE, (2,))), story.ended)
-    assert [each[1:3] for each in asked] == [(COMPARE, (runner.ground.port.digest, 1))]  # type: ignore[index]
+    assert [each[1:3] for each in asked] == [(COMPARE, (runner.context.port.digest, 1))]  # type: ignore[index]
     assert runner.is_running("b")
     assert runner.next_due_s() == float("inf")
     asked[0][3].answered([COMPARED, 1])  # type: ignore[index]
@@ -48,8 +48,8 @@ def test_requests_and_replies_alternate() -> None:
     assert story.seen == [[COMPARED, 1], [COMPARED, 2]]
     assert story.ends == [True]
     assert not runner.is_running("b")
-    assert runner.ground.counters.bytes_sent > 0
-    assert runner.ground.counters.bytes_received > 0
+    assert runner.context.counters.bytes_sent > 0
+    assert runner.context.counters.bytes_received > 0
 
 
 def test_a_pause_lasts_as_long_as_asked() -> None:
@@ -90,7 +90,7 @@ def test_giving_up_is_quiet_but_a_malformed_reply_raises() -> None:
 def test_a_request_waits_for_the_rate_limit() -> None:
     world, runner, asked = _world()
     story = _Story()
-    runner.ground.pace.moved(3 * runner.ground.pace.bytes_per_s, world.now_s)
+    runner.context.pace.moved(3 * runner.context.pace.bytes_per_s, world.now_s)
     runner.start("b", story.steps(Ask(COMPARE, ())), story.ended)
     assert not asked
     assert runner.next_due_s() == pytest.approx(world.now_s + 2.0)

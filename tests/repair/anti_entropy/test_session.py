@@ -23,8 +23,8 @@ def _session(entries: int = 0) -> Session:
         owner.make(b"key%d" % index, b"value")
     for _ in range(30):
         owner.engine.cleanup.collect(owner.now_ms, 10_000)
-    ground = owner.exchange.ground
-    session = Session(ground, ground.peers["b"], owner.now_ms)
+    context = owner.exchange.context
+    session = Session(context, context.peers["b"], owner.now_ms)
     session.comparable = session.view.shared - BitMap()
     return session
 
@@ -60,7 +60,7 @@ def test_an_equal_top_clears_every_mark() -> None:
     ask = next(steps)
     assert _nodes(ask) == [TOP]
     expected = 0
-    for root in session.ground.engine.replica.roots:
+    for root in session.context.engine.replica.roots:
         expected ^= root
     assert ask.fields[3] == pack_numbers("Q", [expected])  # type: ignore[union-attr]
     assert session.view.dirty
@@ -73,7 +73,7 @@ def test_a_change_during_the_request_stays_marked() -> None:
     session = _session(100)
     steps = session.open()
     next(steps)
-    session.ground.port.make(b"late", b"value")  # type: ignore[attr-defined]
+    session.context.port.make(b"late", b"value")  # type: ignore[attr-defined]
     _result(steps, _answer())
     assert len(session.view.dirty) == 1
 
@@ -100,14 +100,14 @@ def test_a_session_waits_while_the_peer_is_behind_on_expiry() -> None:
 
 def test_few_known_changes_are_compared_directly() -> None:
     session = _session(100)
-    session.ground.absorb()
+    session.context.absorb()
     session.view.dirty.clear()
-    owner: Any = session.ground.port
+    owner: Any = session.context.port
     owner.make(b"key1", b"other")
-    session.ground.absorb()
-    theirs = session.ground.forest.node(4, 3, 2)
-    mine = session.ground.forest.leaf_of_id(
-        session.view.dirty[0], session.ground.engine.trees.level(owner.partition(b"key1"))
+    session.context.absorb()
+    theirs = session.context.forest.node(4, 3, 2)
+    mine = session.context.forest.leaf_of_id(
+        session.view.dirty[0], session.context.engine.trees.level(owner.partition(b"key1"))
     )
     assert session.frontier([theirs]) == sorted({mine, theirs})
     assert not session.result.was_walk
@@ -122,14 +122,14 @@ def test_many_changes_cause_a_walk(why: str) -> None:
     if why == "many here":
         for partition in range(16):
             view.dirty.add_range(partition << 14, partition + 1 << 14)
-        replace_method(session.ground.engine.trees, "level", lambda partition: 8)
+        replace_method(session.context.engine.trees, "level", lambda partition: 8)
         assert DIRECT_LIMIT < 16 << 8
     elif why == "many there":
         theirs = None
     elif why == "asked for":
         view.walk = True
     elif why == "long ago":
-        view.walk_due_s = session.ground.port.now_s
+        view.walk_due_s = session.context.port.now_s
     else:
         view.unexplained = 2
     assert session.frontier(theirs) == list(range(16, 32))
@@ -138,8 +138,8 @@ def test_many_changes_cause_a_walk(why: str) -> None:
 
 def test_a_walk_descends_where_digests_differ() -> None:
     session = _session(1000)
-    forest = session.ground.forest
-    level = session.ground.engine.trees.level(2)
+    forest = session.context.forest
+    level = session.context.engine.trees.level(2)
     steps = session.differing([forest.node(2, 0, 0), forest.node(3, 0, 0)])
     assert _nodes(next(steps)) == [forest.node(2, 0, 0), forest.node(3, 0, 0)]
     step = min(4, level)
@@ -149,12 +149,12 @@ def test_a_walk_descends_where_digests_differ() -> None:
 
 def test_a_leaf_that_differs_is_found_and_marked_and_an_equal_one_is_not() -> None:
     session = _session(100)
-    forest = session.ground.forest
+    forest = session.context.forest
     session.view.dirty.clear()
     leaves = [forest.node(2, 3, leaf) for leaf in (1, 5)]
     steps = session.differing(leaves)
     next(steps)
-    ours = session.ground.digests([leaves[1]], session.comparable)[0]
+    ours = session.context.digests([leaves[1]], session.comparable)[0]
     assert _result(steps, _answer([1], [ours ^ 9])) == {leaves[1]: 9}
     assert session.view.dirty.range_cardinality(*forest.ids(leaves[1]))
     assert not session.view.dirty.range_cardinality(*forest.ids(leaves[0]))
@@ -162,19 +162,19 @@ def test_a_leaf_that_differs_is_found_and_marked_and_an_equal_one_is_not() -> No
 
 def test_a_settled_leaf_that_became_equal_is_no_longer_settled() -> None:
     session = _session(100)
-    leaf = session.ground.forest.node(2, 3, 1)
+    leaf = session.context.forest.node(2, 3, 1)
     for _ in range(2):
         session.view.settle(leaf, 77)
     steps = session.differing([leaf])
     next(steps)
-    ours = session.ground.digests([leaf], session.comparable)[0]
+    ours = session.context.digests([leaf], session.comparable)[0]
     assert _result(steps, _answer([0], [ours])) == {}
     assert session.view.settled.count == 0
 
 
 def test_a_shallower_tree_at_the_peer_is_compared_at_its_level() -> None:
     session = _session(100)
-    forest = session.ground.forest
+    forest = session.context.forest
     leaves = [forest.node(2, 3, leaf) for leaf in (4, 5, 7)]
     steps = session.differing(leaves)
     next(steps)
@@ -186,7 +186,7 @@ def test_a_shallower_tree_at_the_peer_is_compared_at_its_level() -> None:
 
 def test_a_search_stops_at_its_limit_and_returns_the_rest() -> None:
     session = _session()
-    forest = session.ground.forest
+    forest = session.context.forest
     nodes = [forest.node(p, 3, leaf) for p in range(16) for leaf in range(8)]
     steps = session.search([*nodes, *(forest.node(p, 0, 0) for p in range(16))], limit=10)
     asked = _nodes(next(steps))
@@ -225,8 +225,8 @@ def test_a_malformed_reply_raises_and_clears_nothing(answer: list[Any]) -> None:
 
 def test_leaves_settled_one_level_higher_are_compared_there_and_stay_settled() -> None:
     session = _session(4000)
-    engine, forest, view = session.ground.engine, session.ground.forest, session.view
-    session.ground.absorb()
+    engine, forest, view = session.context.engine, session.context.forest, session.view
+    session.context.absorb()
     level = engine.trees.level(5)
     assert level > 3
     higher = forest.node(5, level - 1, 1)
@@ -235,7 +235,7 @@ def test_leaves_settled_one_level_higher_are_compared_there_and_stay_settled() -
     steps = session.narrow([forest.node(5, level, 2), forest.node(5, level, 3)])
     ask = next(steps)
     assert _nodes(ask) == [higher]
-    mine = session.ground.digests([higher], session.comparable)[0]
+    mine = session.context.digests([higher], session.comparable)[0]
     assert ask.fields[3] == pack_numbers("Q", [mine ^ 77])  # type: ignore[union-attr]
     assert view.settled.count == 1
     # A tree that grew by more than one level is compared at its new depth, which reopens the settled leaves.

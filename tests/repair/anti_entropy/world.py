@@ -210,7 +210,7 @@ class World:
 
     def counters(self, name: str) -> Any:
         """Return an owner's counters."""
-        return self.owners[name].exchange.ground.counters
+        return self.owners[name].exchange.context.counters
 
     def total(self, counter: str) -> int:
         """Return a counter's sum over the owners."""
