@@ -1,16 +1,14 @@
-"""Writes of a collection at its coordinator: mint the dots, keep the whole, send what changed.
+"""Collection writes at the coordinator: mint dots, store the full record, and replicate a delta.
 
-What: ``write`` replaces cells of some members and the collection's own version (its type, life and tags), and returns
-one record for this store and a delta for the others. A collection that loses its last member becomes a tombstone,
-unless this copy may have missed a change (``may_lack_members``): the tombstone would cover what that had added.
+A write replaces the cells of some members and the collection's version (its type, TTL and tags). The new version
+supersedes all that it saw, except tombstones that hide by timestamp. Because every write has a new version, a
+concurrent delete does not remove the collection.
 
-Invariants: the version that a write mints supersedes all versions that it saw, but for deletes that hide by time; it is
-minted anew by every write, so a delete that did not know of the write does not end the collection. Dots of members come
-from an actor of their own, since at an expiry they are forgotten and those of versions are not. Both actors are new
-whenever this process has not held the key without a break (``actors``).
+Removing the last member leaves a tombstone, unless this replica may have missed members (``may_lack_members``). Members
+and versions have separate actors, because an expiry forgets only the dots of members.
 
-Why a delta: it costs the same whatever the collection has. Whoever holds nothing to apply it to says so, and is sent
-the whole (``coordinator.write.group``).
+The size of a delta does not depend on the size of the collection. A replica that has nothing to apply it to asks for
+the full record (``coordinator.write.group``).
 """
 
 from collections.abc import Sequence
@@ -38,15 +36,15 @@ from dynacache.versioning.kernel import (
 )
 from dynacache.versioning.layout import ENTRY, ENTRY_BYTES, ENTRY_LIMIT, N_LIMIT, OWN_BASE, OWN_MEMBERS
 
-__all__ = ["Edit", "Shape", "begun_tags", "may_lack_members", "member_actor", "resumed", "write"]
-
 _HIDES_FOR_MS = 24 * 3600 * 1000
-"""The longest that a tombstone is kept."""
+"""The longest time that a tombstone is kept."""
 
 
 class Edit(NamedTuple):
-    """A member's new payload, None for none, and the dots of the cells that it replaces. ``takes_over``: what these had
-    is in it as well."""
+    """A member's new payload (None removes it) and the dots of the cells it replaces.
+
+    ``takes_over`` means that the payload builds on those cells.
+    """
 
     member: bytes
     payload: bytes | None
@@ -56,8 +54,7 @@ class Edit(NamedTuple):
 
 @attrs.define(unsafe_hash=True)
 class Shape:
-    """What a write says of the collection as a whole; fields as those of a ``Version``. ``tags``: those of the members
-    that it writes, packed."""
+    """The fields of a write's collection ``Version``, and the packed ``tags`` of the members it writes."""
 
     flags: int
     expire_ms: int
@@ -67,16 +64,17 @@ class Shape:
 
 
 def begun_tags(version: Version) -> bytes:
-    """Return the packed tags that a collection was begun with. Where members have others as well, these stand between
-    all tags and the type."""
+    """Return the packed tags that a collection was created with. If it is UNEVEN, they precede the type."""
     if not version.flags & UNEVEN:
         return packed_tags(version.flags, version.payload)
     return version.payload[value_start(version.flags, version.payload, 0) : -1]
 
 
 def member_actor(before: Collection, is_own: bool, issuer: ActorIssuer) -> Actor | None:
-    """Return the actor under which this process goes on writing members of a key, None if it begins a new one;
-    ``is_own``: it has held the key without a break (byte 0 of its record)."""
+    """Return this process's actor for the members of a key, or None if it needs a new one.
+
+    ``is_own`` means that it has held the key continuously (byte 0 of the record).
+    """
     context = before.state.context
     actor = active_actor(context, issuer.member_writer) if is_own and before.own_members else None
     return actor if actor is not None and context[actor] < N_LIMIT // 2 else None
@@ -89,10 +87,10 @@ def resumed(collection: Collection, local: int) -> Collection:
 
 
 def may_lack_members(held: Collection, is_own: bool, issuer: ActorIssuer, unasked: bool) -> bool:
-    """Tell whether others may have members of the very version that is held: a delta was lost, and a later one came.
+    """Return whether this replica may have lost a delta and applied a later one. The arguments are those of ``write``.
 
-    Dots beyond the vector prove the loss. Where the later delta was another writer's nothing shows it, so only who has
-    asked a quorum is sure, or has been the one writer since it holds the collection. Arguments as of ``write``.
+    A dot cloud proves a loss. Nothing reveals it if the later delta came from another writer, so only a quorum read or
+    being the sole writer rules it out.
     """
     if held.state.cloud:
         return True
@@ -112,10 +110,10 @@ def write(
     unasked: bool = False,
     gone: Sequence[bytes] = (),
 ) -> tuple[bytes, bytes]:
-    """Change members of what is held, remove those that are ``gone``, and return (record to keep, record to send).
+    """Apply ``edits``, remove the members in ``gone``, and return (record to store, record to send).
 
-    ``before`` has nothing that has expired. ``history_unknown``: it may not be all there was.
-    ``unasked``: no quorum was asked whether there is more; what begins so yields to that (YIELDING) until a write asks.
+    ``before`` must have nothing expired. ``history_unknown`` means that it may lack earlier versions. ``unasked`` means
+    that there was no quorum read: a collection created that way is YIELDING until a write does one.
     """
     visible = without_hidden(before)
     actor, dot = _actors(before, is_own, issuer, time)
@@ -136,7 +134,7 @@ def write(
     if pages.count:
         version = _version(shape, time, now_ms, old, history_unknown, unasked)
     elif may_lack_members(before, is_own, issuer, unasked):
-        # Dated just after what it replaces: having nothing to show, it must hide nothing that was written elsewhere.
+        # Date the empty version just after the one it replaces, so that it hides no concurrent write.
         replaced_time = max((each.time for each in old.dots.values()), default=time)
         version = _version(shape, min(time, replaced_time + 1), now_ms, old, history_unknown, unasked)
     else:
@@ -158,7 +156,7 @@ def write(
 
 
 def _actors(before: Collection, is_own: bool, issuer: ActorIssuer, time: int) -> tuple[Actor, Dot]:
-    """Return the actor of members and the dot of the new version: our own where we still hold the key, else new."""
+    """Return the actor for members and the dot of the new version."""
     context = before.state.context
     members = member_actor(before, is_own, issuer) or issuer.new_actor(issuer.member_writer, time, context)
     versions = active_actor(context, issuer.writer) if is_own else None
@@ -168,7 +166,7 @@ def _actors(before: Collection, is_own: bool, issuer: ActorIssuer, time: int) ->
 
 
 def _mint(actor: Actor, last_n: int, edits: Sequence[Edit]) -> tuple[dict[bytes, list[tuple[Dot, Edit]]], int]:
-    """Return of every member that is edited what it is given, with new dots, and the actor's last n."""
+    """Return the new dots and edits of each member, and the actor's last counter."""
     minted: dict[bytes, list[tuple[Dot, Edit]]] = {}
     for edit in edits:
         given = minted.setdefault(edit.member, [])
@@ -179,8 +177,7 @@ def _mint(actor: Actor, last_n: int, edits: Sequence[Edit]) -> tuple[dict[bytes,
 
 
 def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> bytes:
-    """Return a new cell of a member that has some. What it takes over from these is as old as it was, and keeps its
-    tags."""
+    """Return a new cell. If it builds on ``held`` cells, it keeps their oldest time and their tags."""
     assert edit.payload is not None, "only a payload has a dot"
     if not (edit.takes_over and edit.replaces):
         return make_cell(dot, time, edit.payload, tags)
@@ -188,7 +185,7 @@ def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> by
 
 
 def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
-    """Return the newest blind delete and the newest expiry, while a replica may bring something older to hide."""
+    """Return the newest blind delete and the newest expiry, while they may still have something to hide."""
     if len(state.dots) == 1 and next(iter(state.dots.values())).kind != TOMBSTONE and fast_paths.enabled:
         return {}
     hiding = [

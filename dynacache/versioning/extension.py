@@ -12,8 +12,6 @@ from dynacache.versioning.collected import is_collected, opened, sealed
 from dynacache.versioning.kernel import MAY_BE_OUTLIVED, Version
 from dynacache.versioning.layout import HEADER, MANY, VALUE, decode, encode
 
-__all__ = ["lacks_mark", "marked", "missed_mark"]
-
 
 def lacks_mark(record: bytes) -> bool:
     """Return whether some version of a record would expire without a tombstone."""

@@ -1,23 +1,18 @@
-"""The causal kernel: what a key's versions mean, on decoded state.
+"""The rules for a key's versions, on decoded state. The packed fast paths are tested against them.
 
-What: a state is a version vector (``context``), dots beyond the vector that a delta may bring (``cloud``), and the live
-versions by dot. A dot that is covered by the context and has no version was superseded. Everything else in this package
-is a packed form of these few functions, and is tested against them.
+A state has a version vector (``context``), dots beyond the vector (``cloud``), and the live versions by dot. A covered
+dot without a version was superseded. See Almeida, Baquero et al. on dotted version vectors and delta-state CRDTs (arXiv
+1410.2803).
 
-Invariants: ``merge`` is associative, commutative and idempotent, resolves nothing and truncates nothing; ``write`` is
-the only thing that supersedes, and it supersedes exactly what its writer saw. One dot at two replicas is one version,
-of which only the expiry may have been raised (by a touch): the longer life wins, 0 meaning never, and a tombstone that
-an expiry left gives way to a life that reaches as long as its own, so that whoever missed a touch does not undo it.
-A TTL shortened in place takes precedence over both (``set_expiry``).
+``merge`` is associative, commutative and idempotent, and resolves no conflict. Only ``write`` supersedes, and only what
+its writer saw. Replicas can disagree about a version's expiry. The longer one wins (0 means never), even against the
+tombstone of an earlier expiry, so a replica that missed a touch does not undo it. A TTL shortened in place beats both
+(``set_expiry``). ``extension`` keeps an extended version from outliving its successor.
 
-Which version a reader gets is decided on reading, by ``resolve``, from (time, actor, n) alone. A tombstone loses to any
-concurrent value unless it is BLIND: the deleter did not know the history, so its time decides. A register that expired
-stays in that order as an EXPIRED tombstone while it has siblings, else an older sibling would return in its place.
-Counter cells are summed and therefore live and expire together; an expired register never hides them.
-
-An extended version could outlive the one that supersedes it elsewhere; ``extension`` prevents that.
-
-After Almeida, Baquero et al., dotted version vectors and delta-state types (arXiv 1410.2803).
+``resolve`` picks the visible version on each read, by (time, actor, n). A tombstone loses to a concurrent value, unless
+it is BLIND and competes by timestamp. An expired register stays as an EXPIRED tombstone while it has siblings, so that
+an older one does not take its place. Counter cells are summed and expire together, and an expired register never hides
+them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -27,63 +22,29 @@ import attrs
 from dynacache.errors import TooManySiblings
 from dynacache.versioning.actors import FLOOR, Actor, Dot
 
-__all__ = [
-    "BLIND",
-    "COLLECTION",
-    "COMPRESSED",
-    "COUNTER",
-    "EMPTY",
-    "EXPIRED",
-    "FILL",
-    "MAY_BE_OUTLIVED",
-    "RAW",
-    "REGISTER",
-    "SIBLING_LIMIT",
-    "SLIDING",
-    "TAGGED",
-    "TOMBSTONE",
-    "UNEVEN",
-    "YIELDING",
-    "Resolution",
-    "State",
-    "Version",
-    "apply_touch",
-    "cells_expiry",
-    "clock_covers",
-    "clock_includes",
-    "covers",
-    "expire",
-    "is_spent",
-    "join_context",
-    "longest",
-    "merge",
-    "next_change",
-    "outlives",
-    "remains",
-    "resolve",
-    "set_expiry",
-    "trimmed",
-    "write",
-]
-
 REGISTER, TOMBSTONE, COUNTER, COLLECTION = 1, 2, 3, 4
-"""Kinds of a version: a plain value, a delete, an actor's cumulative share of a counter, the latest write of a
-collection (its type, life and tags; the members stand beside the versions, see ``collected``)."""
+"""Version kinds: a plain value, a delete, one actor's subtotal of a counter, and a collection's type, TTL and tags."""
 
 RAW, MAY_BE_OUTLIVED, BLIND, FILL, EXPIRED, TAGGED, SLIDING, COMPRESSED = 1, 2, 4, 8, 16, 32, 64, 128
-"""Flags of a version: raw bytes, not msgpack; an older version may live longer; a tombstone that competes by time; a
-cache fill, which yields to whatever it had not seen; a tombstone that an expiry or an invalidation left; the payload
-begins with tags; with a sliding time to live (``attachments``); the client packed the value smaller."""
+"""Version flags.
+
+- RAW: the payload is bytes, not msgpack.
+- MAY_BE_OUTLIVED: an older version may expire later, so this one leaves a tombstone.
+- BLIND: a tombstone that competes by timestamp.
+- FILL: a cache fill, which loses to any concurrent write.
+- EXPIRED: the tombstone of an expiry or invalidation.
+- TAGGED, SLIDING: the payload starts with tags or a sliding TTL (``attachments``).
+- COMPRESSED: the client compressed the value.
+"""
 
 YIELDING = FILL
-"""The same flag of a collection that was begun without asking others for it: when it ends, all that its writers had not
-seen lives on. What its end leaves bears the flag, too, and hides nothing by time."""
+"""Flag of a collection created without a quorum read, and of its tombstone, which hides nothing by timestamp."""
 
 UNEVEN = RAW
-"""The same flag of a collection whose members may have fewer tags than it has itself: one of these ends only some."""
+"""Flag of a collection whose members may have only some of its tags."""
 
 SIBLING_LIMIT = 8
-"""Concurrent versions beyond which a coordinator refuses a write; merge knows no such limit."""
+"""A coordinator refuses a write that would leave more concurrent versions. A merge has no limit."""
 
 _NEVER = 1 << 64
 
@@ -92,9 +53,8 @@ _NEVER = 1 << 64
 class Version:
     """One version of a key.
 
-    ``time`` is a hybrid timestamp; ``expire_ms`` an instant on that clock (0 never; always 0 in a tombstone);
-    ``created_ms`` when the key began to exist, when a tombstone became one, or when its actor began a counter's cell;
-    ``payload`` the value, for a counter the msgpack of its cumulative sum, empty in a tombstone.
+    ``time`` is a hybrid timestamp. ``expire_ms`` is 0 for never, and in tombstones. ``created_ms`` is when the key, the
+    tombstone or the counter cell was created. ``payload`` is the value, or a counter cell's subtotal as msgpack.
     ``ttl_time`` is the hybrid time at which the TTL was last shortened in place (``set_expiry``), or 0.
     """
 
@@ -114,7 +74,7 @@ class Version:
 
 @attrs.define(unsafe_hash=True)
 class State:
-    """All that a replica knows of one key. Treat the mappings as immutable."""
+    """A replica's state for one key. Treat the mappings as immutable."""
 
     context: Mapping[Actor, int]
     cloud: frozenset[Dot]
@@ -123,9 +83,11 @@ class State:
 
 @attrs.define(unsafe_hash=True)
 class Resolution:
-    """What a reader sees: the ``base`` register if one is visible, the counter ``cells`` that add to it (newest first),
-    the writes of ``collections`` (newest first), the newest of all as ``winner``, and the ``losers``: registers that
-    live on beside the base, newest first."""
+    """What a reader sees. All tuples are newest first.
+
+    ``base`` is the visible register, ``cells`` are the counter cells that add to it, and ``collections`` are the
+    collection versions. ``winner`` is the newest of these. ``losers`` are the other live registers.
+    """
 
     winner: Dot | None
     base: Dot | None
@@ -169,12 +131,12 @@ def clock_includes(larger: Mapping[Actor, int], smaller: Mapping[Actor, int]) ->
 
 
 def covers(state: State, dot: Dot) -> bool:
-    """Return whether the state has seen the dot, be it alive or superseded."""
+    """Return whether the state has seen the dot, as a live or a superseded version."""
     return clock_covers(state.context, dot) or dot in state.cloud
 
 
 def merge(first: State, second: State) -> State:
-    """Join what two replicas know: a version lives if both have it, or one has it and the other never saw its dot."""
+    """Merge two replicas. A version survives if both have it, or if the other has not seen its dot."""
     dots: dict[Dot, Version] = {}
     for dot, version in first.dots.items():
         other = second.dots.get(dot)
@@ -189,9 +151,9 @@ def merge(first: State, second: State) -> State:
 
 
 def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int] | None) -> State:
-    """Add a version under a fresh dot: it supersedes everything held, or with a context exactly what that covers.
+    """Add a version under a new dot. It supersedes what ``context`` covers, or everything without one.
 
-    Raises TooManySiblings if more than SIBLING_LIMIT versions would stand beside each other (counter cells aside).
+    Raises TooManySiblings above SIBLING_LIMIT concurrent values and tombstones.
     """
     joined = dict(state.context) if context is None else join_context(state.context, context)
     joined[dot[0]] = dot[1]
@@ -209,7 +171,7 @@ def write(state: State, dot: Dot, version: Version, context: Mapping[Actor, int]
 
 
 def resolve(dots: Mapping[Dot, Version], now_ms: int | None) -> Resolution:
-    """Decide what a reader at ``now_ms`` sees; None leaves expiry out of it."""
+    """Decide what a reader sees at ``now_ms``. None ignores expiry."""
     deleted = hidden = (-1, ((0, 0), 0))
     registers: list[tuple[int, Dot]] = []
     cells: list[tuple[int, Dot]] = []
@@ -253,7 +215,7 @@ def resolve(dots: Mapping[Dot, Version], now_ms: int | None) -> Resolution:
 
 
 def _fills_yield(dots: Mapping[Dot, Version]) -> bool:
-    """Return whether something stands beside the fills that they had not seen: a value, alive or ended, or a delete."""
+    """Return whether fills lose to a concurrent value (live or expired) or delete."""
     return any(
         v.kind == COLLECTION
         or (v.kind == REGISTER and not v.flags & FILL)
@@ -263,9 +225,10 @@ def _fills_yield(dots: Mapping[Dot, Version]) -> bool:
 
 
 def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
-    """Return the instant at which all counter cells, or all writes of collections, expire together; 0 if never or if
-    there are none. It is the longest expiry since the TTL was last shortened. Hidden versions count only if there
-    are no others."""
+    """Return the shared expiry of the counter cells or collection versions, or 0 if there is none.
+
+    It is the longest expiry since the TTL was last shortened. Hidden versions count only if there are no others.
+    """
     versions = [version for version in dots.values() if version.kind == kind]
     if len(versions) < 2:
         return versions[0].expire_ms if versions else 0
@@ -276,8 +239,7 @@ def cells_expiry(dots: Mapping[Dot, Version], kind: int = COUNTER) -> int:
 
 
 def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
-    """Return the (time, dot) up to which cells, or writes of collections, are hidden: by a delete whose writer did not
-    see everything, and the latter also by what an expiry left."""
+    """Return the (time, dot) up to which a blind delete hides versions of a kind. An expiry hides collections too."""
     hidden = (-1, ((0, 0), 0))
     for dot, version in dots.items():
         if version.kind == TOMBSTONE and version.flags & BLIND and (kind == COLLECTION or not version.flags & EXPIRED):
@@ -286,15 +248,17 @@ def _hidden_until(dots: Mapping[Dot, Version], kind: int) -> tuple[int, Dot]:
 
 
 def next_change(dots: Mapping[Dot, Version]) -> int:
-    """Return the next instant at which something expires; 0 if nothing ever does."""
+    """Return the time of the next expiry, or 0."""
     instants = [version.expire_ms for version in dots.values() if version.kind == REGISTER]
     instants += (cells_expiry(dots), cells_expiry(dots, COLLECTION))
     return min((instant for instant in instants if instant), default=0)
 
 
 def expire(state: State, now_ms: int) -> State:
-    """Turn every version that has expired into the tombstone it leaves; the same state if there is none. What was
-    hidden goes with what was seen, and may live on elsewhere."""
+    """Turn expired versions into tombstones. Returns the argument if there are none.
+
+    Hidden counter cells and collection versions go with the visible ones, and may survive on other replicas.
+    """
     together = {kind: 0 < cells_expiry(state.dots, kind) <= now_ms for kind in (COUNTER, COLLECTION)}
     dots: dict[Dot, Version] = {}
     changed = False
@@ -315,7 +279,7 @@ def expire(state: State, now_ms: int) -> State:
 
 
 def is_spent(state: State) -> bool:
-    """Return whether nothing but expiries is left that no older version can outlive: the key may be forgotten."""
+    """Return whether the key may be forgotten: it has only expired versions that no older one can outlive."""
     return all(v.flags & EXPIRED and not v.flags & MAY_BE_OUTLIVED for v in state.dots.values())
 
 
@@ -330,8 +294,10 @@ def outlives(dots: Mapping[Dot, Version], expire_ms: int) -> bool:
 
 
 def apply_touch(state: State, expire_ms: int, dot: Dot | None) -> State:
-    """Raise the life of what a reader sees to ``expire_ms``; the same state if ``dot`` is not part of it, or nothing
-    would live longer. No dot is minted and no order changes."""
+    """Extend the visible value's expiry to ``expire_ms``, without minting a dot.
+
+    Returns the argument if ``dot`` is not part of that value, or if nothing is extended.
+    """
     seen = resolve(state.dots, None)
     parts = [*seen.parts, *seen.collections[:1]]
     if dot is not None and dot not in (seen.base, *seen.cells, *seen.collections):
@@ -372,7 +338,7 @@ def trimmed(state: State) -> State:
 
 
 def remains(version: Version) -> Version:
-    """Return the tombstone that the end of a version leaves."""
+    """Return the tombstone of an expired or invalidated version."""
     flags = version.flags & MAY_BE_OUTLIVED | EXPIRED
     if version.kind == COLLECTION and version.flags & YIELDING:
         flags |= YIELDING
@@ -394,11 +360,11 @@ def _join_version(first: Version, second: Version) -> Version:
 
 
 def _compact(context: dict[Actor, int], cloud: frozenset[Dot]) -> frozenset[Dot]:
-    """Absorb into the vector the dots that continue it (in place); return the rest."""
+    """Move the dots that continue the vector into it, in place, and return the rest."""
     if not cloud:
         return cloud
     loose = []
-    # A change of thousands of members names as many dots, nearly all of which the vector covers.
+    # A large delta has thousands of dots, nearly all of which the vector covers.
     for actor, n in sorted([dot for dot in cloud if dot[1] > context.get(dot[0], 0)]):
         if n == context.get(actor, 0) + 1:
             context[actor] = n

@@ -1,14 +1,7 @@
-"""Minting on packed records: what a coordinator makes of a write over what it holds.
+"""Writes and deletes of packed records at the coordinator, which mint dots.
 
-What: ``write`` and ``delete`` take the bytes of ``layout`` and return one record for this store and one for the wire;
-the old record is never changed. What most writes meet (no old record, one live version) is decided on the bytes, the
-rest by the kernel.
-
-Invariants: every result equals what the kernel says of the decoded states, in canonical form, whatever path was taken.
-A writer goes on under its own actor only while byte 0 says that it held the key without a break since it created it.
-
-Why apart from ``packed``: these functions mint dots and are called at coordinators alone; everything there merges and
-compares, and is called everywhere.
+The common cases (no old record, or one live version) are decided on the bytes, and the rest by the kernel. Both paths
+give the same canonical bytes. A process reuses its actor only while byte 0 says that it has held the key continuously.
 """
 
 import struct
@@ -47,8 +40,6 @@ from dynacache.versioning.layout import (
     has_dots_below_floor,
 )
 
-__all__ = ["delete", "mint", "split", "write"]
-
 # local, kind, flags, entry_count, (index and time), expire_ms, created_ms, and the first entry
 _read_first = struct.Struct(">BBBB9xQQQII").unpack_from
 # kind, flags, entry_count, index, time, expire_ms, created_ms, and the only entry: all but byte 0
@@ -71,12 +62,11 @@ def write(
     context: Context | None = None,
     history_unknown: bool = False,
 ) -> tuple[bytes, bytes]:
-    """Write a value over ``old`` and return (record to keep, record to send).
+    """Write a value over ``old`` and return (record to store, record to send).
 
-    Without context it supersedes all that ``old`` holds, with one exactly what that covers. ``flags`` are those of the
-    value (RAW, FILL, TAGGED, SLIDING, COMPRESSED); ``history_unknown`` says that ``old`` may not be all there is.
-    A version that may end before one that it supersedes, be it by its expiry or by a tag that the other lacks, is
-    MAY_BE_OUTLIVED. Raises TooManySiblings or Overloaded; then nothing was minted that anyone has seen.
+    It supersedes what ``context`` covers, or all of ``old`` without one. ``history_unknown`` means that ``old`` may
+    lack earlier versions. The version gets MAY_BE_OUTLIVED if it may expire or be invalidated before one that it
+    supersedes. Raises TooManySiblings or Overloaded, with no visible effect.
     """
     if old is None:
         if context is not None:
@@ -104,10 +94,9 @@ def write(
 def delete(
     old: bytes | None, issuer: ActorIssuer, time: int, now_ms: int, context: Context | None = None, blind: bool = False
 ) -> tuple[bytes, bytes]:
-    """Write a tombstone over ``old`` and return (record to keep, record to send).
+    """Write a tombstone over ``old`` and return (record to store, record to send).
 
-    ``blind`` says that the coordinator could not learn the key's clock: the tombstone then competes by time. Raises
-    TooManySiblings or Overloaded; then nothing changed.
+    A ``blind`` delete does not know the key's clock, and competes by timestamp. Raises like ``write``.
     """
     flags = BLIND if blind else 0
     if old is None and context is None:
@@ -121,24 +110,23 @@ def delete(
 
 
 def mint(old: bytes | None, state: State, context: dict[Actor, int] | None, issuer: ActorIssuer, time: int) -> Dot:
-    """Return a dot never minted before: the next of our actor if ``old`` says that we still hold it, else the first of
-    a new actor. ``state`` is ``old`` decoded."""
+    """Return a new dot, from our actor if we still hold it, or else from a new one. ``state`` is ``old`` decoded."""
     clock = state.context if context is None else kernel.join_context(state.context, context)
     own = active_actor(clock, issuer.writer) if old is not None and old[0] & OWN_BASE else None
-    # A context that knows more of our actor than we do is no proof that we held on to it.
+    # If the context has later dots of our actor than we do, we have not held the key continuously.
     if own is not None and clock[own] == state.context.get(own, 0) < N_LIMIT:
         return own, clock[own] + 1
     return issuer.new_actor(issuer.writer, time, clock), 1
 
 
 def split(state: State, own: int = OWN_BASE) -> tuple[bytes, bytes]:
-    """Pack a state that this process coordinated: (record to keep, record to send)."""
+    """Pack a state that this process coordinated as (record to store, record to send)."""
     local = encode(state, own)
     return local, _WIRE + local[1:]
 
 
 def _may_lack_a_tag(flags: int, payload: bytes, unknown: bool, held_flags: int, old: bytes, count: int) -> bool:
-    """Tell whether the one value in ``old``, or one that it superseded, may lack a tag that a new value has."""
+    """Return whether the value in ``old``, or one that it superseded, may lack a tag of the new value."""
     return (
         unknown
         or held_flags & MAY_BE_OUTLIVED != 0
@@ -157,7 +145,7 @@ def _supersede(
     now_ms: int,
     history_unknown: bool,
 ) -> tuple[bytes, bytes]:
-    """Replace everything in ``old``: only its clock and the life of what it held matter."""
+    """Replace everything in ``old``. Only its clock, expiry and tags matter."""
     local, held_kind, held_flags, count, _, _, held_expire, created = HEADER.unpack_from(old)
     if held_kind == MANY or count == ENTRY_LIMIT or has_dots_below_floor(old):
         return _write_state(kind, old, issuer, time, expire_ms, flags, payload, now_ms, None, history_unknown)
@@ -175,9 +163,9 @@ def _supersede(
 
 
 def _advance(entries: bytes, own: int, issuer: ActorIssuer, time: int) -> tuple[bytes, int]:
-    """Mint the next dot into a packed clock: (clock, index of the dot's entry). As ``mint``, on bytes."""
+    """Like ``mint``, on a packed clock. Returns the new clock and the index of the dot's entry."""
     if own:
-        # The youngest of our actors is the one we hold; older ones came back by merge.
+        # We hold our youngest actor. Older ones came back in a merge.
         writer, inactive = _N.pack(issuer.writer), len(entries) - ENTRY_BYTES * (ACTIVE_ACTORS + 1)
         too_old = entries[inactive : inactive + _WRITER_AT] if inactive >= 0 else FLOOR_MARK
         for position in range(len(entries) - ENTRY_BYTES, -1, -ENTRY_BYTES):
@@ -193,7 +181,7 @@ def _advance(entries: bytes, own: int, issuer: ActorIssuer, time: int) -> tuple[
 
 
 def _holds_member_actor(old: bytes) -> bool:
-    """Return whether this process may go on with the actor that last wrote members of the key."""
+    """Return whether this process may reuse the actor that last wrote members of the key."""
     return bool(old[0] & OWN_BASE and (old[0] & OWN_MEMBERS or (is_collected(old) and opened(old).own_members)))
 
 
@@ -209,7 +197,7 @@ def _write_state(
     context: Context | None,
     history_unknown: bool,
 ) -> tuple[bytes, bytes]:
-    """The general case of ``write`` and ``delete``, by the kernel."""
+    """The general path of ``write`` and ``delete``."""
     state = EMPTY if old is None else decode(old)
     clock = None if context is None else context.clock
     unseen = clock is not None and not kernel.clock_includes(state.context, clock)

@@ -1,4 +1,4 @@
-"""Collections merge as the kernel says, whatever way their records take."""
+"""Collections merge like the kernel, in any delivery order."""
 
 from random import Random
 
@@ -15,11 +15,11 @@ from dynacache.versioning.layout import decode
 from tests.versioning.records import collect
 
 NOW_MS = 1_000_000
-CELL = 99  # a kind of version that only this test knows: a member's cell
+CELL = 99  # a version kind for a member's cell, used only here
 
 
 def whole_state(record: bytes) -> State:
-    """Return what a record holds as one state of the kernel, in which every cell is a version."""
+    """Return a record as one kernel state, in which every cell is a version."""
     collection = opened(record)
     dots: dict[Dot, Version] = dict(collection.state.dots)
     for member, cells in collection.pages.items():
@@ -33,7 +33,7 @@ def members(record: bytes | None) -> dict[bytes, list[bytes]]:
 
 
 class Replica:
-    """One copy, and the process that coordinates on it."""
+    """A replica and its coordinator."""
 
     def __init__(self, incarnation: int) -> None:
         self.issuer = ActorIssuer(incarnation)
@@ -48,7 +48,7 @@ class Replica:
         return sent
 
     def take(self, incoming: bytes) -> None:
-        """Merge, and hold the result against the kernel's."""
+        """Merge, and compare the result with the kernel's."""
         if self.record is None:
             if not packed.is_partial(incoming):
                 self.record = packed.held(incoming)
@@ -58,7 +58,7 @@ class Replica:
         found = whole_state(self.record)
         if any(version.kind == COLLECTION for version in joined.dots.values()):
             assert found == joined
-        else:  # members of a collection that somebody replaced: whoever did had seen them
+        else:  # the write that replaced the collection had seen these members
             assert found.dots == {dot: version for dot, version in joined.dots.items() if version.kind != CELL}
 
 
@@ -109,7 +109,7 @@ def test_an_added_member_survives_a_concurrent_removal() -> None:
     assert set(members(first.record)) == set(members(second.record)) == {b"apple"}
 
 
-def test_an_added_member_survives_a_concurrent_delete_of_the_key_and_what_that_saw_does_not() -> None:
+def test_a_delete_of_the_key_removes_only_the_members_it_saw() -> None:
     first, second = Replica(1), Replica(2)
     second.take(first.edit(1, b"old", b""))
     assert first.record is not None
@@ -129,7 +129,7 @@ def test_a_collection_that_loses_its_last_member_is_a_tombstone() -> None:
     assert replica.record[1] == packed.TOMBSTONE
 
 
-def test_removed_members_leave_nothing_with_those_that_stay() -> None:
+def test_removed_members_leave_no_trace() -> None:
     first, second, plain = Replica(1), Replica(2), Replica(1)
     second.take(first.edit(1, b"stays", b""))
     plain.edit(1, b"stays", b"")
@@ -157,7 +157,7 @@ def test_a_delta_does_not_grow_with_the_collection() -> None:
     assert max(sizes) < min(sizes) + 8 < 250
 
 
-def test_members_go_with_the_life_of_the_collection_and_a_longer_life_elsewhere_keeps_them() -> None:
+def test_members_expire_with_the_collection_unless_another_replica_has_a_longer_ttl() -> None:
     first, second = Replica(1), Replica(2)
     shape = Shape(0, NOW_MS + 1_000, 0, b"\x01")
     first.record, whole = collect(None, first.issuer, 1, [Edit(b"a", b"", ())], shape)
@@ -173,13 +173,13 @@ def test_members_go_with_the_life_of_the_collection_and_a_longer_life_elsewhere_
     assert packed.is_partial(sent)
     outlived, _ = collect(second.record, second.issuer, 3, [], shape)
     left = packed.clean(outlived, NOW_MS + 2_000)
-    assert left is not None  # somebody may know of the longer life only
+    assert left is not None  # a replica may have seen only the longer TTL
     assert left[1] == packed.TOMBSTONE
     merged = packed.merge(left, packed.strip_local(second.record))
     assert not members(merged)  # ... and must not bring the members back
 
 
-def test_what_was_begun_without_asking_ends_what_it_has_seen_and_nothing_older() -> None:
+def test_a_yielding_collection_expires_only_the_members_it_has_seen() -> None:
     first, second, third = Replica(1), Replica(2), Replica(3)
     second.edit(1, b"older", b"")
     first.record, whole = collect(None, first.issuer, 2, [Edit(b"a", b"", ())], unasked=True)
@@ -207,7 +207,7 @@ def test_what_was_begun_without_asking_ends_what_it_has_seen_and_nothing_older()
         assert cell_dot(cell) not in dots, "what was forgotten is not minted twice"
 
 
-def test_what_ended_stays_ended_when_what_had_ended_beside_it_is_replaced() -> None:
+def test_expired_members_stay_expired_when_a_sibling_tombstone_is_replaced() -> None:
     first, second = ActorIssuer(1), ActorIssuer(2)
     shape = Shape(0, NOW_MS + 1_000, 0, b"\x01")
     begun, elsewhere = collect(None, first, 1, [Edit(b"a", b"", ())], unasked=True)
@@ -222,7 +222,7 @@ def test_what_ended_stays_ended_when_what_had_ended_beside_it_is_replaced() -> N
     assert set(members(packed.merge(merged, elsewhere))) == {b"d"}, "who wrote b had seen a, and both have ended"
 
 
-def test_what_lives_on_elsewhere_does_so_too_where_it_has_been_replaced_since() -> None:
+def test_members_with_a_longer_ttl_elsewhere_survive_after_that_version_is_replaced() -> None:
     first, second = ActorIssuer(1), ActorIssuer(2)
     shape = Shape(0, NOW_MS + 1_000, 0, b"\x01")
     begun, sent = collect(None, first, 1, [Edit(b"a", b"", ())], shape, history_unknown=True, unasked=True)
@@ -235,7 +235,7 @@ def test_what_lives_on_elsewhere_does_so_too_where_it_has_been_replaced_since() 
         assert set(members(merged)) == {b"a", b"b"}
 
 
-def test_a_copy_whose_collection_has_expired_mints_no_dot_twice() -> None:
+def test_a_replica_reuses_no_dot_after_its_collection_expired() -> None:
     first, second, third = Replica(1), Replica(2), Replica(3)
     behind = first.edit(1, b"a", b"")
     second.take(behind)
@@ -248,14 +248,14 @@ def test_a_copy_whose_collection_has_expired_mints_no_dot_twice() -> None:
     first.take(ending)
     assert first.record is not None
     first.record = packed.clean(first.record, NOW_MS + 2_000)
-    first.take(behind)  # what this process wrote first comes back, and what it wrote later does not
+    first.take(behind)  # its first write comes back, but not its later one
     first.record, written = packed.write(first.record, first.issuer, 9 << 16, 0, 0, b"new", NOW_MS + 3_000)
     third.take(written)
     assert third.record is not None
     assert packed.time_of(third.record) == 9 << 16, "the third copy takes the write for one that it has seen"
 
 
-def test_what_is_left_of_a_collection_since_a_time_is_whole() -> None:
+def test_since_on_a_full_collection_returns_a_full_collection() -> None:
     replica, other = Replica(1), Replica(2)
     other.take(replica.edit(1, b"old", b""))
     other.take(replica.edit(5, b"new", b""))
@@ -272,7 +272,7 @@ def test_what_is_left_of_a_collection_since_a_time_is_whole() -> None:
     assert packed.since(replica.record, 6 << 16) is None
 
 
-def test_what_is_left_of_a_change_since_a_time_is_a_change() -> None:
+def test_since_on_a_delta_returns_a_delta() -> None:
     replica = Replica(1)
     replica.edit(1, b"old", b"")
     change = packed.merge(replica.edit(2, b"first", b""), replica.edit(5, b"second", b""))
@@ -282,8 +282,8 @@ def test_what_is_left_of_a_change_since_a_time_is_a_change() -> None:
     assert set(members(kept)) == {b"second"}
 
 
-def test_a_collection_beside_a_later_value_of_its_writer_is_left_out_only_if_it_stays_elsewhere() -> None:
-    """The value alone is an ordinary record, and says that its writer's earlier versions are over."""
+def test_since_drops_a_collection_beside_a_later_value_only_if_its_dot_stays_uncovered() -> None:
+    """The value alone would be an ordinary record, whose clock supersedes its writer's earlier versions."""
     replica = Replica(1)
     replica.edit(1, b"old", b"")
     assert replica.record is not None

@@ -1,4 +1,4 @@
-"""What a coordinator mints for a collection; `test_collecting` holds the merges of it against the kernel."""
+"""Collection writes at the coordinator. `test_collecting` covers their merges."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def actor_of(record: bytes, issuer: ActorIssuer) -> Actor | None:
     return member_actor(opened(record), record[0] & OWN_BASE != 0, issuer)
 
 
-def test_versions_and_members_have_actors_of_their_own_that_go_on_while_the_key_is_held() -> None:
+def test_versions_and_members_keep_separate_actors_while_the_key_is_held() -> None:
     issuer = ActorIssuer(7)
     record = add(add(None, issuer, b"a"), issuer, b"b")
     members = {cell_dot(cell)[0] for _, cells in opened(record).pages.items() for cell in listed(cells)}
@@ -33,7 +33,7 @@ def test_versions_and_members_have_actors_of_their_own_that_go_on_while_the_key_
     assert actor_of(again, issuer) == (65538, 7)
 
 
-def test_a_plain_write_between_two_collections_goes_on_under_the_actor_of_versions() -> None:
+def test_a_plain_write_between_two_collections_reuses_the_version_actor() -> None:
     issuer = ActorIssuer(7)
     record, _ = packed.write(add(None, issuer, b"a"), issuer, 2 << 16, 0, 0, b"x", NOW)
     assert list(decode(record).dots) == [((65537, issuer.writer), 2)]
@@ -59,7 +59,7 @@ def test_a_collection_that_expires_is_marked(history_unknown: bool) -> None:
     assert longer.flags & MAY_BE_OUTLIVED
 
 
-def test_what_is_begun_without_asking_yields_until_a_write_has_asked() -> None:
+def test_a_collection_created_without_a_quorum_read_yields_until_a_write_does_one() -> None:
     issuer = ActorIssuer(7)
 
     def written(old: bytes | None, member: bytes, unasked: bool) -> bytes:
@@ -79,7 +79,7 @@ def test_what_is_begun_without_asking_yields_until_a_write_has_asked() -> None:
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_the_next_collection_under_a_key_goes_on_under_the_actors_of_the_last(is_deleted: bool) -> None:
+def test_a_recreated_collection_reuses_the_actors(is_deleted: bool) -> None:
     issuer, record = ActorIssuer(7), None
     seen: set[Dot] = set()
     for time in range(1, 300):
@@ -100,8 +100,8 @@ def test_the_next_collection_under_a_key_goes_on_under_the_actors_of_the_last(is
     )
 
 
-def test_who_knows_that_it_missed_a_change_does_not_end_the_collection() -> None:
-    """The tombstone covered members that its writer had never seen."""
+def test_a_replica_that_missed_a_delta_writes_no_tombstone() -> None:
+    """The tombstone would cover members that its writer has not seen."""
     story = Story()
     story.perform("a", "set.add", [b"first"], others=("b",))
     story.change("a", "set.add", [b"missed"])

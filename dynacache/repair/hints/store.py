@@ -21,8 +21,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.kernel import covers
 from dynacache.versioning.layout import decode
 
-__all__ = ["HINT_OVERHEAD_BYTES", "SCAN_LIMIT", "Hint", "HintStore"]
-
 HINT_OVERHEAD_BYTES = 200
 """The memory of a hint without its key and record."""
 
