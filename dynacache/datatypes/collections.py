@@ -23,14 +23,14 @@ from dynacache.datatypes.orders import Orders
 from dynacache.errors import InvalidRequest, WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import ActorIssuer
-from dynacache.versioning.attachments import attach_life, join_tags, packed_tags, sliding_ms_of, united
+from dynacache.versioning.attachments import attach_life, join_tags, packed_tags, sliding_ms_of, union_tags
 from dynacache.versioning.cells import Cells
 from dynacache.versioning.collected import Collection, opened
 from dynacache.versioning.collecting import expire, without_hidden
 from dynacache.versioning.collection_writes import (
     Edit,
     Shape,
-    begun_tags,
+    initial_tags,
     may_lack_members,
     member_actor,
     resumed,
@@ -201,8 +201,8 @@ def perform(
     code = members.type_code
     gone = [code + member for member, _, replaces, _ in outcome.changes if replaces is None]
     edits = [
-        Edit(code + member, payload, replaces, takes_over)
-        for member, payload, replaces, takes_over in outcome.changes
+        Edit(code + member, payload, replaces, is_cumulative)
+        for member, payload, replaces, is_cumulative in outcome.changes
         if replaces is not None
     ]
     if members.is_mixed:
@@ -288,9 +288,9 @@ def _shape(state: State, type_code: int, terms: Terms, creates: bool) -> Shape:
             sliding_ms = sliding_ms_of(versions[0].flags, versions[0].payload)
     held = [packed_tags(version.flags, version.payload) for version in versions]
     named = join_tags(terms.tags) if terms.tags else b""
-    begun = united(map(begun_tags, versions)) if versions else named
+    begun = union_tags(map(initial_tags, versions)) if versions else named
     written = named or begun
-    tags = united([*held, written])
+    tags = union_tags([*held, written])
     flags, payload = TAGGED if tags else 0, tags
     if len({tags, written, *held}) > 1 or any(version.flags & UNEVEN for version in versions):
         flags, payload = flags | UNEVEN, tags + begun

@@ -23,7 +23,7 @@ from dynacache.datatypes.sums import bounded, bounded_total, check_increment
 from dynacache.errors import WrongType
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
-from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, united, value_start
+from dynacache.versioning.attachments import may_lack_a_tag, packed_tags, tags_of, union_tags, value_start
 from dynacache.versioning.collected import member_count
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.fates import oldest_of
@@ -171,7 +171,7 @@ def _number(cell: Version) -> Number:
 
 def _seen_tags(state: State, seen: Resolution) -> bytes:
     """Return the packed tags of the visible number. A new cell inherits them, to be invalidated with it."""
-    return united([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in seen.parts])
+    return union_tags([packed_tags(state.dots[part].flags, state.dots[part].payload) for part in seen.parts])
 
 
 def _base_number(state: State, seen: Resolution, digits: bool) -> Number | None:

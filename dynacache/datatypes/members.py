@@ -172,14 +172,14 @@ class Call:
 class Change(NamedTuple):
     """A member's new payload (None adds no cell), and the dots of the cells it replaces.
 
-    A ``replaces`` of None removes the member with all its cells. ``takes_over`` means that the payload builds on the
+    A ``replaces`` of None removes the member with all its cells. ``is_cumulative`` means that the payload builds on the
     replaced cells.
     """
 
     member: bytes
     payload: bytes | None
     replaces: tuple[Dot, ...] | None
-    takes_over: bool = False
+    is_cumulative: bool = False
 
 
 class Outcome(NamedTuple):
@@ -205,7 +205,7 @@ def replaced(members: Members, member: bytes, payload: bytes) -> Change:
 
 def extended(members: Members, member: bytes, payload: bytes) -> Change:
     """Return the change that builds on a member's content. ``payload`` includes that content."""
-    return replaced(members, member, payload)._replace(takes_over=True)
+    return replaced(members, member, payload)._replace(is_cumulative=True)
 
 
 def removed(members: Members, names: Iterable[bytes]) -> list[Change]:

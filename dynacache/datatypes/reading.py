@@ -12,7 +12,7 @@ import attrs
 from dynacache.datatypes.counter import payload_of, plain_sum
 from dynacache.datatypes.register import number_of
 from dynacache.versioning import kernel
-from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, united, value_start
+from dynacache.versioning.attachments import ATTACHED, SLIDING_BYTES, packed_tags, tags_of, union_tags, value_start
 from dynacache.versioning.collected import opened
 from dynacache.versioning.collecting import expire, without_hidden
 from dynacache.versioning.encoding import pack
@@ -101,7 +101,7 @@ def _read_collected(record: bytes, now_ms: int) -> View:
     others.pop(newest.payload[-1:])
     siblings = [_sibling(other, b"") for other in others.values()]
     siblings += [_sibling(state.dots[dot]) for dot in (seen.base, *seen.losers) if dot is not None]
-    tags = united([packed_tags(each.flags, each.payload) for each in live])
+    tags = union_tags([packed_tags(each.flags, each.payload) for each in live])
     flags = newest.flags & ~(TAGGED | UNEVEN) | (TAGGED if tags else 0)
     attached = newest.payload[: SLIDING_BYTES if flags & SLIDING else 0] + tags
     times = newest.time, reduce(kernel.longest, [each.expire_ms for each in live]), newest.created_ms

@@ -92,7 +92,7 @@ def join_tags(tags: Iterable[bytes]) -> bytes:
     return len(packed).to_bytes(_LENGTH_BYTES, "big") + packed
 
 
-def united(blocks: Iterable[bytes]) -> bytes:
+def union_tags(blocks: Iterable[bytes]) -> bytes:
     """Return the union of packed tag sets, or empty bytes."""
     different = {block for block in blocks if block}
     if len(different) < 2:

@@ -21,7 +21,14 @@ from typing import Final
 
 from dynacache import fast_paths
 from dynacache.versioning.actors import Dot
-from dynacache.versioning.attachments import ANY_TAG, is_well_formed_attachment, join_tags, tags_of, united, value_start
+from dynacache.versioning.attachments import (
+    ANY_TAG,
+    is_well_formed_attachment,
+    join_tags,
+    tags_of,
+    union_tags,
+    value_start,
+)
 from dynacache.versioning.kernel import TAGGED
 
 _HEAD = struct.Struct(">QIIQ")
@@ -65,15 +72,15 @@ def make_cell(
     return b"".join((_HEAD.pack(dot[0][0], dot[0][1], dot[1], time), origin, payload))
 
 
-def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, taken_over: Sequence[bytes]) -> bytes:
+def continued_cell(dot: Dot, time: int, payload: bytes, tags: bytes, previous: Sequence[bytes]) -> bytes:
     """Pack a cell that builds on others. It keeps their oldest time, and the earliest time of each tag."""
-    origins = [cell_origin(cell) for cell in taken_over]
+    origins = [cell_origin(cell) for cell in previous]
     if len(origins) == 1 and not tags and not origins[0][1] and fast_paths.enabled:
         return make_cell(dot, time, payload, b"", origins[0][0])
     oldest = min([each for each, _ in origins], default=time)
-    tags = united([tags, *(each for _, each in origins)])
+    tags = union_tags([tags, *(each for _, each in origins)])
     first = dict.fromkeys(tags_of(TAGGED, tags) if tags else (), time)
-    for cell in taken_over if tags else ():
+    for cell in previous if tags else ():
         for tag, since in _tags_since(cell):
             name = ANY_TAG if ANY_TAG in first else tag
             first[name] = min(first[name], since)

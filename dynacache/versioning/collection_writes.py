@@ -43,13 +43,13 @@ _HIDES_FOR_MS = 24 * 3600 * 1000
 class Edit(NamedTuple):
     """A member's new payload (None removes it) and the dots of the cells it replaces.
 
-    ``takes_over`` means that the payload builds on those cells.
+    ``is_cumulative`` means that the payload builds on those cells.
     """
 
     member: bytes
     payload: bytes | None
     replaces: tuple[Dot, ...]
-    takes_over: bool = False
+    is_cumulative: bool = False
 
 
 @attrs.define(unsafe_hash=True)
@@ -63,7 +63,7 @@ class Shape:
     tags: bytes = b""
 
 
-def begun_tags(version: Version) -> bytes:
+def initial_tags(version: Version) -> bytes:
     """Return the packed tags that a collection was created with. If it is UNEVEN, they precede the type."""
     if not version.flags & UNEVEN:
         return packed_tags(version.flags, version.payload)
@@ -118,7 +118,7 @@ def write(
     visible = without_hidden(before)
     actor, dot = _actors(before, is_own, issuer, time)
     old = before.state
-    kept = _still_hiding(old, now_ms)
+    kept = _hiding_tombstones(old, now_ms)
     minted, last_n = _mint(actor, old.context.get(actor, 0), edits)
     replaced = {each for edit in edits for each in edit.replaces}
     fresh: dict[bytes, list[bytes]] = {}
@@ -138,7 +138,7 @@ def write(
         replaced_time = max((each.time for each in old.dots.values()), default=time)
         version = _version(shape, min(time, replaced_time + 1), now_ms, old, history_unknown, unasked)
     else:
-        version = _gone(time, now_ms)
+        version = _tombstone(time, now_ms)
     context = {**old.context, dot[0]: dot[1]}
     if last_n:
         context[actor] = last_n
@@ -179,12 +179,12 @@ def _mint(actor: Actor, last_n: int, edits: Sequence[Edit]) -> tuple[dict[bytes,
 def _cell(dot: Dot, time: int, edit: Edit, held: list[bytes], tags: bytes) -> bytes:
     """Return a new cell. If it builds on ``held`` cells, it keeps their oldest time and their tags."""
     assert edit.payload is not None, "only a payload has a dot"
-    if not (edit.takes_over and edit.replaces):
+    if not (edit.is_cumulative and edit.replaces):
         return make_cell(dot, time, edit.payload, tags)
     return continued_cell(dot, time, edit.payload, tags, [cell for cell in held if cell_dot(cell) in edit.replaces])
 
 
-def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
+def _hiding_tombstones(state: State, now_ms: int) -> dict[Dot, Version]:
     """Return the newest blind delete and the newest expiry, while they may still have something to hide."""
     if len(state.dots) == 1 and next(iter(state.dots.values())).kind != TOMBSTONE and fast_paths.enabled:
         return {}
@@ -197,7 +197,7 @@ def _still_hiding(state: State, now_ms: int) -> dict[Dot, Version]:
     return {dot: state.dots[dot] for dot in newest.values()}
 
 
-def _gone(time: int, now_ms: int) -> Version:
+def _tombstone(time: int, now_ms: int) -> Version:
     return Version(TOMBSTONE, 0, time, 0, now_ms, b"")
 
 

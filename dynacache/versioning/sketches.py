@@ -69,7 +69,7 @@ def answer(record: bytes, request: bytes) -> Any:
     return [flat(sealed(part, 0)), pack(bounds)]
 
 
-def told_by_difference(own: bytes, reply: object) -> bytes | None:
+def from_answer(own: bytes, reply: object) -> bytes | None:
     """Reconstruct a peer's record from its answer to our sketch. Returns None for a full or malformed answer."""
     if reply is True:
         return own

@@ -58,7 +58,7 @@ def _named_last(original: Callable[..., bytes]) -> Callable[..., bytes]:
 
 
 def _all_new(original: Callable[..., bytes]) -> Callable[..., bytes]:
-    return lambda dot, time, payload, tags, taken_over: make_cell(dot, time, payload, tags)
+    return lambda dot, time, payload, tags, previous: make_cell(dot, time, payload, tags)
 
 
 def _latest(original: Callable[[Version], int]) -> Callable[[Version], int]:
@@ -73,7 +73,7 @@ BUGS = (
     Bug(
         "members have the tags of the last write", "I3",
         "a collection has the tags that were named last, and by these its members are judged",
-        (Patch(collections, "united", _named_last),),
+        (Patch(collections, "union_tags", _named_last),),
         lambda: _unheard([("hash.set", [b"f", 1, b"1"])], [("hash.set", [b"g", 1, b"2"])]),
     ),
     Bug(

@@ -18,5 +18,5 @@ def test_a_new_member_replaces_nothing() -> None:
     assert replaced(Trio().replicas[0], b"a", b"x") == Change(b"a", b"x", ())
 
 
-def test_extended_marks_the_change_as_taking_over() -> None:
-    assert extended(Trio().replicas[0], b"a", b"x") == Change(b"a", b"x", (), takes_over=True)
+def test_extended_marks_the_change_as_cumulative() -> None:
+    assert extended(Trio().replicas[0], b"a", b"x") == Change(b"a", b"x", (), is_cumulative=True)

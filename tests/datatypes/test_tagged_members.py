@@ -72,10 +72,10 @@ class Copy:
         replaced, writes = frozenset(before.keys() - after.keys()), self.world.writes
         oldest, block = after[dot]
         had = frozenset(tags_of(TAGGED, block)) if block else frozenset()
-        taken_over = [writes[each] for each in replaced] if name.endswith("increment") else []
-        assert had == {ANY_TAG} or had >= {*tags}.union(*[each.tags for each in taken_over])
-        assert oldest == min([time, *[each.oldest for each in taken_over]])
-        writes[dot] = Write(had, replaced, oldest, {tag: self.since(tag, taken_over) for tag in had})
+        previous = [writes[each] for each in replaced] if name.endswith("increment") else []
+        assert had == {ANY_TAG} or had >= {*tags}.union(*[each.tags for each in previous])
+        assert oldest == min([time, *[each.oldest for each in previous]])
+        writes[dot] = Write(had, replaced, oldest, {tag: self.since(tag, previous) for tag in had})
         self.heard.add(dot)
         self.change = change, *(({dot}, set()) if packed.is_partial(change) else self.told())
         self.judge()
@@ -92,9 +92,9 @@ class Copy:
         self.record = done.local
         return done.replica
 
-    def since(self, tag: bytes, taken_over: list[Write]) -> int:
+    def since(self, tag: bytes, previous: list[Write]) -> int:
         """Return the time from which the new content has a tag."""
-        return min([self.world.time, *[each.since[tag] for each in taken_over if tag in each.tags]])
+        return min([self.world.time, *[each.since[tag] for each in previous if tag in each.tags]])
 
     def take(self, record: bytes | None, heard: set[Dot], over: set[Dot]) -> None:
         """Merge another replica's record. A delta needs a collection to apply to."""
@@ -152,9 +152,9 @@ class Copy:
 class Number(Copy):
     """A replica of a number that is set and incremented everywhere."""
 
-    def since(self, tag: bytes, taken_over: list[Write]) -> int:
+    def since(self, tag: bytes, previous: list[Write]) -> int:
         """A counter's cell has one time for all its tags."""
-        return min([self.world.time, *[each.oldest for each in taken_over]])
+        return min([self.world.time, *[each.oldest for each in previous]])
 
     def carry_out(self, name: str, arguments: list[Any], tags: tuple[bytes, ...], time: int) -> bytes:
         """An increment has no tags but those of what it adds to."""

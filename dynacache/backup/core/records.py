@@ -15,10 +15,10 @@ from dynacache.datatypes.positions import pushed
 from dynacache.datatypes.reading import read
 from dynacache.versioning import kernel
 from dynacache.versioning.actors import Actor, ActorIssuer, Dot
-from dynacache.versioning.attachments import attach_life, join_tags, sliding_ms_of, tags_of, united, value_start
+from dynacache.versioning.attachments import attach_life, join_tags, sliding_ms_of, tags_of, union_tags, value_start
 from dynacache.versioning.cells import Cells, cell_origin, cell_payload, listed, make_cell, newest_payload
 from dynacache.versioning.collected import Collection, sealed
-from dynacache.versioning.collection_writes import begun_tags
+from dynacache.versioning.collection_writes import initial_tags
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import COLLECTION, COMPRESSED, RAW, REGISTER, SLIDING, TAGGED, UNEVEN, State, Version
 from dynacache.versioning.layout import closed, decode
@@ -47,7 +47,7 @@ def entry_of(record: bytes, now_ms: int) -> Entry | None:
     if not view.collection:
         losers = [dots[dot] for dot in seen.losers[: VALUES_LIMIT - 1]]
         return Entry(PLAIN, view.time, [value, *(_value(each.flags, each.payload, each.expire_ms) for each in losers)])
-    begun = united(begun_tags(dots[dot]) for dot in seen.collections)
+    begun = union_tags(initial_tags(dots[dot]) for dot in seen.collections)
     call = Call(view.time, now_ms, 0, None, _READING)
     members = inspect(record, b"", view.collection, _list_members, (view.collection, begun), call, Orders())
     return Entry(view.collection, view.time, [value._replace(tags=_tags(begun))], members) if members else None
@@ -68,7 +68,11 @@ def _list_members(members: Members, arguments: Sequence[Any], call: Call) -> Out
     found: list[Member] = []
     for name, cells in sorted(members.part(None, len(members))[0].items()):
         value = newest_payload(cells) if resolve is None else resolve(members, name, cells, call)
-        tags = cell_origin(cells)[1] if type(cells) is bytes else united(cell_origin(each)[1] for each in listed(cells))
+        tags = (
+            cell_origin(cells)[1]
+            if type(cells) is bytes
+            else union_tags(cell_origin(each)[1] for each in listed(cells))
+        )
         member = b"" if type_code == LIST else name, value
         found.append(member if tags == begun else (*member, _tags(tags)))
     return Outcome(found)
@@ -143,7 +147,7 @@ def _head(entry: Entry) -> Value:
     """Return a collection's own version, which has the tags of all members."""
     value, code = entry.values[0], bytes((entry.type_code,))
     begun, others = _block_of(value.tags), [_block_of(member[2]) for member in entry.members if len(member) > 2]
-    tags = _tags(united([begun, *others]))
+    tags = _tags(union_tags([begun, *others]))
     if tags and others:
         return value._replace(flags=UNEVEN, payload=begun + code, tags=tags)
     return value._replace(flags=0, payload=code)

@@ -34,7 +34,7 @@ from dynacache.types import Level, MissReason, NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.context import Context, reaches
 from dynacache.versioning.extension import marked
-from dynacache.versioning.sketches import is_large, sketch, told_by_difference
+from dynacache.versioning.sketches import from_answer, is_large, sketch
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
 __all__ = [
@@ -159,7 +159,7 @@ class ReadOperation:
             prefix = sketch(own) if is_large(own) else None
             self.asker.ask(target, max(1, self.remaining_ms()), self.key, prefix, self)
             return
-        if own is not None and (told := told_by_difference(own, answer)) is not None:
+        if own is not None and (told := from_answer(own, answer)) is not None:
             if self._join(told):
                 self.records[target.node_id] = told
         else:

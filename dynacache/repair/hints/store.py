@@ -122,7 +122,7 @@ class HintStore:
             return
         for target, hints in self._by_target.items():
             known = hints.get(key)
-            if known is None or (held is not None and _would_bring_back(known.record, record, held)):
+            if known is None or (held is not None and _would_resurrect(known.record, record, held)):
                 continue
             try:
                 merged = self._merge(key, known.record, packed.strip_local(record), now_ms)
@@ -290,7 +290,7 @@ class HintStore:
         return left if coming is None else packed.merge(left, coming)
 
 
-def _would_bring_back(hinted: bytes, record: bytes, held: bytes) -> bool:
+def _would_resurrect(hinted: bytes, record: bytes, held: bytes) -> bool:
     """Return whether a record that ``held`` supersedes has a version that the hint has not seen."""
     versions = decode(record).dots.keys()
     if not versions.isdisjoint(decode(held).dots):
