@@ -109,6 +109,8 @@ class Change:
     """The record or delta for the other replicas; None if nothing changed."""
     reply: Message
     rest: Operate | None = None
+    spares_value: bool = False
+    """Whether it is a delete that left the current value in place."""
 
 
 @attrs.define(eq=False)
@@ -222,7 +224,7 @@ class Operations:
         if spares_value and stored[1] == packed.MANY:  # the tombstone has lost already, and only its clock is needed
             stored, sent = keep_newest(stored)[0], keep_newest(sent)[0]
         self.local.count_resolved(update.held)
-        return Change(stored, sent, (DONE, update.request.rid, update.found))
+        return Change(stored, sent, (DONE, update.request.rid, update.found), spares_value=spares_value)
 
     def _spares_value(self, update: Update) -> bool:
         """Return whether a delete of an older version must lose to the current value, where the last write wins."""

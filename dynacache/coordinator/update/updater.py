@@ -293,7 +293,7 @@ class Updater:
             self.key_events.happened(KeyChange.DELETE, key)
         elif operation != DELETE:
             self.key_events.happened(KeyChange.SET, key)
-        elif (update.found or update.blind) and (change.stored is None or change.stored[1] != packed.VALUE):
+        elif (update.found or update.blind) and not change.spares_value:
             self.key_events.happened(KeyChange.DELETE, key)
 
 

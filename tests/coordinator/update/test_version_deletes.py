@@ -34,5 +34,6 @@ def test_a_delete_that_loses_to_the_last_write_is_no_key_event():
     script.at(5.5, OperationKind.INVALIDATE_VERSION)
     result = run_scenario(script.scenario(), keep=True)
     assert result.violations == ()
+    assert [each.result for each in result.evidence.history if each.kind is OperationKind.INVALIDATE_VERSION] == [True]
     changes = {each.change for each in result.evidence.happenings if each.key}
     assert changes == {KeyChange.SET, KeyChange.EXPIRE}
