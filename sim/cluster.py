@@ -33,7 +33,7 @@ __all__ = ["STORY_LIMIT", "SimulatedCluster"]
 
 STORY_LIMIT: Final = 200
 """Lines of the story that are kept, the latest ones."""
-_BIRTH_LIMIT_S = 60.0
+_BOOTSTRAP_LIMIT_S = 60.0
 _STEP_S = 0.05
 _DEFAULTS: Final[dict[str, float]] = {
     "duration_s": math.inf,
@@ -77,9 +77,13 @@ class SimulatedCluster:
             drawn = attrs.evolve(drawn, replication_factor=drawn.nodes)
         cluster = cls(drawn, World(drawn))
         cluster.world.begin()
-        born = cluster.wait_until(lambda: cluster.world.founders_serve() and cluster.world.is_linked(), _BIRTH_LIMIT_S)
+        born = cluster.wait_until(
+            lambda: cluster.world.founders_serve() and cluster.world.is_linked(), _BOOTSTRAP_LIMIT_S
+        )
         if not born:
-            raise UnavailableError(f"seed {seed}: the cluster was not born within {_BIRTH_LIMIT_S:.0f} virtual seconds")
+            raise UnavailableError(
+                f"seed {seed}: the cluster was not born within {_BOOTSTRAP_LIMIT_S:.0f} virtual seconds"
+            )
         return cluster
 
     def __repr__(self) -> str:

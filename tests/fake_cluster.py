@@ -15,7 +15,8 @@ from typing import Any
 import attrs
 import msgpack
 
-from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config
 from dynacache.events import (
@@ -214,10 +215,12 @@ class FakeCluster:
 
     def _start(self, name: str, table: MemberTable, *, complete: bool) -> None:
         entry = table.entries[name]
-        birth = Birth(node_id=name, incarnation=entry.generation, host=name, port=1, founders=1, join_timeout_s=1.0)
-        assert isinstance(birth.outcome, Born)
-        birth.outcome = Joined(birth.outcome.record, table, entry)
-        node = Node(self.config, name, entry.generation, birth, table, complete, Random(name), self.instant(name))
+        bootstrap = Bootstrap(
+            node_id=name, incarnation=entry.generation, host=name, port=1, founders=1, join_timeout_s=1.0
+        )
+        assert isinstance(bootstrap.outcome, Founded)
+        bootstrap.outcome = Joined(bootstrap.outcome.record, table, entry)
+        node = Node(self.config, name, entry.generation, bootstrap, table, complete, Random(name), self.instant(name))
         if not self.repair:
             node.upkeep.cores.clear()
         self.nodes[name] = node

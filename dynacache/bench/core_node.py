@@ -11,7 +11,8 @@ from random import Random
 import attrs
 import msgpack
 
-from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.placement.partitions import key_hash, partition_of
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config, StorageSettings
@@ -48,10 +49,10 @@ class CoreNode:
         storage = StorageSettings(limit_bytes=_BASE_BYTES + entries * _BUDGET_BYTES)
         entry = MemberEntry(_NAME, 1, 1, MemberState.NORMAL, "", 1, _NAME, 1)
         table = MemberTable.of(b"b" * 16, 1024, 1, [entry])
-        birth = Birth(node_id=_NAME, incarnation=1, host=_NAME, port=1, founders=1, join_timeout_s=1.0)
-        assert isinstance(birth.outcome, Born)
-        birth.outcome = Joined(birth.outcome.record, table, entry)
-        node = Node(Config(storage=storage), _NAME, 1, birth, table, True, Random(1), Instant(0.0, START_MS))
+        bootstrap = Bootstrap(node_id=_NAME, incarnation=1, host=_NAME, port=1, founders=1, join_timeout_s=1.0)
+        assert isinstance(bootstrap.outcome, Founded)
+        bootstrap.outcome = Joined(bootstrap.outcome.record, table, entry)
+        node = Node(Config(storage=storage), _NAME, 1, bootstrap, table, True, Random(1), Instant(0.0, START_MS))
         node.handle(Instant(0.5, START_MS), [], [Connected(_CLIENT, Role.CLIENT, None, False)])
         return cls(node)
 

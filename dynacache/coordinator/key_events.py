@@ -76,6 +76,10 @@ class KeyEvents(Subscriptions[Subscription]):
     allowed: Callable[[bytes], bool]
     listen: Callable[[Callable[[int, bytes, int], None] | None], None]
     queue_limit_count: int = QUEUE_LIMIT_COUNT
+    on_event: Callable[[int, bytes], None] | None = None
+    """Called with the change and the key of each event."""
+    on_subscriptions: Callable[[bool], None] | None = None
+    """Called with whether there are subscriptions, after one was opened or closed."""
 
     def subscribe(self, connection: ConnectionId, message: Message, hops: int) -> None:
         """Serve SUBSCRIBE, which is idempotent. Raises ``InvalidRequest`` or ``Overloaded``."""
@@ -97,6 +101,8 @@ class KeyEvents(Subscriptions[Subscription]):
 
     def happened(self, change: int, key: bytes) -> None:
         """Queue an event for every matching subscription."""
+        if self.on_event is not None:
+            self.on_event(change, key)
         key = without_factor(key)
         for subscription in self.subscriptions.values():
             prefix = subscription.prefix
@@ -126,6 +132,8 @@ class KeyEvents(Subscriptions[Subscription]):
     def _follow(self) -> None:
         """Listen to the store only while there are subscriptions."""
         self.listen(self.gone if self.subscriptions else None)
+        if self.on_subscriptions is not None:
+            self.on_subscriptions(bool(self.subscriptions))
 
     def _require_allowed(self, prefix: bytes) -> None:
         if not self.allowed(prefix):

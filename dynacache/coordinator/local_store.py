@@ -25,7 +25,7 @@ from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 __all__ = ["LocalStore"]
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class LocalStore:
     """Loads, stores and merges records. A route says whether a key is in the store or in the hints."""
 
@@ -41,6 +41,8 @@ class LocalStore:
     """Keys whose vector clocks need pruning, with their partitions."""
     spread: Callable[[int, bytes, bytes], None] = lambda partition, key, record: None
     """Sends a record to the key's other owners in the background."""
+    on_stale_answer: Callable[[bytes, int], None] | None = None
+    """Called with the record and the cutoff timestamp of each answer from a stale replica."""
 
     def load(self, route: Route, partition: int, key: bytes) -> bytes | None:
         """Return this node's record of a key, and count that as a use."""
@@ -180,7 +182,10 @@ class LocalStore:
         """Return a warming or stale replica's answer to a read: data that does not count toward a quorum."""
         record = packed.wire(record)
         if partition in self.store.stale:
-            return [record, max(0, self.turn.now_ms - self.stale_after_ms) << 16]
+            cutoff = max(0, self.turn.now_ms - self.stale_after_ms) << 16
+            if self.on_stale_answer is not None:
+                self.on_stale_answer(record, cutoff)
+            return [record, cutoff]
         return [record]
 
     def gone_reason(self, partition: int, key: bytes, evicted: int) -> MissReason:

@@ -39,7 +39,7 @@ ASK_WITH_A_SKETCH: list[Any] = []
 """The answer for a large collection that differs from the coordinator's."""
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class Replica:
     """Serves other coordinators."""
 

@@ -22,8 +22,6 @@ from dynacache.node.members import Members
 from dynacache.types import Level, NodeId
 from dynacache.versioning.hybrid_clock import HybridClock
 
-__all__ = ["GONE", "Change", "Levels"]
-
 GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
 """States of nodes that are no longer members."""
 _RESEND_LIMIT = 16

@@ -35,8 +35,6 @@ from dynacache.types import Level, NodeId
 from dynacache.wire.epoch_names import EPOCH_PREFIX
 from dynacache.wire.messages import CATALOGUE, CATALOGUE_PAGE, CATALOGUE_PULL, CATALOGUE_TAKEN
 
-__all__ = ["COMPARE_S", "PAGE_LIMIT_BYTES", "CatalogueSync"]
-
 COMPARE_S: Final = 3.0
 """Seconds between two periodic pulls, each from the next peer."""
 PAGE_LIMIT_BYTES: Final = 256 * 1024
@@ -55,7 +53,7 @@ class _Peer:
     confirmed: bool = False
     asking: bool = False
     knows: bool = True
-    """It is not itself waiting to learn the namespaces' settings."""
+    """False while the peer is itself waiting to learn the namespace settings."""
     asked: int = 0
     """The number of pulls sent."""
     mismatches: int = 0
@@ -273,7 +271,7 @@ class CatalogueSync:
         peer.asking = False
         self._fail(peer)
 
-    # Questions from other parts
+    # Called by other parts
 
     def is_behind(self, node_id: NodeId, sequence: int) -> bool:
         """Return whether a peer's journal up to ``sequence`` has changes that were not pulled yet."""
@@ -369,7 +367,7 @@ class CatalogueSync:
     def _heard_all(self, peer: _Peer, *, knows: bool) -> None:
         """A node that started empty learns the namespaces from a peer that knows them.
 
-        It goes on without them if most members do not know them, and none of the others can be reached.
+        It continues without them if most members do not know them, and none of the others can be reached.
         """
         peer.knows = knows
         self.namespaces.is_known |= knows

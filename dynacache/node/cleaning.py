@@ -19,18 +19,6 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.memory.governor import Governor
 
-__all__ = [
-    "DRAIN_S",
-    "EXPIRY_COUNT",
-    "EXPIRY_SLICE_S",
-    "PATIENCE_S",
-    "SLICE_S",
-    "STEP_BYTES",
-    "STEP_COUNT",
-    "SWEEP_SLICE_S",
-    "Cleaning",
-]
-
 DRAIN_S = 0.7
 """The time over which entries that expired together are removed."""
 

@@ -16,16 +16,14 @@ first peer that contradicts the clock makes it ``UNSURE`` again.
 
 import enum
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 
 from dynacache.types import Instant, NodeId
 
-__all__ = ["CALM_PEERS_PER_ROUND", "PEERS_PER_ROUND", "ROUND_S", "SAMPLES_LIMIT", "ClockWatch", "Trust"]
-
 ROUND_S = 1.0
-"""Seconds between two rounds of questions."""
+"""The interval between two rounds of clock requests."""
 
 PEERS_PER_ROUND = 8
 """The most peers asked in one round."""
@@ -34,7 +32,7 @@ CALM_PEERS_PER_ROUND = 1
 """Peers asked in one round while all clocks are known to agree."""
 
 SAMPLES_LIMIT = 4
-"""Answers of each peer that are kept."""
+"""The samples kept per peer."""
 
 _ROUNDING_MS = 2
 """Both clocks are read in whole milliseconds."""
@@ -60,9 +58,9 @@ class _Sample:
     at_s: float
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class ClockWatch:
-    """Judges one machine's clock. ``offset_ms`` is its wall clock minus its monotonic clock."""
+    """Checks one machine's clock. ``offset_ms`` is its wall clock minus its monotonic clock."""
 
     max_skew_ms: int
     offset_ms: float
@@ -72,6 +70,8 @@ class ClockWatch:
     """How far this node's time is ahead of its wall clock, after an unconfirmed jump back."""
     doubtful: bool = False
     """A jump forward was accepted, and no peer has answered since."""
+    on_sample: Callable[[float], None] | None = None
+    """Called with the monotonic time of each accepted answer."""
     _moved_ms: float = 0.0
     """By how much the wall clock has moved since it became ``UNSURE``."""
     _samples: dict[NodeId, deque[_Sample]] = attrs.field(factory=dict)
@@ -120,7 +120,7 @@ class ClockWatch:
         return questions
 
     def answered(self, node_id: NodeId, sequence: int, wall_ms: int, now: Instant) -> None:
-        """Take a peer's time; an answer that was not asked for, or came too late, is dropped."""
+        """Record a peer's time. An unsolicited or late answer is ignored."""
         asked = self._asked.pop(sequence, None)
         if asked is None or asked[0] != node_id or now.monotonic_s - asked[1] > _ROUND_TRIP_LIMIT_S:
             return
@@ -130,6 +130,8 @@ class ClockWatch:
         if any(abs(each.base_ms - sample.base_ms) > each.error_ms + sample.error_ms + 1 for each in kept):
             kept.clear()
         kept.append(sample)
+        if self.on_sample is not None:
+            self.on_sample(sample.at_s)
         self._latest[node_id] = min(kept, key=lambda each: each.error_ms)
         contradicts = abs(sample.base_ms - self.offset_ms) - sample.error_ms > self.max_skew_ms
         if contradicts and (self.doubtful or self.lead_ms) and self.trust is Trust.SAFE:
@@ -146,12 +148,12 @@ class ClockWatch:
             self.trust = Trust.UNSAFE
         elif enough or waited:
             self.trust = Trust.SAFE
-        self._go_on(alone=not differences)
+        self._apply_jump(alone=not differences)
         for node_id in [node_id for node_id in self._samples if node_id not in linked]:
             del self._samples[node_id]
         return self.trust
 
-    def _go_on(self, alone: bool) -> None:
+    def _apply_jump(self, alone: bool) -> None:
         """Apply an accepted jump to this node's own time."""
         if not alone:
             self.lead_ms = 0.0

@@ -18,8 +18,6 @@ from dynacache.node.questions import count_foreground
 from dynacache.repair.hints.replay import HintReplay
 from dynacache.types import Instant
 
-__all__ = ["Closing"]
-
 
 @attrs.define(eq=False)
 class Closing:
@@ -43,7 +41,7 @@ class Closing:
 
     @property
     def is_busy(self) -> bool:
-        """Whether ``tick`` has something to do in every turn of housekeeping."""
+        """Whether ``tick`` has work."""
         return self.is_ending or (self.is_drained and not self.is_handed_over)
 
     def drain(self, drained: bool) -> None:
@@ -51,20 +49,20 @@ class Closing:
         if self.is_ending or drained == self.is_drained:
             return
         self.is_drained, self.is_handed_over = drained, False
-        self.members.tell_stopping(drained)
+        self.members.set_stopping(drained)
         self.turn.note("node.drained" if drained else "node.undrained")
 
     def stop(self, deadline_s: float) -> None:
         """Shut down by a monotonic deadline, without leaving the ring."""
         self._deadline_s = deadline_s
-        self.members.tell_stopping(True)
+        self.members.set_stopping(True)
 
     def leave(self) -> None:
         """Shut down after leaving the ring."""
         self.stop(self.turn.now_s + self.stop_timeout_s)
 
     def tick(self, now: Instant) -> None:
-        """Hand over, finish what is in flight, announce, and report the end."""
+        """Hand over hints, finish requests, announce the stop, and then emit ``Stopped``."""
         if self._deadline_s is not None:
             self._end(now, late=now.monotonic_s >= self._deadline_s)
         elif self.is_drained:

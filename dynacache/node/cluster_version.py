@@ -11,8 +11,6 @@ import attrs
 from dynacache.types import NodeId
 from dynacache.wire.messages import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 
-__all__ = ["PeerVersions"]
-
 
 @attrs.define(eq=False)
 class PeerVersions:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import assert_never
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.cluster.metadata.epoch_log import EpochLog
 from dynacache.cluster.metadata.namespaces import Namespaces
@@ -104,8 +104,6 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ANSWERS_LIMIT_BYTES, FORWARD_REPLY, GET_HITS, REPORT
 
-__all__ = ["Node"]
-
 _TICK_S = 0.05
 """Housekeeping (links, hints, clean-up, operation ids) runs at most this often."""
 
@@ -119,7 +117,7 @@ _IDLE_TICK_S = 0.5
 class Node:
     """A node of the cluster.
 
-    ``birth`` is the finished bootstrap, and ``table`` includes this node's entry. ``complete`` says that the empty
+    ``bootstrap`` is the finished bootstrap, and ``table`` includes this node's entry. ``complete`` says that the empty
     store lacks nothing, which is true only on a founder's first start.
     """
 
@@ -128,7 +126,7 @@ class Node:
         config: Config,
         node_id: NodeId,
         incarnation: int,
-        birth: Birth,
+        bootstrap: Bootstrap,
         table: MemberTable,
         complete: bool,
         random: Random,
@@ -155,7 +153,7 @@ class Node:
         self.namespaces = Namespaces(self.catalogue, table.replication_factor)
         swim = _swim(config, table, node_id, random)
         self.members = Members(
-            turn, cluster, self.namespaces, table, swim, birth, self._owners_changed, self.begin_warming
+            turn, cluster, self.namespaces, table, swim, bootstrap, self._owners_changed, self.begin_warming
         )
         self.epoch_log = EpochLog(incarnation)
         self.catalogue_sync = CatalogueSync(
@@ -179,6 +177,7 @@ class Node:
             # Until it has the settings, it would serve a strong namespace as an ordinary one.
             self.namespaces.is_known = self.catalogue_sync.is_alone
         self._peers: dict[ConnectionId, Peer] = {}
+        self._sync_times, self._replica_timeout_ms = self.exchange.context.sync, settings.replica_timeout_ms
         self._started = False
         self._next_tick_s = now.monotonic_s
 
@@ -322,7 +321,7 @@ class Node:
         self.local.orders.next_turn()
         self.key_order.turn += 1
         turn.now_s = now_s = now.monotonic_s
-        if (now_s - self._next_tick_s) * 1000 > self.config.coordination.replica_timeout_ms:
+        if (now_s - self._next_tick_s) * 1000 > self._replica_timeout_ms:
             self.lag.paused()
         clock = turn.clock
         if not 0 <= now.wall_ms - turn.wall_ms < _CLOCK_MOVED_MS and self.quarantine.look(now):
@@ -330,7 +329,7 @@ class Node:
         turn.wall_ms = now.wall_ms
         clock.tick(now.wall_ms + int(self.quarantine.watch.lead_ms) if turn.clock_safe else 0)
         turn.now_ms = clock.last >> 16
-        if turn.now_ms >= self.exchange.context.sync.next_due_ms:
+        if turn.now_ms >= self._sync_times.next_due_ms:
             self.exchange.mark_stale()
         if not self._started:
             self._started = True

@@ -33,8 +33,6 @@ from dynacache.types import NodeId
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG, epoch_name, parse_epoch_name
 from dynacache.wire.patterns import whole_prefix
 
-__all__ = ["WATERMARKS_LIMIT", "Retirement"]
-
 WATERMARKS_LIMIT: Final = 2_000
 """Watermarks that a node creates. Epochs of further namespaces are folded."""
 

@@ -7,19 +7,60 @@ An epoch is dropped for one of three reasons:
 - There are too many, and it is among the oldest (``epoch_retirement``).
 """
 
+from collections.abc import Callable, Mapping
+
 import attrs
 
 from dynacache.cluster.metadata.catalogue import Catalogue, Entry
 from dynacache.cluster.metadata.epoch_log import EpochLog
-from dynacache.cluster.metadata.included_epochs import DROPPED_COUNT, IncludedEpochs
 from dynacache.coordinator.turn import Turn
 from dynacache.node.epoch_retirement import Retirement
 from dynacache.storage.engine import Engine
 from dynacache.wire.epoch_names import ALL_TAGS, EPOCH_PREFIX, FLUSH, PATTERN, TAG, epoch_name, parse_epoch_name
 
-__all__ = ["EpochKeeper"]
-
 _EXPIRY_INTERVAL_MS = 10_000
+
+
+DROPPED_COUNT = 400
+"""Epochs dropped in one turn, in about two milliseconds."""
+
+
+@attrs.define(eq=False)
+class IncludedEpochs:
+    """A queue of epochs that a wider one includes. ``get`` returns an epoch by kind, namespace and argument, or 0.
+
+    A flush may include 50,000 tags, and dropping them at once would stall the node for a quarter of a second. An epoch
+    that waits here changes no answer. One that has been renewed meanwhile is skipped.
+    """
+
+    get: Callable[[int, bytes, bytes], int]
+    _waiting: dict[tuple[int, bytes], tuple[int, list[bytes]]] = attrs.field(factory=dict)
+    """By kind and namespace: the including epoch, and the tags or patterns."""
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    def add(self, kind: int, namespace: bytes, epochs: Mapping[bytes, int], until: int) -> None:
+        """Queue those of ``epochs`` that are not newer than ``until``."""
+        place = kind, namespace
+        until = max(until, self._waiting.get(place, (0, []))[0])
+        arguments = [argument for argument, epoch in epochs.items() if epoch <= until]
+        if arguments:  # these include the ones already queued
+            self._waiting[place] = until, arguments
+
+    def take(self) -> list[tuple[int, bytes, bytes]]:
+        """Return up to ``DROPPED_COUNT`` epochs to drop, as (kind, namespace, argument)."""
+        taken: list[tuple[int, bytes, bytes]] = []
+        room = DROPPED_COUNT
+        while self._waiting and room:
+            (kind, namespace), (until, arguments) = next(iter(self._waiting.items()))
+            batch = arguments[-room:]
+            del arguments[-room:]
+            room -= len(batch)
+            taken += [(kind, namespace, each) for each in batch if 0 < self.get(kind, namespace, each) <= until]
+            if not arguments:
+                del self._waiting[kind, namespace]
+        return taken
 
 
 @attrs.define(eq=False)
@@ -158,7 +199,7 @@ class EpochKeeper:
         return self.turn.now_ms - (stamp >> 16) > self.retention_ms and not self._may_receive_old_records()
 
     def _may_receive_old_records(self) -> bool:
-        """Stale replicas exchange records of any age, and fill a warming one when no complete replica is left."""
+        """Stale replicas exchange records of any age, and serve state transfer when no complete replica is left."""
         return bool(self.engine.stale or self.engine.warming)
 
 

@@ -19,8 +19,6 @@ from dynacache.node.catalogue_sync import CatalogueSync
 from dynacache.types import NodeId
 from dynacache.wire.messages import LAG, LAG_REPLY
 
-__all__ = ["LagWatch"]
-
 _POLL_S = 1.0
 
 
@@ -51,7 +49,7 @@ class LagWatch:
     _poll_s: float = 0.0
 
     def paused(self) -> None:
-        """Doubt everything: this process has not run for longer than peers wait for it."""
+        """Assume missed writes, because this process was paused for longer than peers wait for it."""
         self._cleared.clear()
         self._epoch = -1
 
@@ -69,7 +67,7 @@ class LagWatch:
             self.turn.effects.send(link.connection, (LAG, self._question))
 
     def asked(self, connection: ConnectionId, peer: NodeId, message: Message) -> None:
-        """Tell a peer whether it lacks writes that this node coordinated."""
+        """Answer whether a peer lacks writes that this node coordinated."""
         link = self.cluster.links.link(peer)
         if link.missed_ms and self.is_repaired(peer, link.missed_ms):
             link.missed_ms = 0
@@ -77,7 +75,7 @@ class LagWatch:
         self.turn.effects.send(connection, (LAG_REPLY, message[1], bool(link.missed_ms), self.sync.catalogue.sequence))
 
     def answered(self, peer: NodeId, message: Message) -> None:
-        """Take a peer's answer, or its notice of a missed write."""
+        """Handle a peer's answer, or its notice of a missed write."""
         if message[2]:
             self._cleared.discard(peer)
             self._pulling.pop(peer, None)

@@ -12,8 +12,8 @@ from hashlib import blake2b
 import attrs
 import msgpack
 
-from dynacache.cluster.bootstrap.core import Birth
-from dynacache.cluster.bootstrap.outcome import PLACELESS
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import NOT_IN_RING
 from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.cluster.placement.identity import has_machine
 from dynacache.cluster.placement.placement import Placement
@@ -29,9 +29,6 @@ from dynacache.node.cluster_version import PeerVersions
 from dynacache.types import MEMBER_STOPPING, Instant, NodeId
 from dynacache.wire.messages import BIRTH, MEMBERSHIP, PROTOCOL_VERSION_MAX, STALE_TABLE, TABLE, TOPOLOGY
 
-__all__ = ["Members"]
-
-
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED})
 
 
@@ -44,10 +41,10 @@ class Members:
     namespaces: Namespaces
     table: MemberTable
     swim: Swim
-    birth: Birth
+    bootstrap: Bootstrap
     owners_changed: Callable[[Placement, Placement], None]
     """Called with the old and new placement."""
-    place_learned: Callable[[str], None]
+    membership_learned: Callable[[str], None]
     """Called with a reason when a peer's table has a newer ring membership of this node."""
     peers: dict[NodeId, Address] = attrs.field(factory=dict)
     clients: set[ConnectionId] = attrs.field(factory=set)
@@ -55,7 +52,7 @@ class Members:
     versions: PeerVersions = attrs.field(factory=PeerVersions)
     topology_changed: bool = True
     limited: dict[ConnectionId, Callable[[bytes], bool]] = attrs.field(factory=dict)
-    """The clients whose token covers only some keys. They are told only of those that are hot."""
+    """The clients whose token covers only some keys. They get only the hot keys among those."""
     hot: dict[int, bytes] = attrs.field(factory=dict)
     """The hashes of the keys whose reads clients should spread."""
     swim_due_s: float = float("-inf")
@@ -92,7 +89,7 @@ class Members:
             own = merged.entries[self.cluster.node_id]
             if (known.place, known.version) != (own.place, own.version):
                 # Data transferred under the older table may be incomplete.
-                self.place_learned("this node's ring membership changed after the table it started with")
+                self.membership_learned("this node's ring membership changed after the table it started with")
         if theirs.digest != self.table.digest:
             self.turn.effects.send(connection, self.table_message())
 
@@ -107,16 +104,19 @@ class Members:
         if merged is not self.table:
             self._set_table(merged)
 
-    def add_factor(self, factor: int, born_ms: int) -> None:
-        """Add the partitions of another replication factor, first used at ``born_ms``."""
+    def add_factor(self, factor: int, created_ms: int) -> None:
+        """Add the partitions of another replication factor, first used at ``created_ms``."""
         table = self.table
-        if table.partition_count <= FACTORS_PARTITION_LIMIT and (merged := table.with_factor(factor, born_ms)) != table:
+        if (
+            table.partition_count <= FACTORS_PARTITION_LIMIT
+            and (merged := table.with_factor(factor, created_ms)) != table
+        ):
             self._set_table(merged)
 
     @property
-    def wants_place(self) -> bool:
+    def wants_to_join(self) -> bool:
         """Whether this node was in the ring of a cluster that it gave up."""
-        return self.birth.wants_place
+        return self.bootstrap.wants_to_join
 
     def liveness(self, node_id: NodeId) -> str:
         """Return "alive", "suspect", "dead" or "stopped"; a member that SWIM has not heard of counts as dead."""
@@ -132,43 +132,43 @@ class Members:
         return (TABLE, self.turn.clock.last, self.table.to_wire(), PROTOCOL_VERSION_MAX, self.cluster.version)
 
     def merge_versions(self, peer: NodeId, announced: Message) -> None:
-        """Take the protocol versions at the end of a peer's TABLE message."""
+        """Record the protocol versions at the end of a peer's TABLE message."""
         self.versions.announced(peer, *announced)
         self.cluster.version = self.versions.common(self.peers)
 
-    def answer_birth(self, connection: ConnectionId, message: object, now: Instant) -> None:
+    def answer_bootstrap(self, connection: ConnectionId, message: object, now: Instant) -> None:
         """Answer a node that is not part of the cluster yet."""
-        reply = self.birth.handle_request(now.monotonic_s, message)
+        reply = self.bootstrap.handle_request(now.monotonic_s, message)
         self.turn.effects.send(connection, (BIRTH, reply))
-        if (table := self.birth.table_in(message)) is not None:
+        if (table := self.bootstrap.table_in(message)) is not None:
             self.merge_table(table, NOBODY)
 
     def handle_stream(self, connection: ConnectionId, sender: NodeId, payload: object, now: Instant) -> None:
-        """Hand a membership message that came over a connection to SWIM."""
+        """Pass a TCP membership message to SWIM."""
         self.inbound[sender] = connection
         self._perform(self.swim.handle_stream(now.monotonic_s, now.wall_ms, sender, payload))
 
     def handle_datagram(self, payload: bytes, address: Address, now: Instant) -> None:
-        """Hand a datagram to SWIM."""
+        """Pass a datagram to SWIM."""
         self._perform(self.swim.handle_datagram(now.monotonic_s, now.wall_ms, payload, address))
 
     def tick(self, now: Instant) -> None:
         """Let SWIM act when it is due, and follow what bootstrap has learned."""
-        if (reason := self.birth.why_replaced()) != self.cluster.why_replaced:
+        if (reason := self.bootstrap.why_replaced()) != self.cluster.why_replaced:
             self.cluster.why_replaced = reason
-            self.tell_stopping(self._is_closing)
+            self.set_stopping(self._is_closing)
             if reason is not None:
                 self.turn.note("node.replaced", "error", reason=reason)
         if self.swim_due_s <= now.monotonic_s:
             self._perform(self.swim.tick(now.monotonic_s, now.wall_ms))
 
     def note_loop_lag(self, seconds: float) -> None:
-        """Let SWIM know that this node itself is slow."""
+        """Report event loop lag to SWIM."""
         self.swim.note_loop_lag(seconds)
         self.swim_due_s = self.swim.next_deadline()
 
     def stop(self, now: Instant) -> None:
-        """Announce that this node stops, or that it is gone for good if it has left the ring."""
+        """Announce that this node is stopping, or is gone if it has left the ring."""
         has_left = self.table.entries[self.cluster.node_id].state is MemberState.LEFT
         announce = self.swim.leave if has_left else self.swim.stop
         self._perform(announce(now.monotonic_s, now.wall_ms))
@@ -176,7 +176,7 @@ class Members:
     def links_changed(self) -> None:
         """Report the connected members to bootstrap, which probes the others."""
         linked = [link.node_id for link in self.cluster.links.by_node.values() if link.connection]
-        self.birth.set_connected(frozenset(linked))
+        self.bootstrap.set_connected(frozenset(linked))
 
     def push_topology(self) -> None:
         """Send the topology to every client if it has changed."""
@@ -190,7 +190,7 @@ class Members:
             self.turn.effects.shared.append((tuple(clients), self.topology_message(covers)))
 
     def set_hot(self, keys: dict[int, bytes]) -> None:
-        """Tell clients the hashes of the keys that are hot."""
+        """Set the hot keys that clients are sent."""
         self.hot, self.topology_changed = keys, True
 
     def topology_message(self, covers: Callable[[bytes], bool] | None = None) -> Message:
@@ -199,11 +199,11 @@ class Members:
         if self.cluster.is_stopping:
             states[self.cluster.node_id] = MEMBER_STOPPING
         namespaces = self.namespaces
-        told = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
+        settings = (namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients())
         hot = [hashed for hashed, key in self.hot.items() if covers is None or covers(key)]
-        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *told, hot)
+        return (TOPOLOGY, 0, self.table.to_wire(), states, int(self.turn.now_s * 1000), *settings, hot)
 
-    def tell_stopping(self, stopping: bool) -> None:
+    def set_stopping(self, stopping: bool) -> None:
         """Start or stop refusing clients, and let them know."""
         self._is_closing, stopping = stopping, stopping or self.cluster.why_replaced is not None
         self.topology_changed = self.topology_changed or stopping != self.cluster.is_stopping
@@ -222,7 +222,7 @@ class Members:
         before = self.table
         self.table = table
         cluster.digest = _placement_digest(table)
-        self.birth.set_table(table)
+        self.bootstrap.set_table(table)
         if _placement_digest(before) != cluster.digest:
             placement = self.placement
             cluster.routes.replace(Placement.from_table(table))
@@ -318,7 +318,7 @@ def _placement_digest(table: MemberTable) -> int:
     ]
     if table.factors:
         inputs.append(table.factors)
-    if any(has_machine(entry.zone) for entry in table.entries.values() if entry.state not in PLACELESS):
+    if any(has_machine(entry.zone) for entry in table.entries.values() if entry.state not in NOT_IN_RING):
         inputs.append("machines")  # release 0.1.0 would compute other owners, so it must not pass the fence
     return int.from_bytes(blake2b(msgpack.packb(inputs), digest_size=8).digest(), "big")
 

@@ -10,6 +10,7 @@ from dynacache.cluster.metadata.namespaces import Namespaces
 from dynacache.config.observability import ObservabilityConfig
 from dynacache.coordinator.cluster_view import ClusterView
 from dynacache.coordinator.key_events import KeyEvents
+from dynacache.coordinator.read.misses import Miss
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError
 from dynacache.events import Message
@@ -22,13 +23,11 @@ from dynacache.storage.engine import Engine
 from dynacache.types import MissReason
 from dynacache.wire.messages import GET
 
-__all__ = ["REPORTED_PREFIXES_LIMIT", "Observed"]
-
 REPORTED_PREFIXES_LIMIT = 200
 """Rows of misses by prefix in one report."""
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class Observed:
     """The observers of one node."""
 
@@ -42,6 +41,9 @@ class Observed:
     hot_keys: HotKeys = attrs.field(init=False)
     miss_counts: MissCounts = attrs.field(init=False)
     key_events: KeyEvents = attrs.field(init=False)
+    on_requests: Callable[[list[Message]], None] | None = None
+    """Called with each batch of a client, before it is sampled."""
+    on_misses: Callable[[list[Miss]], None] | None = None
 
     def __attrs_post_init__(self) -> None:
         self.hot_keys = HotKeys(self.turn.now_s)
@@ -57,6 +59,8 @@ class Observed:
 
     def sample(self, messages: list[Message]) -> None:
         """Sample a client's batch for hot keys, if a sample is due."""
+        if self.on_requests is not None:
+            self.on_requests(messages)
         hot_keys = self.hot_keys
         hot_keys.countdown -= len(messages)
         if hot_keys.countdown <= 0:
@@ -68,8 +72,10 @@ class Observed:
 
     def end_turn(self) -> None:
         """Count the turn's misses."""
-        if self.turn.misses.fresh:
-            self.miss_counts.count(self.turn.misses.settle())
+        misses = self.turn.misses.settle()
+        if self.on_misses is not None:
+            self.on_misses(misses)
+        self.miss_counts.count(misses)
 
     def tick(self) -> None:
         """Do what is due."""

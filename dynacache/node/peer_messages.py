@@ -5,6 +5,7 @@ A malformed message closes its connection and is logged.
 """
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 
 import attrs
 
@@ -55,8 +56,6 @@ from dynacache.wire.messages import (
     WRITE_ACK,
 )
 
-__all__ = ["Peer", "PeerMessages"]
-
 
 @attrs.define(eq=False)
 class Peer:
@@ -87,6 +86,8 @@ class PeerMessages:
     lag: LagWatch
     screen: PeerScreen
     handlers: dict[int, _Handler] = attrs.field(init=False)
+    around_write: Callable[[Message], AbstractContextManager[None]] | None = None
+    """Encloses the replica's handling of each WRITE."""
 
     def __attrs_post_init__(self) -> None:
         self.handlers = {
@@ -100,7 +101,7 @@ class PeerMessages:
             STALE_TABLE: self._stale_table,
             TABLE: self._table,
             MEMBERSHIP: self._membership,
-            BIRTH: self._birth,
+            BIRTH: self._bootstrap,
             LAG: self._lag,
             LAG_REPLY: self._lag_reply,
             CLOCK: self._clock,
@@ -111,7 +112,7 @@ class PeerMessages:
         }
 
     def serve(self, connection: ConnectionId, peer: Peer, messages: list[Message], now: Instant) -> None:
-        """Take a batch from one peer; a malformed message closes its connection and ends the batch."""
+        """Handle a batch from one peer. A malformed message closes the connection and ends the batch."""
         is_screened = self.catalogue.log.watermarks and self.screen.applies_to(peer.node_id)
         for message in messages:
             handler = self.handlers.get(message[0])
@@ -132,8 +133,11 @@ class PeerMessages:
     def _write(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         if message[3] != self.cluster.digest:
             self.members.refuse_stale(connection, message[1])
-        else:
+        elif self.around_write is None:
             self.replica.write(connection, message)
+        else:
+            with self.around_write(message):
+                self.replica.write(connection, message)
 
     def _read(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         if message[3] != self.cluster.digest:
@@ -184,8 +188,8 @@ class PeerMessages:
     def _membership(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.members.handle_stream(connection, peer.node_id, message[1], now)
 
-    def _birth(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
-        self.members.answer_birth(connection, message[1], now)
+    def _bootstrap(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
+        self.members.answer_bootstrap(connection, message[1], now)
 
     def _upkeep(self, connection: ConnectionId, peer: Peer, message: Message, now: Instant) -> None:
         self.upkeep.serve(connection, peer.node_id, message)

@@ -20,8 +20,6 @@ from dynacache.versioning import packed
 from dynacache.wire import messages
 from dynacache.wire.messages import READ_REPLY, WHOLE_GROUP, WRITE, WRITE_ACK
 
-__all__ = ["PeerScreen"]
-
 _REPAIR: Final = frozenset(
     {messages.COMPARE, messages.COMPARED, messages.ENTRIES, messages.DIFFERENCES, messages.RECORDS, messages.PAGE}
 )
@@ -50,7 +48,7 @@ class PeerScreen:
             return message
         if self.sync.is_caught_up(peer):
             return None if is_repair else message
-        self.sync.pull(peer)  # its report may be outdated, and ours tells it what it has missed
+        self.sync.pull(peer)  # its report may be outdated, and ours shows it what it has missed
         if kind == READ_REPLY:
             answers = [False if type(answer) in (bytes, list) else answer for answer in message[3]]
             return (*message[:3], answers, *message[4:])

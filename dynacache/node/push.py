@@ -19,8 +19,6 @@ from dynacache.storage.engine import Engine
 from dynacache.wire.messages import EVENTS, LISTEN, PUBLISH, SUBSCRIBE, TRACK, UNSUBSCRIBE
 from dynacache.wire.patterns import literal_prefix
 
-__all__ = ["Push"]
-
 _REAP = Cause.REAP
 
 

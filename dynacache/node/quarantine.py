@@ -32,10 +32,8 @@ from dynacache.versioning.actors import ActorIssuer
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import CLOCK, CLOCKED
 
-__all__ = ["Quarantine", "is_dated_after"]
-
 _LOOKED_AT_MS = 50
-"""A larger move of the wall clock is judged at once, a smaller one with the next answers."""
+"""A larger move of the wall clock is evaluated at once, and a smaller one with the next answers."""
 
 _CLEANSED_PER_TICK = 10_000
 """Records examined in one slice of the clean-up."""
@@ -73,7 +71,7 @@ class Quarantine:
     _ran_ahead: bool = False
     _cleansed: int | None = None
     """The next partition to clean up, None outside a clean-up."""
-    _told: set[NodeId] = attrs.field(factory=set)
+    _logged: set[NodeId] = attrs.field(factory=set)
 
     def look(self, now: Instant) -> bool:
         """Check the wall clock before anything is dated by it. Return whether it jumped."""
@@ -86,7 +84,7 @@ class Quarantine:
         return jumped
 
     def tick(self, now: Instant) -> None:
-        """Ask, judge, and go on with cleaning up."""
+        """Ask peers for their time, update the verdict, and continue the clean-up."""
         self.look(now)
         is_due = now.monotonic_s >= self.watch.next_round_s
         questions = self.watch.questions(now, self._linked()) if is_due else []
@@ -98,7 +96,7 @@ class Quarantine:
             self._cleanse(now)
 
     def next_due_s(self) -> float:
-        """Return the monotonic second of the next thing to do."""
+        """Return when ``tick`` is due."""
         return self.watch.next_round_s if self.turn.clock_safe else self.turn.now_s
 
     def asked(self, connection: ConnectionId, message: Message) -> None:
@@ -106,7 +104,7 @@ class Quarantine:
         self.turn.effects.send(connection, (CLOCKED, message[1], self.turn.wall_ms))
 
     def answered(self, node_id: NodeId, message: Message, now: Instant) -> None:
-        """Take a peer's time."""
+        """Handle a peer's time."""
         sequence, wall_ms = message[1], message[2]
         if type(sequence) is not int or type(wall_ms) is not int:
             raise TypeError("a peer's time must be an integer")
@@ -130,7 +128,7 @@ class Quarantine:
     def _judge(self, now: Instant) -> None:
         linked = self._linked()
         before = self.watch.trust
-        if before is Trust.UNSAFE and not linked and self.is_only_member():  # nobody is left to confirm the clock
+        if before is Trust.UNSAFE and not linked and self.is_only_member():  # no peer is left to confirm the clock
             self.watch.trust = Trust.UNSURE
         trust = self.watch.judge(now, linked)
         agreed_ms = self.watch.agreed_ms(now, linked)
@@ -144,18 +142,18 @@ class Quarantine:
                 off_ms = None if agreed_ms is None else round(now.wall_ms - agreed_ms)
                 self.turn.note("clock.unsafe", "error", ahead_of_peers_ms=off_ms, peers=len(linked))
         else:
-            self._tell_skewed(now, linked)
+            self._log_skewed(now, linked)
         if trust is Trust.SAFE and self._ran_ahead and self._cleansed is None:
             self._cleansed = 0
             self.give_up_writes()
         self._set(trust is Trust.SAFE and self._cleansed is None)
 
-    def _tell_skewed(self, now: Instant, linked: list[NodeId]) -> None:
+    def _log_skewed(self, now: Instant, linked: list[NodeId]) -> None:
         """Log once that a peer's clock is skewed. The peer quarantines itself."""
         skewed = set(self.watch.skewed(self.watch.differences_ms(now, linked)))
-        for node_id in sorted(skewed - self._told):
+        for node_id in sorted(skewed - self._logged):
             self.turn.note("clock.peer_skewed", "warning", peer=node_id)
-        self._told = skewed
+        self._logged = skewed
 
     def _set(self, safe: bool) -> None:
         if safe == self.turn.clock_safe:

@@ -13,8 +13,6 @@ from dynacache.events import ConnectionId, Message
 from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 
-__all__ = ["Questions", "count_foreground"]
-
 
 @attrs.define(eq=False)
 class _Question(Pending):

@@ -21,8 +21,6 @@ from dynacache.namespaces.names import namespace_of, without_factor
 from dynacache.storage.engine import Engine
 from dynacache.versioning.packed import strip_local
 
-__all__ = ["ENTRIES_A_TICK", "INTERVAL_S", "PARTITIONS_A_TICK", "RECORDS_A_TICK", "Rehoming"]
-
 INTERVAL_S = 1.0
 """The pause between checks for misplaced entries, and before a retry when a hint did not fit."""
 
@@ -52,10 +50,9 @@ class Rehoming:
     _left: list[int] = attrs.field(factory=list)
     """The partitions still to examine, the next one last."""
     _next_look_s: float = 0.0
-    _untold: int = 0
+    _unlogged: int = 0
 
     def __attrs_post_init__(self) -> None:
-        """Look again whenever settings change."""
         self.namespaces.changed.append(self._changed)
 
     @property
@@ -69,7 +66,7 @@ class Rehoming:
         return not self._wanted and not self._left and not self._holds_misplaced()
 
     def tick(self) -> None:
-        """Go on with a walk, or look whether one is due."""
+        """Continue a scan, or start one if it is due."""
         if not self.namespaces.any_factor or not self.namespaces.is_known:
             return
         if not self._left and self.turn.now_s >= self._next_look_s:
@@ -77,10 +74,10 @@ class Rehoming:
             if self._wanted or self._holds_misplaced():
                 self._wanted = False
                 self._left = [partition for numbers in self.engine.store.partitions for partition in numbers]
-        self._go_on()
-        if self._untold:
-            self.turn.note("namespace.entries_dropped", "warning", entries=self._untold)
-            self._untold = 0
+        self._scan()
+        if self._unlogged:
+            self.turn.note("namespace.entries_dropped", "warning", entries=self._unlogged)
+            self._unlogged = 0
 
     def statistics(self) -> dict[str, int]:
         """Return counters."""
@@ -94,7 +91,7 @@ class Rehoming:
         tenants = self.engine.store.census.tenants.values()
         return any(tenant.entries and not is_placed(tenant.prefix) for tenant in tenants)
 
-    def _go_on(self) -> None:
+    def _scan(self) -> None:
         room, looks, is_placed = RECORDS_A_TICK, ENTRIES_A_TICK, self.namespaces.is_placed
         for _ in range(min(PARTITIONS_A_TICK, len(self._left))):
             entries = self._entries(self._left[-1])
@@ -122,7 +119,7 @@ class Rehoming:
         since_ms = namespaces.version(namespace_of(key)) >> 16
         if self.turn.now_ms - since_ms > self.local.stale_after_ms:
             self.dropped += 1
-            self._untold += 1
+            self._unlogged += 1
             self.engine.store.remove(partition, key)
             return True
         placed, record = namespaces.placed(without_factor(key)), strip_local(record)

@@ -16,8 +16,6 @@ from dynacache.repair.ports import Waiter
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAGE
 
-__all__ = ["BUSY_PENDING_COUNT", "NodeRepairPort"]
-
 BUSY_PENDING_COUNT = 2_000
 """Requests in flight at which a node counts as fully busy with clients."""
 

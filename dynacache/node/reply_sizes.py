@@ -27,8 +27,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import FLAGS_AT, REQUESTS, ReplySize, position
 
-__all__ = ["MESSAGE_BYTES", "Estimate", "ReplySizes"]
-
 MESSAGE_BYTES: Final = 160
 """Memory of a decoded message without its payload."""
 

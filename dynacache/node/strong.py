@@ -29,8 +29,6 @@ from dynacache.wire.epoch_names import TAG
 from dynacache.wire.messages import DONE, HOLDS, INVALIDATE, LOCK, PAXOS, PAXOS_REPLY, PAXOS_STATUS, SCAN
 from dynacache.wire.requests import LEVEL_AT, field_of
 
-__all__ = ["Strong"]
-
 _COMMAND_TIMEOUT_MS = 800
 """Less than a client's first attempt, so that it gets the reason for a failure."""
 

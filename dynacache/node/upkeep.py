@@ -17,8 +17,6 @@ from dynacache.repair.ports import Core, Handler
 from dynacache.types import NodeId
 from dynacache.wire.messages import FENCE
 
-__all__ = ["Upkeep"]
-
 
 @attrs.define(eq=False)
 class Upkeep:

@@ -14,7 +14,7 @@ sequence and not from the node's random numbers, so that looking at traffic chan
 seconds lets yesterday's hot key go within a minute.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import attrs
 
@@ -59,6 +59,7 @@ class HotKeys:
     """Requests looked at."""
     busy: BusyKeys | None = None
     """Also gets the sampled reads."""
+    on_halved: Callable[[], None] | None = None
     _table: SpaceSaving[bytes] = attrs.field(init=False, factory=lambda: SpaceSaving(HOT_KEYS_LIMIT))
     _weyl: int = attrs.field(init=False, default=0)
     _window_s: float = attrs.field(init=False, default=0.0)
@@ -86,6 +87,8 @@ class HotKeys:
         elapsed_s = now_s - self.started_s
         if elapsed_s >= HALVING_S:
             self._table.halve()
+            if self.on_halved is not None:
+                self.on_halved()
             self._window_s = (self._window_s + elapsed_s) / 2
             self.started_s = now_s
 

@@ -34,7 +34,7 @@ class Counted(Generic[ItemT]):
     error: int
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class SpaceSaving(Generic[ItemT]):
     """The counters. ``total`` is N: all that was added and not halved away."""
 

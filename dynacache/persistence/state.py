@@ -6,11 +6,10 @@ from typing import Any, Final
 import attrs
 from pyroaring import BitMap
 
-from dynacache.cluster.bootstrap.core import Joined
 from dynacache.cluster.bootstrap.messages import Known
-from dynacache.cluster.bootstrap.outcome import Born
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.metadata.epoch_log import Progress
-from dynacache.cluster.placement.bootstrap_record import BirthRecord
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.namespaces.names import namespace_of
 from dynacache.node import Node
@@ -45,7 +44,7 @@ def known_cluster(stored: Stored, node_id: NodeId) -> Known | None:
     if row is None:
         return None
     check_owner(row[0], node_id)
-    return Known(node_id, BirthRecord.from_wire(row[1]), MemberTable.from_wire(row[2]))
+    return Known(node_id, BootstrapRecord.from_wire(row[1]), MemberTable.from_wire(row[2]))
 
 
 def durable_tables(stored: Stored) -> DurableTables:
@@ -159,8 +158,8 @@ class StateChanges:
                 yield
 
     def _log_cluster(self) -> None:
-        node, outcome = self.node, self.node.members.birth.outcome
-        assert isinstance(outcome, Born | Joined)
+        node, outcome = self.node, self.node.members.bootstrap.outcome
+        assert isinstance(outcome, Founded | Joined)
         self._table, self._version = node.members.table, node.cluster.version
         self._add(_NODE, b"cluster", [node.node_id, outcome.record.to_wire(), self._table.to_wire(), self._version])
 

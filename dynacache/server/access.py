@@ -24,10 +24,9 @@ if TYPE_CHECKING:
     from dynacache.security.tls.identity import NodeTls
     from dynacache.security.tls.session import TlsSession
 
-__all__ = ["FAILURES_PER_S", "Access", "secret_grant"]
 
 FAILURES_PER_S: Final = 20
-"""The most log lines of one kind of failure per second. The next line says how many were left out."""
+"""The most log lines per second for one kind of failure. The next line counts those suppressed."""
 
 
 def secret_grant(secret: str, name: str = "cluster secret") -> Grant:
@@ -59,7 +58,7 @@ class Access:
     has_comment_secret: bool = attrs.field(default=False, init=False)
     """One of the secrets is a comment line."""
     rejected: set[str] = attrs.field(factory=set, init=False)
-    """The files whose present content is not in effect: ``secret``, ``tokens`` or ``certificate``."""
+    """The files whose current content is not in effect: ``secret``, ``tokens`` or ``certificate``."""
     counts: dict[str, int] = attrs.field(factory=lambda: {"authentication_failures": 0, "requests_denied": 0})
     _roots: list[Grant] = attrs.field(factory=list, init=False)
     _budgets: dict[str, _Budget] = attrs.field(factory=dict, init=False)
@@ -192,7 +191,7 @@ class Access:
                 if is_valid:
                     self._denied(grant, operation_of(message), address)
                 messages[position] = [DENIED, message[1] if len(message) > 1 else None, error.code, str(error)]
-        # An error with the id 0, which a STAMP has, would end the connection before its requests are answered.
+        # An error with id 0, which a STAMP has, would close the connection before its requests are answered.
         return messages if is_valid else [message for message in messages if message[1] != 0]
 
     def refused(self, error: DynacacheError, address: str) -> None:
@@ -208,7 +207,7 @@ class Access:
         self._log(Note("access.denied", fields, "warning"))
 
     def _log(self, note: Note) -> None:
-        """A flood of failures must not fill the log's queue, where it would displace other lines."""
+        """Rate-limited, so that a flood of failures cannot displace other log lines."""
         budget, now_s = self._budgets.setdefault(note.fields.get("error", ""), _Budget()), monotonic_now()
         if now_s >= budget.until_s:
             budget.until_s, budget.left = now_s + 1, FAILURES_PER_S

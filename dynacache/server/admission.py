@@ -22,8 +22,6 @@ from dynacache.server.connections import Connection
 from dynacache.server.transport import STALL_S, Transport
 from dynacache.wire.messages import ERROR, GET, STAMP
 
-__all__ = ["SMALL_BYTES", "Admission"]
-
 SMALL_BYTES: Final = 48 * 1024
 """What a connection may use without waiting for a pool."""
 
@@ -47,7 +45,7 @@ class _Flow:
     pool: _Pool
     backlog: list[Message] = attrs.field(factory=list)
     request_bytes: int = 0
-    """Mean encoded size in the backlog."""
+    """The mean encoded size of a request in the backlog."""
     partial_bytes: int = 0
     stamp: Message | None = None
     reserved: dict[int, int] = attrs.field(factory=dict)
@@ -276,7 +274,7 @@ def _is_stalled(flow: _Flow, now_s: float) -> bool:
 
 
 def _take(flow: _Flow, sizes: list[int], guessed: list[int]) -> list[Message]:
-    """Move the head of the backlog into flight. Writes cut off from the STAMP that dates them get a copy of it."""
+    """Admit the head of the backlog. Writes that are separated from their STAMP get a copy of it."""
     messages, stamp, reserved = flow.backlog[: len(sizes)], flow.stamp, flow.reserved
     del flow.backlog[: len(sizes)]
     for message, size in zip(messages, sizes, strict=True):

@@ -1,17 +1,11 @@
-"""How a node gets into a cluster before there is a node: drives the birth machine over real connections.
+"""Drives the bootstrap state machine over real connections, before there is a node.
 
-What: `BirthCore` answers what comes in while there is no node: questions of the birth exchange from peers, `NotReady`
-to clients, and it closes the links of peers that are further already. `BirthDriver` carries the machine's own questions
-to other addresses, one short connection for each, until there is an outcome; after it, `announce` goes on, so that a
-founder that came back without memory or seeds hears of its cluster.
+`BootstrapCore` answers peers' bootstrap requests, returns `NotReady` to clients, and closes other links.
+`BootstrapDriver` sends this process's requests, each on its own short connection.
 
-Invariant: no client is served before the member table is known. The machine asks an address again only after the last
-question to it has ended or timed out, so there is at most one connection for each address.
-
-When a refusal ends the start: a wrong secret, another cluster or an unknown protocol version cannot be cured by
-waiting. But a refusal does not tell which of the two ends is wrong, and one badly configured newcomer must not stop the
-others: so it is fatal only once every seed has refused and none has answered; where one seed answers, the refusals of
-others are noted.
+Waiting cannot cure a wrong secret, another cluster or an unknown protocol version. But a refusal does not show which
+side is wrong, and one misconfigured node must not stop the others. It is therefore fatal only once every seed has
+refused and none has answered.
 """
 
 import ssl
@@ -20,7 +14,8 @@ from collections.abc import Callable, Sequence
 import attrs
 import trio
 
-from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S, AskState, Birth, BirthOutcome, Failed
+from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S, AskState, Bootstrap
+from dynacache.cluster.bootstrap.outcome import BootstrapOutcome, Failed
 from dynacache.entropy import monotonic_now
 from dynacache.errors import AuthenticationFailed, ClusterMismatch, DynacacheError, NotReady, VersionMismatch
 from dynacache.events import (
@@ -42,23 +37,21 @@ from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, ERROR
 from dynacache.wire.requests import REQUESTS
 
-__all__ = ["WAITING_NOTE_INTERVAL_S", "BirthCore", "BirthDriver"]
-
 WAITING_NOTE_INTERVAL_S = 5.0
 _REFUSALS = (AuthenticationFailed, ClusterMismatch, VersionMismatch)
 
 
 @attrs.define(eq=False)
-class BirthCore:
+class BootstrapCore:
     """The core of the data loop until there is a node."""
 
-    birth: Birth
+    bootstrap: Bootstrap
     changed: Callable[[], None]
-    """Called when the machine took something in and may have come to an outcome."""
+    """Called after each request, which may have decided the outcome."""
     _roles: dict[ConnectionId, Role] = attrs.field(factory=dict, init=False)
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
-        """Answer what came in; nothing else happens before the birth."""
+        """Answer the turn's messages."""
         effects = Effects()
         for item in inputs:
             if isinstance(item, Connected):
@@ -71,7 +64,7 @@ class BirthCore:
         return effects
 
     def next_deadline(self) -> float:
-        """The driver keeps the machine's time; the loop need not wake for it."""
+        """Never: the driver keeps the timers."""
         return float("inf")
 
     def _answer(self, now: Instant, connection: ConnectionId, message: Message, effects: Effects) -> None:
@@ -79,21 +72,21 @@ class BirthCore:
             request_id = message[1] if message[0] in REQUESTS and len(message) > 1 else 0
             effects.send(connection, [ERROR, request_id, NotReady.code, "this node has not joined a cluster yet"])
         elif message[0] == BIRTH:
-            reply = self.birth.handle_request(now.monotonic_s, message[1] if len(message) > 1 else None)
+            reply = self.bootstrap.handle_request(now.monotonic_s, message[1] if len(message) > 1 else None)
             self.changed()
             effects.send(connection, [BIRTH, reply])
         else:
-            # A link of a node that was born before us; it comes again in a moment, and its requests fail at once.
+            # A link from a node that finished first. Its requests fail at once, and it reconnects soon.
             effects.others.append(Close(connection, "this node has not joined a cluster yet"))
 
 
 @attrs.define(eq=False)
-class BirthDriver:
-    """Asks on behalf of the machine."""
+class BootstrapDriver:
+    """Sends the state machine's requests and reports the replies."""
 
-    birth: Birth
+    bootstrap: Bootstrap
     initiator: Callable[[], Initiator]
-    """Makes the hello of one question, with a fresh nonce and what is known of the cluster."""
+    """Creates a handshake with a fresh nonce and the current cluster id."""
     note: Callable[[Note], None]
     tls: Callable[[], ssl.SSLContext | None] = lambda: None
     _news: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -103,44 +96,44 @@ class BirthDriver:
     _discovery: Discovery = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._discovery = Discovery(self.birth, self.initiator, self.tls)
+        self._discovery = Discovery(self.bootstrap, self.initiator, self.tls)
 
     def changed(self) -> None:
-        """Look at the machine again soon."""
+        """Wake the driver."""
         self._news.set()
 
-    async def run(self) -> BirthOutcome:
-        """Drive the machine to its outcome."""
+    async def run(self) -> BootstrapOutcome:
+        """Run bootstrap until it has an outcome."""
         noted_s = monotonic_now()
         async with trio.open_nursery() as nursery:
-            while self.birth.outcome is None and self._fatal is None:
+            while self.bootstrap.outcome is None and self._fatal is None:
                 await self._step(nursery)
-                if monotonic_now() - noted_s >= WAITING_NOTE_INTERVAL_S and self.birth.outcome is None:
+                if monotonic_now() - noted_s >= WAITING_NOTE_INTERVAL_S and self.bootstrap.outcome is None:
                     noted_s = monotonic_now()
-                    self.note(Note("birth.waiting", {"reason": self.birth.waiting()}))
+                    self.note(Note("birth.waiting", {"reason": self.bootstrap.waiting()}))
             nursery.cancel_scope.cancel()
-        outcome = self.birth.outcome
+        outcome = self.bootstrap.outcome
         if outcome is None:
             assert self._fatal is not None
             return Failed(self._fatal)
         return outcome
 
     async def announce(self) -> None:
-        """After the birth: go on asking as the machine wishes. Return if the node must change to another cluster."""
+        """Keep asking members after bootstrap. Returns if the node must change to another cluster."""
         async with trio.open_nursery() as nursery:
-            while self.birth.next_cluster is None:
+            while self.bootstrap.next_cluster is None:
                 await self._step(nursery)
             nursery.cancel_scope.cancel()
 
     async def _step(self, nursery: trio.Nursery) -> None:
-        """Send the questions that are due, then wait for news or for the next ones."""
+        """Send the requests that are due, then wait for a change or the next deadline."""
         self._news = trio.Event()
-        before = self.birth.outcome
-        for question in self.birth.tick(monotonic_now()):
+        before = self.bootstrap.outcome
+        for question in self.bootstrap.tick(monotonic_now()):
             nursery.start_soon(self._ask, question)
-        if self.birth.outcome is not before or isinstance(before, Failed):
+        if self.bootstrap.outcome is not before or isinstance(before, Failed):
             return
-        wait_s = self.birth.next_deadline() - monotonic_now()
+        wait_s = self.bootstrap.next_deadline() - monotonic_now()
         with trio.move_on_after(max(0.01, min(wait_s, WAITING_NOTE_INTERVAL_S))):
             await self._news.wait()
 
@@ -157,13 +150,13 @@ class BirthDriver:
             self._unreachable(address, str(error))
         else:
             self._answered = True
-            for reply in replies[:-1]:  # the seed counts as answered only once the machine knows them all
-                self.birth.handle_request(monotonic_now(), reply)
-            self.birth.handle_reply(monotonic_now(), address, replies[-1])
+            for reply in replies[:-1]:  # the seed counts as answered only after all of them
+                self.bootstrap.handle_request(monotonic_now(), reply)
+            self.bootstrap.handle_reply(monotonic_now(), address, replies[-1])
             self.changed()
 
     def _unreachable(self, address: Address, reason: str) -> None:
-        self.birth.handle_unreachable(monotonic_now(), address, reason)
+        self.bootstrap.handle_unreachable(monotonic_now(), address, reason)
         self.changed()
 
     def _note_refusal(self, address: Address, error: DynacacheError) -> None:
@@ -171,6 +164,6 @@ class BirthDriver:
             fields = {"address": format_address(*address), "reason": str(error)}
             self.note(Note("birth.refused", fields, "warning"))
         self._refused[address] = error
-        is_searching = self.birth.outcome is None and not self.birth.is_checking_name
-        if is_searching and not self._answered and self._refused.keys() >= set(self.birth.seeds):
+        is_searching = self.bootstrap.outcome is None and not self.bootstrap.is_checking_name
+        if is_searching and not self._answered and self._refused.keys() >= set(self.bootstrap.seeds):
             self._fatal = type(error)(f"{format_address(*address)}: {error}")

@@ -1,14 +1,8 @@
-"""What the runtime knows about one TCP connection, and how its hello goes on.
+"""The state of one TCP connection, and its handshake. Nothing here does I/O.
 
-What: the socket, the reader of frames, the unsent output, and the moments that its deadlines are counted from. The loop
-owns the connections and moves bytes; nothing here waits, sends or receives.
-
-Invariant: `output_bytes` is the sum of the lengths in `output`; a connection is watched for writability exactly while
-that is above 0 or it `wants_room`. A stranger's frame may hold at most `HELLO_LIMIT_BYTES`, and before the hello is
-done nothing reaches the node.
-
-Why numbers: a connection is named by a number that is never used again, while the kernel reuses descriptors at once. An
-effect for a connection that has ended in the meantime therefore meets nobody instead of somebody else.
+A connection is watched for writability exactly while it has output or `wants_room`. Before the handshake is done, a
+frame may hold at most `HELLO_LIMIT_BYTES` and nothing reaches the node. Connection numbers, unlike descriptors, are
+never reused, so a late effect cannot reach the wrong connection.
 """
 
 import socket
@@ -30,15 +24,13 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import HELLO_LIMIT_BYTES, Acceptor, Initiator
 from dynacache.wire.messages import ELEMENT_LIMIT_COUNT, FRAME_LIMIT_BYTES
 
-__all__ = ["LINGER_S", "Connection", "advance_hello", "overdue"]
-
 LINGER_S = 2.0
-"""Seconds a closed connection may take to send what is left and to hear that the other end is done."""
+"""How long a closing connection may take to send its output and see the other side close."""
 _STREAM_ABOVE_BYTES = 16 * 1024
 
 
 def _ignore(_: DynacacheError | None) -> None:
-    """A connection that nobody waits for."""
+    """The default `ended` callback."""
 
 
 @attrs.define(eq=False)
@@ -49,25 +41,25 @@ class Connection:
     socket: socket.socket
     descriptor: int
     hello: Acceptor | Initiator | None
-    """The hello in progress; None once it is done."""
+    """The handshake in progress; None once it is done."""
     opened_s: float
     expected_node_id: NodeId | None = None
-    """Who must answer, for an outbound connection to a known peer."""
+    """The node that must answer an outbound connection, if known."""
     ended: Callable[[DynacacheError | None], None] = _ignore
-    """Called once when the connection is gone, with the reason if the other end or we refused."""
+    """Called once when the connection closes, with the error if either side refused it."""
     address: Address = ("", 0)
-    """The other end."""
+    """The remote address."""
     tls: TlsSession | None = None
-    """What is received passes through it in `feed`, and `output` holds ciphertext."""
+    """If set, `feed` decrypts, and `output` holds ciphertext."""
 
     grant: Grant | None = attrs.field(default=None, init=False)
     """The credential of an accepted connection, if the cluster has a secret."""
     dialect: Dialect | None = attrs.field(default=None, init=False)
     """The protocol of a client that does not speak the native one."""
     stranger_bytes: int = attrs.field(default=0, init=False)
-    """Received before the hello was done."""
+    """Bytes received before the handshake was done."""
     open: bool = attrs.field(default=False, init=False)
-    """The hello is done and the connection is not closing: its messages go to the core."""
+    """The handshake is done and the connection is not closing, so its messages go to the core."""
     role: Role = attrs.field(default=Role.CLIENT, init=False)
     outbound: bool = attrs.field(init=False)
     node_id: NodeId | None = attrs.field(default=None, init=False)
@@ -81,7 +73,7 @@ class Connection:
     blocked: bool = attrs.field(default=False, init=False)
     """Output passed the high-water mark and has not drained to half of it yet."""
     paused: bool = attrs.field(default=False, init=False)
-    """Admission control does not want it read."""
+    """Admission control has paused reading."""
     wants_room: bool = attrs.field(default=False, init=False)
     """Requests wait for the socket to become writable."""
     progress_s: float = attrs.field(default=0.0, init=False)
@@ -89,24 +81,23 @@ class Connection:
     guess_bytes: int = attrs.field(default=0, init=False)
     """Recent size of replies that could not be estimated; 0 before the first."""
     is_client: bool = attrs.field(default=False, init=False)
-    """A client has finished its hello here."""
+    """A client has finished its handshake."""
     heard_s: float = attrs.field(init=False)
-    """When bytes last came."""
+    """When bytes last arrived."""
     frame_began_s: float | None = attrs.field(default=None, init=False)
     frames_seen: int = attrs.field(default=0, init=False)
     closing_s: float | None = attrs.field(default=None, init=False)
-    """When the connection was told to close; what comes in after that is thrown away."""
+    """When closing began. Later input is discarded."""
     error: DynacacheError | None = attrs.field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Start the deadlines and grant a stranger no more than a hello."""
         self.heard_s = self.opened_s
         self.reader = FrameReader(HELLO_LIMIT_BYTES)
         self.receive_into, self.feed = self.socket.recv_into, self.reader.feed
         self.outbound = isinstance(self.hello, Initiator)
 
     def admit(self, network: NetworkConfig) -> None:
-        """The hello is done: take over what it proved and lift the limits of a stranger."""
+        """Open the connection after its handshake, and lift the handshake's limits."""
         hello = self.hello
         assert hello is not None
         assert hello.done
@@ -125,7 +116,7 @@ class Connection:
         self.high_water_bytes = network.client_high_water_bytes if is_client else network.peer_high_water_bytes
 
     def held_bytes(self) -> int:
-        """Return the memory of incomplete input and unsent output. A piece is freed only when all of it has left."""
+        """Return the memory of incomplete input and unsent output. A piece is freed only when all of it is sent."""
         held_bytes = self.output_bytes + self.reader.pending_bytes
         if self.output and isinstance(first := self.output[0], memoryview):
             held_bytes += memoryview(first.obj).nbytes - len(first)
@@ -133,9 +124,9 @@ class Connection:
 
 
 def advance_hello(connection: Connection, data: bytes) -> list[Message]:
-    """Feed bytes to the hello; return what to send.
+    """Feed bytes to the handshake and return its replies. Raises a DynacacheError if it fails.
 
-    Bytes behind the hello's last frame stay in the reader. Raises an error of the tree when the hello fails.
+    Bytes after the handshake's last frame stay in the reader.
     """
     hello, reader = connection.hello, connection.reader
     assert hello is not None
@@ -162,7 +153,7 @@ def _check_name(connection: Connection, hello: Acceptor | Initiator) -> None:
 
 
 def overdue(connection: Connection, now_s: float, network: NetworkConfig) -> str | None:
-    """Say which deadline a connection has missed; None while it is in time. To be asked about once a second."""
+    """Return the deadline that a connection has missed, if any. Call it about once a second."""
     if connection.closing_s is not None:
         return "the peer did not close the connection in time" if now_s - connection.closing_s > LINGER_S else None
     if connection.dialect is not None:

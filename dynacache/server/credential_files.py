@@ -8,10 +8,8 @@ from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.security.grants import Grant, parse_grant
 from dynacache.server.text_files import read_text, read_toml
 
-__all__ = ["is_comment", "read_secret_file", "read_secrets", "read_token_file"]
-
 _SECRET_LIMIT_BYTES: Final = 4096
-"""A longer first line is cut, in every release alike."""
+"""A longer first line is truncated, in the same way in every release."""
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
 _MARK: Final = r"(?:#|//|;|--|/\*|<!--|\{#|```)"
 _COMMENT: Final = re.compile(rf"(?={_MARK})(?:.*[^\S\n].*|[\W_]+|\W+[a-z]+)")

@@ -9,8 +9,6 @@ from pathlib import Path
 
 from dynacache.errors import DataDirectoryRefused
 
-__all__ = ["DataDirectory"]
-
 _TEMPORARY = ".dynacache.tmp"
 
 
@@ -77,7 +75,7 @@ class DataDirectory:
             self.append(name, b"".join(pieces)[count:])
 
     def truncate(self, name: str, size: int) -> None:
-        """Cut a file off."""
+        """Truncate a file."""
         os.ftruncate(self._file(name), size)
 
     def sync(self, name: str) -> None:

@@ -1,21 +1,16 @@
-"""The hot path: every data socket of a node in one selector, and one Trio task that serves them all in turns.
+"""The hot path: one Trio task serves all of a node's sockets from one selector, in turns.
 
-What: a turn takes what every ready socket has (up to a bound), decodes it, hands all of it to the core in one call, and
-writes once to each connection that gained output. Listening socket, gossip socket, clients and peers stand in the same
-selector; the task sleeps on the selector's own descriptor until something is ready or a deadline has come.
+A turn reads every ready socket, passes all messages to the core in one call, and writes once to each connection with
+output. It never waits and reads a bounded number of bytes, so gossip and timers are not starved. A connection is
+reported before its first message. There is no task, timer, closure or exception per request.
 
-Invariant: a turn never waits, and takes a bounded number of bytes, so gossip and deadlines are never starved. In one
-call of the core inputs come before messages: a connection is reported before its first message. Trio is given the
-chance to run other tasks after each turn, or at least every `linger_s` where that is set.
+All sockets are read into one buffer, because allocating one per read is slow in a heap fragmented by a full store. One
+cancel scope serves many turns and has a deadline only during sleep, since a scope per turn costs as much as several
+requests.
 
-Why: many clients with one request each become one batch, and a turn costs one wake-up however many requests it carries.
-There is no task, timer, closure or exception per request. All sockets are read into one buffer: a new one for each read
-would be cut, again and again, out of a heap that a full store has left in pieces. The sleep ends by the deadline of one
-cancel scope, which stands only while the loop sleeps: a scope per turn would cost as much as receiving several
-requests, and a deadline that passes in a busy time would end it for nothing. A wait through Trio costs some 15 µs more
-than a wait in the selector itself, three times on the way of a replicated write; so a process that is a node and
-nothing else sets `linger_s`, and the loop then blocks in its own selector for that long before it hands the wait to
-Trio. An idle loop sleeps in Trio either way.
+Waiting through Trio costs about 15 µs more than waiting in the selector, three times per replicated write. A dedicated
+process therefore sets `linger_s`, and blocks in the selector for that long before it lets Trio wait. Other tasks run
+after each turn, or at least every `linger_s`.
 """
 
 import math
@@ -57,22 +52,10 @@ from dynacache.server.transport import Transport
 from dynacache.types import Instant
 from dynacache.wire.codec import KEPT_BYTES, Encoder, frame_of_packed, pack_in_place, pack_message, pieces_of_packed
 
-__all__ = [
-    "EVENT_LIMIT",
-    "LAG_NOTICE_S",
-    "SHARE_S",
-    "SWEEP_INTERVAL_S",
-    "THROTTLED_BYTES",
-    "Core",
-    "DataLoop",
-    "LoopStatistics",
-    "Other",
-]
-
 EVENT_LIMIT: Final = 256
-"""Sockets served in one turn."""
+"""The most sockets served in one turn."""
 THROTTLED_BYTES: Final = 16 * 1024
-"""What all clients together bring in one turn of a loop that is throttled; each has an even part."""
+"""The bytes read from all clients in one throttled turn, shared evenly."""
 SHARE_S: Final = 0.025
 SWEEP_INTERVAL_S: Final = 1.0
 LAG_NOTICE_S: Final = 0.05
@@ -83,20 +66,20 @@ Other = Connect | Disconnect | Note | Stopped | TrimMemory | Halt
 
 
 class Core(Protocol):
-    """What the loop drives: the node, or whoever answers before there is one."""
+    """What the loop drives: the node, or bootstrap before there is one."""
 
     def handle(self, now: Instant, received: Sequence[Received], inputs: Sequence[Input] = ()) -> Effects:
-        """Take everything that arrived in one turn; say what to do."""
+        """Handle one turn's messages and inputs, and return the effects."""
         ...
 
     def next_deadline(self) -> float:
-        """The monotonic second at which `handle` must be called even if nothing arrives."""
+        """Return the monotonic time at which `handle` must be called even if nothing arrives."""
         ...
 
 
 @attrs.frozen
 class LoopStatistics:
-    """Counts since the start, and what is open now."""
+    """Totals since the start, and the connections open now."""
 
     turns: int
     received_bytes: int
@@ -119,7 +102,7 @@ class DataLoop:
     listener: Listener | None = None
     gossip: GossipSocket | None = None
     linger_s: float = 0.0
-    """How long the loop itself blocks for more before it lets Trio wait; only for a process that does nothing else."""
+    """How long the loop blocks in its selector before it lets Trio wait. Only for a dedicated process."""
     buffer_bytes: int = BUFFERS_LIMIT_BYTES
 
     admission: Admission = attrs.field(init=False)
@@ -128,11 +111,13 @@ class DataLoop:
     dialects: DialectListener | None = attrs.field(default=None, init=False)
     """The listener of clients that speak another protocol."""
     throttled: bool = attrs.field(default=False, init=False)
-    """Little is read of clients in a turn, so that the slices of clean-up keep up with what is written. Peers are read
-    as ever: one link carries the replicas and acknowledgements of all clients."""
+    """Read little from clients, so that cleanup keeps up with writes.
+
+    Peers are not throttled, because one link carries the replication traffic of all clients.
+    """
 
     _buffer: memoryview = attrs.field(init=False)
-    """What the socket that is served now has brought."""
+    """The shared receive buffer."""
     _encoder: Encoder = attrs.field(factory=Encoder, init=False)
     _sleep: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _due_s: float = attrs.field(factory=monotonic_now, init=False)
@@ -146,7 +131,7 @@ class DataLoop:
     _lag_s_max: float = attrs.field(default=0.0, init=False)
 
     def __attrs_post_init__(self) -> None:
-        """Watch the listening and the gossip socket, and sweep at least twice within the shortest deadline."""
+        """Register the listening and gossip sockets, and sweep at least twice within the shortest timeout."""
         network = self.network
         self.admission = Admission(self.transport, self.buffer_bytes)
         self._buffer = memoryview(bytearray(network.receive_bytes))
@@ -156,10 +141,10 @@ class DataLoop:
             if special is not None:
                 self.transport.poller.register(special.descriptor)
 
-    # What others in the runtime call.
+    # Called by the server
 
     def statistics(self) -> LoopStatistics:
-        """What the loop has done and holds."""
+        """Return the loop's counters."""
         transport = self.transport
         return LoopStatistics(
             turns=self._turns,
@@ -173,7 +158,7 @@ class DataLoop:
         )
 
     def figures(self) -> dict[str, float]:
-        """What an operator is told: bytes over all TCP connections since the start, and pauses (see `PauseWatch`)."""
+        """Return the metrics for TCP traffic and pauses."""
         return {
             "network_received_bytes": self._received_bytes,
             "network_sent_bytes": self.transport.sent_bytes,
@@ -183,12 +168,12 @@ class DataLoop:
         }
 
     def add_input(self, item: Input) -> None:
-        """Tell the core something in the next turn, and have that turn soon."""
+        """Queue an input for the core, and wake the loop."""
         self.transport.inputs.append(item)
         self._sleep.cancel()
 
     def wake(self) -> None:
-        """Have a turn soon, because a deadline has changed between turns."""
+        """Run a turn soon, because a deadline has changed."""
         self._due_s = min(self._due_s, monotonic_now())
         self._sleep.cancel()
 
@@ -208,7 +193,7 @@ class DataLoop:
         self._sleep.cancel()
 
     def stop_listening(self) -> None:
-        """Refuse new connections from now on."""
+        """Refuse new connections."""
         if self.listener is not None:
             if not self.listener.paused:
                 self.transport.poller.unregister(self.listener.descriptor)
@@ -216,12 +201,12 @@ class DataLoop:
             self.listener = None
 
     def finish(self, deadline_s: float) -> None:
-        """Let `run` return once all output has left, or at ``deadline_s`` (monotonic seconds) with what has not."""
+        """Make `run` return once all output is sent, or at the monotonic time ``deadline_s``."""
         self._finish_by_s = deadline_s
         self._sleep.cancel()
 
     async def run(self) -> None:
-        """Serve until `finish` is called and output has left; every socket is closed at the end, however it comes."""
+        """Serve until `finish` takes effect. All sockets are closed on any exit."""
         poller, inputs = self.transport.poller, self.transport.inputs
         poll, descriptor = poller.poll, poller.fileno()
         wait_readable, checkpoint = trio.lowlevel.wait_readable, trio.lowlevel.checkpoint
@@ -254,10 +239,10 @@ class DataLoop:
         waiting = any(each.output_bytes for each in self.transport.by_number.values())
         return not waiting or monotonic_now() >= self._finish_by_s
 
-    # One turn.
+    # One turn
 
     def turn(self, events: Sequence[tuple[int, int]]) -> None:
-        """Serve the sockets that are ready, call the core once, and send what it answers."""
+        """Read the ready sockets, call the core once, and perform its effects."""
         now = instant_now()
         now_s = now.monotonic_s
         self._turns += 1
@@ -379,7 +364,7 @@ class DataLoop:
                     self.admission.sent(connection, messages, len(frame))
 
     def _send_shared(self, effects: Effects) -> None:
-        """Encode each shared message once; a connection's own messages stand before them in its frame."""
+        """Encode each shared message once. A connection's own messages precede them in its frame."""
         sends = effects.sends
         chunks_of: dict[ConnectionId, list[bytes | memoryview]] = {}
         are_small = True
@@ -396,7 +381,7 @@ class DataLoop:
         for number, chunks in chunks_of.items():
             connection = self.transport.by_number.get(number)
             if connection is not None and connection.dialect is not None:
-                continue  # a new topology is of no use to it
+                continue  # it has no use for a topology
             own = sends.pop(number, [])
             if connection is not None:
                 try:
@@ -410,7 +395,7 @@ class DataLoop:
                 if connection.is_client:
                     self.admission.sent(connection, own, sum(map(len, pieces)))
 
-    # The rare things.
+    # Rare events
 
     def _serve_special(self, descriptor: int) -> None:
         listener, gossip = self.listener, self.gossip

@@ -1,6 +1,6 @@
 """How the data loop serves clients that speak another protocol.
 
-Such a client has an ordinary `Connection`. Its ``feed`` returns native requests, and its `Dialect` is handed the native
+Such a client has an ordinary `Connection`. Its ``feed`` returns native requests, and its `Dialect` receives the native
 replies. Ordering, admission control and metrics therefore apply as they do to any client.
 """
 
@@ -8,8 +8,6 @@ from typing import Protocol
 
 from dynacache.errors import DynacacheError
 from dynacache.events import Message, Received
-
-__all__ = ["Dialect", "DialectListener"]
 
 
 class Dialect(Protocol):
@@ -39,7 +37,7 @@ class DialectListener(Protocol):
     """When `resume` is due."""
 
     def accept(self) -> None:
-        """Take the connections that are waiting."""
+        """Accept the waiting connections."""
 
     def resume(self, now_s: float) -> list[Received]:
         """Return the requests that were not caused by a read: further steps of commands, and those that had waited."""

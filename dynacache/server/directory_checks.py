@@ -16,8 +16,6 @@ from dynacache.persistence.reader import scan
 from dynacache.persistence.state import known_cluster
 from dynacache.server.data_directory import DataDirectory
 
-__all__ = ["check_directory"]
-
 _LOG_PER_MEMORY = 4
 """The log grows to twice the live data, and a compaction writes a snapshot beside it while writes go on."""
 _LEAST_BYTES = 128 << 20

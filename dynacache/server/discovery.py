@@ -1,9 +1,9 @@
 """Asks a seed whose DNS name has many addresses, such as a headless Kubernetes Service.
 
-The name is resolved for every question, so nodes that start later are found. It counts as answered once one of its
+The name is resolved for every request, so nodes that start later are found. It counts as answered once one of its
 addresses knows the cluster, or all have answered: a silent one may already belong to a cluster.
 
-Each question goes to the addresses that have not answered yet, and to one of the others in turn. Asking all every time
+Each request goes to the addresses that have not answered yet, and to one of the others in turn. Asking all every time
 would cost a handshake per pair of nodes, and slow machines might never all answer at once.
 """
 
@@ -14,8 +14,8 @@ from collections.abc import Callable
 import attrs
 import trio
 
-from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S, AskState, Birth
-from dynacache.cluster.bootstrap.messages import Asking, BirthMessage, Known, Refused, Standing, decode
+from dynacache.cluster.bootstrap.core import ASK_TIMEOUT_S, AskState, Bootstrap
+from dynacache.cluster.bootstrap.messages import Asking, BootstrapMessage, Known, Refused, Standing, decode
 from dynacache.errors import ConnectionLost, DynacacheError
 from dynacache.events import Address
 from dynacache.parsing import format_address
@@ -23,16 +23,14 @@ from dynacache.server.exchange import ask
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH
 
-__all__ = ["Discovery"]
-
 _ADDRESS_TIMEOUT_S = ASK_TIMEOUT_S * 0.8
 
 
 @attrs.define(eq=False)
 class Discovery:
-    """Sends a node's bootstrap questions."""
+    """Sends a node's bootstrap requests."""
 
-    birth: Birth
+    bootstrap: Bootstrap
     initiator: Callable[[], Initiator]
     tls: Callable[[], ssl.SSLContext | None]
     _heard: dict[Address, dict[str, object]] = attrs.field(factory=dict)
@@ -41,7 +39,7 @@ class Discovery:
     async def ask(self, question: AskState) -> list[object]:
         """Return the replies, those of founders last. Raises a DynacacheError if they do not count as an answer."""
         seed = question.address
-        hosts = await _addresses(seed[0], self.birth.host) if seed in self.birth.seeds else []
+        hosts = await _addresses(seed[0], self.bootstrap.host) if seed in self.bootstrap.seeds else []
         if len(hosts) < 2:
             return [await self._ask_host(seed[0], question)]
         heard = self._heard[seed] = {host: kept for host, kept in self._heard.get(seed, {}).items() if host in hosts}
@@ -58,8 +56,8 @@ class Discovery:
             replies = [reply for reply in heard.values() if reply is not None]
             return sorted(replies, key=lambda reply: isinstance(decode(reply), Standing))
         host, error = min(errors.items(), key=lambda item: (item[0] in heard, isinstance(item[1], ConnectionLost)))
-        # One badly configured node must not stop those that agree with each other. One answer may be this node's own.
-        is_alone = len(heard) < 2 and all(message.node_id == self.birth.node_id for message, _ in answers.values())
+        # One misconfigured node must not stop those that agree with each other. One answer may be this node's own.
+        is_alone = len(heard) < 2 and all(message.node_id == self.bootstrap.node_id for message, _ in answers.values())
         raise (type(error) if is_alone else ConnectionLost)(f"at {format_address(host, seed[1])}: {error}")
 
     async def _ask_host(self, host: str, question: AskState) -> object:
@@ -88,7 +86,7 @@ class Discovery:
                 return
             del errors[host]
             answers[host] = message, reply
-            if isinstance(message, Known) and self.birth.outcome is None:
+            if isinstance(message, Known) and self.bootstrap.outcome is None:
                 nursery.cancel_scope.cancel()
 
         with trio.move_on_after(_ADDRESS_TIMEOUT_S):
@@ -98,7 +96,7 @@ class Discovery:
         return answers, errors
 
 
-def _is_named(message: BirthMessage, seed: Address) -> bool:
+def _is_named(message: BootstrapMessage, seed: Address) -> bool:
     """Return whether the seed is the sender's own host name, so that all its addresses lead to that one node."""
     return isinstance(message, Standing) and any(
         (each.node_id, each.host, each.port) == (message.node_id, *seed) for each in message.candidates

@@ -8,7 +8,7 @@ from typing import Final
 
 import trio
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.bootstrap.outcome import Failed
 from dynacache.config import Config
 from dynacache.entropy import monotonic_now
@@ -25,8 +25,6 @@ from dynacache.server.data_directory import DataDirectory
 from dynacache.server.data_loop import DataLoop
 from dynacache.types import Instant
 
-__all__ = ["PROGRESS_INTERVAL_S", "Disk"]
-
 PROGRESS_INTERVAL_S: Final = 1.0
 _YIELD_INTERVAL_S = 0.02
 
@@ -34,13 +32,13 @@ _YIELD_INTERVAL_S = 0.02
 class Disk:
     """The data directory of one process, and the ``Core`` of its data loop. Raises ``DataDirectoryRefused``.
 
-    Creating it changes nothing in the directory. If the directory names a cluster, ``birth`` ends in that cluster.
+    Creating it changes nothing in the directory. If the directory names a cluster, ``bootstrap`` returns to it.
     """
 
     _core: PersistentNode
     _loop: DataLoop
 
-    def __init__(self, config: Config, birth: Birth, note: Callable[[Note], None]) -> None:
+    def __init__(self, config: Config, bootstrap: Bootstrap, note: Callable[[Note], None]) -> None:
         self._path, self._note = Path(config.persistence.data_dir).expanduser(), note
         self._wake, self._wake_s, self._is_pausing = trio.Event(), -inf, False
         self._busy = trio.Lock()
@@ -50,18 +48,18 @@ class Disk:
             self._directory = DataDirectory(self._path)
         try:
             with self._refusing(), refusing_malformed():
-                self._stored = scan(self._directory, birth.node_id)
-                known = known_cluster(self._stored, birth.node_id)
+                self._stored = scan(self._directory, bootstrap.node_id)
+                known = known_cluster(self._stored, bootstrap.node_id)
                 self._tables = durable_tables(self._stored)
-                if known is None and self._stored.damaged and isinstance(birth.outcome, Failed):
+                if known is None and self._stored.damaged and isinstance(bootstrap.outcome, Failed):
                     damage = ", ".join(f"{name}: {why}" for name, why in self._stored.damaged.items())
                     raise DataDirectoryRefused(
                         f"is damaged ({damage}) and no longer names its cluster;"
                         " pass --seed to refill this node from the others, or --founders to start a new cluster"
                     )
-            if known is None and isinstance(birth.outcome, Failed):
-                raise birth.outcome.error
-            if known is not None and birth.expected_cluster_id not in (None, known.record.cluster_id):
+            if known is None and isinstance(bootstrap.outcome, Failed):
+                raise bootstrap.outcome.error
+            if known is not None and bootstrap.expected_cluster_id not in (None, known.record.cluster_id):
                 raise ClusterMismatch(
                     f"the data directory {self._path} belongs to cluster {known.record.cluster_id.hex()},"
                     f" expected {config.cluster.cluster_id}"
@@ -69,10 +67,10 @@ class Disk:
         except BaseException:
             self._directory.close()
             raise
-        self._writer = LogWriter(self._directory, birth.node_id, self._stored)
+        self._writer = LogWriter(self._directory, bootstrap.node_id, self._stored)
         self.is_restart = known is not None
         if known is not None:
-            birth.resume(known)
+            bootstrap.resume(known)
 
     def take_tables(self) -> DurableTables:
         """Return the durable tables for a node. A node that replaces the first one starts with empty tables."""
@@ -97,7 +95,7 @@ class Disk:
         nursery.start_soon(self._keep_writing, self._writing)
 
     async def close(self) -> None:
-        """Store what is left and release the directory, after the last turn. Raises ``DataDirectoryRefused``."""
+        """Write what is left and release the directory, after the last turn. Raises ``DataDirectoryRefused``."""
         error = await self._write_rest() if self._is_serving else None
         self._directory.close()
         if error is not None:

@@ -1,11 +1,4 @@
-"""One question to one node over a connection of its own: connect, hello, ask, take the answer, close.
-
-What: the start of a node asks seeds for their birth record this way, and `ready` asks a node for its state. Everything
-that lasts uses the data loop instead.
-
-Invariant: an exchange ends with one message or one error of the tree, and its socket is closed either way. The caller
-sets the deadline, with one of Trio's timeouts.
-"""
+"""Sends one request on a connection of its own, for bootstrap and `dynacache ready`. The caller sets the timeout."""
 
 import os
 import ssl
@@ -22,13 +15,11 @@ from dynacache.wire.framing import FrameReader
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import ERROR
 
-__all__ = ["ask", "dial"]
-
 _RECEIVE_BYTES = 65_536
 
 
 async def dial(address: Address) -> trio.SocketStream:
-    """Connect; raises ConnectionLost with the reason in words."""
+    """Connect, or raise ConnectionLost with a readable reason."""
     host, port = address
     try:
         return await trio.open_tcp_stream(host, port)
@@ -44,10 +35,10 @@ async def ask(
     tls: ssl.SSLContext | None = None,
     name: str = "",
 ) -> Message:
-    """Return the first message of ``answer_kind`` that the node at ``address`` sends after ``question``.
+    """Send ``question``, and return the first reply of ``answer_kind``.
 
-    Raises the error that the node answers, the error its hello fails with, or ConnectionLost. ``name`` is the DNS
-    name that led to the address, which the certificate must then be valid for.
+    Raises the node's error, the handshake's error, or ConnectionLost. ``name`` is the DNS name that led to the address,
+    for which the certificate must be valid.
     """
     async with await dial(address) as stream:
         try:
@@ -85,7 +76,7 @@ def _error_of(message: Message) -> DynacacheError:
 
 
 def _reason(error: OSError | UnicodeError) -> str:
-    """The plain reason; Trio wraps what each address of a name said in a group, and repeats the address."""
+    """Return the plain reason. Trio wraps the errors of a name's addresses in a group, and repeats the address."""
     cause: BaseException | None = error.__cause__
     while isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]

@@ -1,32 +1,82 @@
-"""The UDP socket of membership, read and written without waiting.
+"""The non-blocking UDP socket for gossip.
 
-What: `receive` returns the datagrams that are there, at most `DATAGRAM_LIMIT` a turn; `send` hands datagrams to the
-kernel and forgets them.
-
-Invariant: nothing is queued here. The kernel's receive buffer is the bounded queue: when it is full, further datagrams
-are lost, as they may be on any network. A datagram that cannot be sent at once, or whose host's name is not looked up
-yet, is counted and dropped.
-
-Why: the membership protocol expects loss and repeats itself; a queue of old probes would only make a slow node look
-alive to itself. The socket stands in the data loop's selector, so a flood of gossip cannot take more than its bounded
-part of a turn and a flood of requests cannot keep gossip out of one.
+Nothing is queued here, because the protocol tolerates loss and stale probes would hide a slow node's lag from itself. A
+datagram is dropped if it cannot be sent at once or its host name is not resolved yet. The socket is in the data loop's
+selector with a limit per turn, so neither gossip nor requests can starve the other.
 """
 
+import ipaddress
+import socket
 from collections.abc import Sequence
 from socket import socket as Socket
 from typing import Final
 
 import attrs
+import trio
 
+from dynacache.entropy import monotonic_now
 from dynacache.events import Address, DatagramReceived
-from dynacache.server.names import Names
-
-__all__ = ["DATAGRAM_LIMIT", "DATAGRAM_LIMIT_BYTES", "GossipSocket"]
 
 DATAGRAM_LIMIT: Final = 256
-"""Datagrams taken in one turn."""
+"""The most datagrams read in one turn."""
 DATAGRAM_LIMIT_BYTES: Final = 2048
-"""Longer ones are cut by the kernel, and then fail their authentication."""
+"""The kernel truncates longer ones, which then fail authentication."""
+
+
+NAME_LIMIT: Final = 4096
+REFRESH_INTERVAL_S: Final = 5.0
+LOOK_UP_TIMEOUT_S: Final = 5.0
+
+
+@attrs.define(eq=False)
+class Names:
+    """A cache of members' host names for one address family, resolved in the background.
+
+    Sending a datagram to a name would block the whole loop on DNS, whereas gossip tolerates losing its first packets.
+    Names are resolved again every `REFRESH_INTERVAL_S`, because a restarted container has a new address. A failed
+    lookup keeps the old address.
+    """
+
+    family: socket.AddressFamily
+    _addresses: dict[str, str] = attrs.field(factory=dict, init=False)
+    _due_s: dict[str, float] = attrs.field(factory=dict, init=False)
+
+    def address_of(self, host: str) -> str | None:
+        """Return a host's address. If it is unknown, return None and schedule a lookup."""
+        address = self._addresses.get(host)
+        if address is None and host not in self._due_s and len(self._addresses) + len(self._due_s) < NAME_LIMIT:
+            if _is_address(host):
+                self._addresses[host] = address = host
+            else:
+                self._due_s[host] = 0.0
+        return address
+
+    async def refresh(self) -> None:
+        """Resolve the names that are due. Call it about once a second."""
+        now_s = monotonic_now()
+        for host in [host for host, due_s in self._due_s.items() if due_s <= now_s]:
+            self._due_s[host] = now_s + REFRESH_INTERVAL_S
+            with trio.move_on_after(LOOK_UP_TIMEOUT_S):
+                address = await self._look_up(host)
+                if address is not None:
+                    self._addresses[host] = address
+                else:
+                    self._due_s[host] = now_s + LOOK_UP_TIMEOUT_S
+
+    async def _look_up(self, host: str) -> str | None:
+        try:
+            found = await trio.socket.getaddrinfo(host, None, family=self.family, type=socket.SOCK_DGRAM)
+        except (OSError, UnicodeError):
+            return None
+        return str(found[0][4][0])
+
+
+def _is_address(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 @attrs.define(eq=False)
@@ -42,13 +92,13 @@ class GossipSocket:
     """Datagrams that could not be sent at once."""
 
     def __attrs_post_init__(self) -> None:
-        """Remember the descriptor, which outlives a close."""
+        """Keep the descriptor, which is needed after closing."""
         self.socket.setblocking(False)
         self.names = Names(self.socket.family)
         self.descriptor = self.socket.fileno()
 
     def receive(self) -> list[DatagramReceived]:
-        """Return what has arrived, oldest first."""
+        """Return the datagrams that have arrived."""
         datagrams: list[DatagramReceived] = []
         for _ in range(DATAGRAM_LIMIT):
             try:
@@ -56,14 +106,14 @@ class GossipSocket:
             except BlockingIOError:
                 break
             except OSError:
-                # An earlier datagram met a closed port; the kernel reports it here once, and the next read goes on.
+                # The kernel reports here, once, that an earlier datagram reached a closed port.
                 continue
             datagrams.append(DatagramReceived(payload, (address[0], address[1])))
         self.received += len(datagrams)
         return datagrams
 
     def send(self, datagrams: Sequence[tuple[bytes, Address]]) -> None:
-        """Send what the kernel takes; drop and count the rest."""
+        """Send these datagrams, and count those that are dropped."""
         address_of, sendto = self.names.address_of, self.socket.sendto
         for payload, (host, port) in datagrams:
             address = address_of(host)
@@ -78,5 +128,4 @@ class GossipSocket:
                 self.sent += 1
 
     def close(self) -> None:
-        """Give the socket back."""
         self.socket.close()

@@ -1,13 +1,7 @@
-"""Where a node listens: TCP and UDP on the same address, bound before anything else is started.
+"""Binds a node's TCP and UDP sockets to one port, and accepts connections.
 
-What: `bind` opens both sockets and fails with one clear sentence; `Listener` accepts what is waiting, a bounded
-number a turn.
-
-Invariant: both sockets have the same port, also when it was chosen by the kernel (port 0). When descriptors run out the
-listener pauses until the next sweep instead of spinning on a connection that it cannot accept.
-
-Why SO_REUSEADDR: a restarted node must not wait for the old connections' TIME_WAIT; it does not let two living
-listeners share a port. UDP has no TIME_WAIT and there the option would let them, so it is not set.
+TCP uses SO_REUSEADDR, so that a restart need not wait out TIME_WAIT. UDP does not, because there the option would let
+two processes share the port.
 """
 
 import errno
@@ -21,23 +15,8 @@ from dynacache.errors import AddressInUse
 from dynacache.parsing import format_address
 from dynacache.server.gossip import GossipSocket
 
-__all__ = [
-    "ACCEPT_LIMIT",
-    "BACKLOG",
-    "FREE_PORT_TRIES",
-    "GOSSIP_BUFFER_BYTES",
-    "KEEPALIVE_COUNT",
-    "KEEPALIVE_IDLE_S",
-    "KEEPALIVE_INTERVAL_S",
-    "UNACKNOWLEDGED_LIMIT_MS",
-    "Listener",
-    "bind",
-    "bind_stream",
-    "prepare_stream",
-]
-
 ACCEPT_LIMIT: Final = 64
-"""Connections accepted in one turn."""
+"""The most connections accepted in one turn."""
 BACKLOG: Final = 1024
 FREE_PORT_TRIES: Final = 20
 GOSSIP_BUFFER_BYTES: Final = 1024 * 1024
@@ -45,12 +24,12 @@ KEEPALIVE_IDLE_S: Final = 15
 KEEPALIVE_INTERVAL_S: Final = 5
 KEEPALIVE_COUNT: Final = 3
 UNACKNOWLEDGED_LIMIT_MS: Final = 30_000
-"""Milliseconds after which the system ends a connection whose other end takes nothing more in."""
+"""The kernel closes a connection whose data stays unacknowledged for this long."""
 _OUT_OF_DESCRIPTORS: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM})
 
 
 def prepare_stream(stream: Socket, unacknowledged_limit_ms: int = UNACKNOWLEDGED_LIMIT_MS) -> None:
-    """Set what every data socket needs: no blocking, no delay of small frames, notice of a vanished other end."""
+    """Make a data socket non-blocking, and enable TCP_NODELAY and keepalive."""
     stream.setblocking(False)
     if stream.family == socket.AF_UNIX:
         return
@@ -74,21 +53,21 @@ class Listener:
     socket: Socket
     descriptor: int = attrs.field(init=False)
     paused: bool = attrs.field(default=False, init=False)
-    """Descriptors ran out; do not watch the socket until the next sweep."""
+    """Descriptors ran out. The socket is not watched until the next sweep, so that the loop does not spin."""
 
     def __attrs_post_init__(self) -> None:
-        """Remember the descriptor, which outlives a close."""
+        """Keep the descriptor, which is needed after closing."""
         self.socket.setblocking(False)
         self.descriptor = self.socket.fileno()
 
     @property
     def address(self) -> tuple[str, int]:
-        """Host and port that are really bound."""
+        """The bound host and port."""
         host, port = self.socket.getsockname()[:2]
         return str(host), int(port)
 
     def accept(self) -> list[Socket]:
-        """Return the connections that are waiting, prepared for use."""
+        """Accept and prepare the waiting connections."""
         accepted: list[Socket] = []
         for _ in range(ACCEPT_LIMIT):
             try:

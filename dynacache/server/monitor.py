@@ -26,8 +26,6 @@ from dynacache.server.data_loop import DataLoop
 from dynacache.server.memory import ResidentMemory
 from dynacache.types import MissReason
 
-__all__ = ["FORMER_PLACES", "INTERVAL_S", "METRICS_OFF", "Monitor"]
-
 INTERVAL_S: Final = 1.0
 METRICS_OFF: Final = "metrics are off on this node: observability.metrics is false"
 FORMER_PLACES: Final = ("left", "removed")

@@ -1,13 +1,7 @@
-"""Pauses of a node: how long its own work kept it from its sockets.
+"""Measures pauses: the CPU time between the starts of two turns, including garbage collection and other tasks.
 
-What: the data loop tells `PauseWatch` when a turn begins; `recent_s` is the longest pause of the last seconds, `long`
-counts those beyond ``LONG_S`` since the start. A pause is the processor time between two turns' beginnings, so it holds
-the whole turn, the collector of Python, and every other task that ran in between.
-
-Invariant: no pause is told shorter than it was, and none longer by more than ``RESOLUTION_S``.
-
-Why processor time: by the clock a node would also be blamed for what other processes take from it. Why not at every
-turn: reading that clock is a call of the operating system, and costs as much as a look-up of a key.
+CPU time leaves out what other processes take. Reading it costs as much as a key lookup, so it is read at most every
+``RESOLUTION_S``. A pause may be overstated by that much, but is never understated.
 """
 
 import math
@@ -18,32 +12,30 @@ import attrs
 
 from dynacache.entropy import processor_now
 
-__all__ = ["LONG_S", "RECENT_S", "RESOLUTION_S", "PauseWatch"]
-
 RESOLUTION_S: Final = 0.0005
 LONG_S: Final = 0.01
 RECENT_S: Final = 5.0
-"""`recent_s` covers the last so many seconds, and up to twice as many."""
+"""`recent_s` covers at least this period, and at most twice that."""
 
 
 @attrs.define(eq=False)
 class PauseWatch:
-    """Pauses of the thread that calls it. ``look`` at a turn's beginning, if ``due_s`` (monotonic) has come."""
+    """The calling thread's pauses. Call ``look`` at the start of a turn once the monotonic ``due_s`` has passed."""
 
     processor: Callable[[], float] = processor_now
     due_s: float = attrs.field(default=0.0, init=False)
     long: int = attrs.field(default=0, init=False)
     """Pauses of more than ``LONG_S`` since the start."""
     _seen_s: float = attrs.field(default=math.inf, init=False)
-    """Processor time at the last look; at the first, nothing has been a pause yet."""
+    """The CPU time at the last look."""
     _longest_s: float = attrs.field(default=0.0, init=False)
-    """In this period of ``RECENT_S``."""
+    """In the current period of ``RECENT_S``."""
     _longest_before_s: float = attrs.field(default=0.0, init=False)
-    """In the period before."""
+    """In the previous period."""
     _period_ends_s: float = attrs.field(default=0.0, init=False)
 
     def look(self, now_s: float) -> None:
-        """Take what was worked since the last look as one pause."""
+        """Count the CPU time since the last look as one pause."""
         seen_s = self.processor()
         pause_s, self._seen_s = seen_s - self._seen_s, seen_s
         self.due_s = now_s + RESOLUTION_S
@@ -55,7 +47,7 @@ class PauseWatch:
             self.long += 1
 
     def recent_s(self, now_s: float) -> float:
-        """Return the longest pause of the last seconds."""
+        """Return the longest recent pause."""
         self._forget(now_s)
         return max(self._longest_s, self._longest_before_s)
 

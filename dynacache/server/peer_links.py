@@ -1,17 +1,11 @@
-"""The outbound links to peers: two for each, dialled until they stand, and dialled again when they break.
+"""Keeps two outbound links to each peer, and reconnects them with jittered backoff.
 
-What: `connect` keeps a link of role PEER and one of role BULK to a node, in one task each; `disconnect` ends them. The
-node hears of each through the data loop: `Connected` when the hello is done, `Disconnected` when a link broke or, with
-connection 0, when it could not be made.
+The BULK link keeps repair, hints and large values from delaying acknowledgements on the PEER link. The node gets
+`Connected` after a handshake, and `Disconnected` when a link breaks or, with connection 0, cannot be made. A node with
+another name at the address is refused.
 
-Invariant: a link exists only to the node whose name was asked for: whoever else answers at that address is refused. At
-any moment a link has at most one connection.
-
-Why two: repair, hints and large values must not delay acknowledgements. Why the waits grow to
-`BACKOFF_LIMIT_S` only, and are drawn between half and all of that: a dead node costs a connect every second or two,
-while a node that comes back is found within two seconds, and not by everybody at once. Why a link that is cut ends
-after `SILENCE_LIMIT_S`: after a long cut the system waits as long again before it sends what was lost once more; a new
-connection is there at once.
+The backoff is capped, so that a returning node is found within two seconds. A silent link is closed after
+`SILENCE_LIMIT_S`, because after a long network partition TCP retransmits slowly, while a new connection works at once.
 """
 
 import random
@@ -31,25 +25,23 @@ from dynacache.server.listener import prepare_stream
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
 
-__all__ = ["BACKOFF_FIRST_S", "BACKOFF_LIMIT_S", "CONNECT_TIMEOUT_S", "SILENCE_LIMIT_S", "PeerLinks", "backoff_s"]
-
 BACKOFF_FIRST_S = 0.1
 BACKOFF_LIMIT_S = 2.0
 CONNECT_TIMEOUT_S = 3.0
 SILENCE_LIMIT_S = 8.0
-"""Seconds without the other machine acknowledging what was sent after which a link has ended."""
+"""A link is closed when its data stays unacknowledged for this long."""
 _ROLES = (Role.PEER, Role.BULK)
 
 
 def backoff_s(failures: int, random_source: random.Random) -> float:
-    """Seconds to wait after so many failures in a row: doubling to the cap, between half and all of it."""
+    """Return the capped exponential backoff after this many consecutive failures, with jitter."""
     full_s = min(BACKOFF_LIMIT_S, BACKOFF_FIRST_S * (1 << min(failures, 10)))
     return full_s * random_source.uniform(0.5, 1.0)
 
 
 @attrs.define(eq=False)
 class _Link:
-    """One connection's worth of a peer: its task's scope, and the connection while there is one."""
+    """One link to a peer: its task's scope, and its current connection."""
 
     node_id: NodeId
     address: Address
@@ -65,13 +57,13 @@ class PeerLinks:
     loop: DataLoop
     nursery: trio.Nursery
     initiator: Callable[[Role], Initiator]
-    """Makes the hello of an outbound connection, with a fresh nonce."""
+    """Creates a handshake with a fresh nonce."""
     note: Callable[[Note], None]
     random_source: random.Random
     _links: dict[NodeId, list[_Link]] = attrs.field(factory=dict, init=False)
 
     def connect(self, node_id: NodeId, address: Address) -> None:
-        """Keep links to a node; a new address replaces the old one, the same one changes nothing."""
+        """Keep links to a node at this address, replacing any to another address."""
         links = self._links.get(node_id)
         if links is not None:
             if links[0].address == address:
@@ -82,7 +74,7 @@ class PeerLinks:
             self.nursery.start_soon(self._keep, link)
 
     def disconnect(self, node_id: NodeId) -> None:
-        """Drop the links to a node and dial it no more."""
+        """Close the links to a node and stop reconnecting."""
         for link in self._links.pop(node_id, ()):
             link.scope.cancel()
             if link.connection is not None:
@@ -90,21 +82,21 @@ class PeerLinks:
 
     async def _keep(self, link: _Link) -> None:
         failures = 0
-        said = ""
+        logged = ""
         with link.scope:
             while True:
-                error = await self._stand(link)
+                error = await self._run_connection(link)
                 failures = 0 if error is None else failures + 1
                 if error is None:
-                    said = ""
-                elif str(error) != said:
-                    said = str(error)
-                    fields = {"peer": link.node_id, "role": link.role.name.lower(), "reason": said}
+                    logged = ""
+                elif str(error) != logged:
+                    logged = str(error)
+                    fields = {"peer": link.node_id, "role": link.role.name.lower(), "reason": logged}
                     self.note(Note("peer.unreachable", fields, "warning"))
                 await trio.sleep(backoff_s(failures, self.random_source))
 
-    async def _stand(self, link: _Link) -> DynacacheError | None:
-        """Make one connection and wait for its end; None if it had stood, else why it could not be made."""
+    async def _run_connection(self, link: _Link) -> DynacacheError | None:
+        """Connect and wait for the connection to close. Return the error if it was never established."""
         try:
             with trio.fail_after(CONNECT_TIMEOUT_S):
                 context = self.loop.transport.access.outbound

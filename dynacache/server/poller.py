@@ -1,27 +1,19 @@
-"""One descriptor that stands for many: epoll on Linux, kqueue on macOS, behind one small face.
+"""A level-triggered selector: epoll on Linux, kqueue on macOS.
 
-What: sockets are registered for reading; writability is asked for only while a socket is full. `poll` does not wait
-unless it is asked to: the waiting is done by Trio on the poller's own descriptor, which is readable when anything in it
-is ready.
-
-Invariant: level-triggered, so an event that a turn leaves unread comes again; no more than `limit` events a call, which
-the kernel hands out in turns, so a busy socket cannot hide a quiet one.
-
-Why not `selectors`: its `select` builds a key object for every event, which costs about as much as receiving the
-message. Here an event is the kernel's own pair (descriptor, mask).
+Trio waits on the poller's own descriptor. The kernel rotates events, so a busy socket cannot hide a quiet one. The
+standard `selectors` module is avoided because it builds an object per event, which costs about as much as receiving the
+message.
 """
 
 import select
 import sys
 from typing import Final
 
-__all__ = ["ERROR", "READABLE", "WRITABLE", "Poller"]
-
 READABLE: Final = 1
-"""A read will not block. Same bits as epoll's, so its events pass through untouched."""
+"""The masks have epoll's bits, so its events need no translation."""
 WRITABLE: Final = 4
 ERROR: Final = 8 | 16
-"""The socket failed or was hung up; reading it tells how."""
+"""The socket failed or was closed. Reading it gives the reason."""
 
 if sys.platform == "linux":
 
@@ -34,11 +26,11 @@ if sys.platform == "linux":
             self._poll = self._epoll.poll
 
         def poll(self, limit: int, timeout_s: float = 0.0) -> list[tuple[int, int]]:
-            """Return what is ready, as (descriptor, mask); block until something is, at most so long."""
+            """Return up to ``limit`` ready (descriptor, mask) pairs, waiting at most ``timeout_s``."""
             return self._poll(timeout_s, limit)
 
         def register(self, descriptor: int, mask: int = READABLE) -> None:
-            """Begin to watch a descriptor."""
+            """Start watching a descriptor."""
             self._epoll.register(descriptor, mask)
 
         def modify(self, descriptor: int, mask: int) -> None:
@@ -50,7 +42,6 @@ if sys.platform == "linux":
             self._epoll.unregister(descriptor)
 
         def close(self) -> None:
-            """Give the poller's own descriptor back."""
             self._epoll.close()
 
 else:
@@ -64,7 +55,7 @@ else:
             self._masks: dict[int, int] = {}
 
         def poll(self, limit: int, timeout_s: float = 0.0) -> list[tuple[int, int]]:
-            """Return what is ready, as (descriptor, mask); block until something is, at most so long."""
+            """Return up to ``limit`` ready (descriptor, mask) pairs, waiting at most ``timeout_s``."""
             ready: dict[int, int] = {}
             for event in self._kqueue.control(None, limit, timeout_s):
                 mask = READABLE if event.filter == select.KQ_FILTER_READ else WRITABLE
@@ -72,7 +63,7 @@ else:
             return list(ready.items())
 
         def register(self, descriptor: int, mask: int = READABLE) -> None:
-            """Begin to watch a descriptor."""
+            """Start watching a descriptor."""
             self._masks[descriptor] = 0
             self.modify(descriptor, mask)
 
@@ -94,5 +85,4 @@ else:
             del self._masks[descriptor]
 
         def close(self) -> None:
-            """Give the poller's own descriptor back."""
             self._kqueue.close()

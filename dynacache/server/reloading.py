@@ -1,7 +1,7 @@
-"""Loads a node's secret, token and certificate files, and loads them again when they change.
+"""Loads a node's secret, token and certificate files, and reloads them when they change.
 
-A file is read once it has stayed the same between two looks, so that a write in progress is not taken for its content.
-If the new content is unusable, the old stays in effect, an alert is raised, and the file is tried again now and then.
+A file is read once it is unchanged between two checks, so that a partial write is not loaded. If the new content is
+unusable, the old stays in effect, an alert is raised, and the file is retried periodically.
 """
 
 import math
@@ -20,8 +20,6 @@ from dynacache.events import Note
 from dynacache.server.access import Access
 from dynacache.server.credential_files import is_comment, read_secret_file, read_token_file
 from dynacache.wire.credentials import is_token
-
-__all__ = ["ACCEPTED_SECRETS_LIMIT", "LOOK_INTERVAL_S", "RETRY_INTERVAL_S", "Reloader"]
 
 LOOK_INTERVAL_S: Final = 0.5
 ACCEPTED_SECRETS_LIMIT: Final = 3

@@ -1,16 +1,10 @@
-"""A node as a process: binds, is born or joins, serves, and stops without leaving.
+"""Runs a node as a process: bind, bootstrap, serve, and stop without leaving the ring.
 
-What: `serve` runs one node until it is told to stop; `run` does so as the whole of a process and returns its exit code.
-The order of a start: listen on TCP and UDP (so that a taken address is told before anything else), answer and ask the
-questions of the birth, build the node around the outcome, hand it the loop and every connection that is open already.
+The sockets are bound first, so that an address in use is reported early. After bootstrap the node takes over the data
+loop and its open connections. All tasks share one nursery, so any failure stops the whole node.
 
-Invariant: every way to end is one of three: a clean stop (exit code 0), an error of the tree with its own exit code and
-one sentence, or a defect with a traceback. A stop announces itself to the node and gives it until `stop_timeout_s`:
-nothing new is accepted, what is in flight is finished, hints are handed over, peers are told; the node's place in the
-cluster stays its own. A second signal ends the process at once.
-
-Why one function for all tasks: they stand in one nursery, so none outlives the others, and whichever fails first takes
-the node down instead of leaving half of it alive.
+A stop has `stop_timeout_s` to finish requests, hand over hints and notify peers. A second signal exits at once. The
+process ends with code 0, or with a DynacacheError's code and message. A traceback means a bug.
 """
 
 import resource
@@ -24,7 +18,8 @@ from typing import Final, Protocol
 import attrs
 import trio
 
-from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Birth, Born, Failed, Joined
+from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
+from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.checks import WireValueError
 from dynacache.cluster.placement.identity import location, shortened
@@ -56,8 +51,8 @@ from dynacache.node.reply_sizes import ReplySizes
 from dynacache.parsing import parse_address
 from dynacache.server.access import Access
 from dynacache.server.balloon import DEFLATE_INTERVAL_S, Balloon
-from dynacache.server.bootstrap import BirthCore, BirthDriver
-from dynacache.server.collector import CollectorCare, calm
+from dynacache.server.bootstrap import BootstrapCore, BootstrapDriver
+from dynacache.server.collector import FullCollections, calm
 from dynacache.server.data_loop import DataLoop, Other
 from dynacache.server.disk import Disk
 from dynacache.server.listener import bind
@@ -70,12 +65,10 @@ from dynacache.server.transport import Transport
 from dynacache.types import NodeId, Role
 from dynacache.wire.handshake import Initiator
 
-__all__ = ["FINISH_GRACE_S", "HOUSEKEEPING_INTERVAL_S", "LINGER_S", "Server", "Service", "run", "serve"]
-
 HOUSEKEEPING_INTERVAL_S: Final = 1.0
 LINGER_S: Final = 0.005
 FINISH_GRACE_S: Final = 1.0
-"""Seconds that output may take to leave after the node has stopped or run out of time."""
+"""How long output may take to drain after the node has stopped or timed out."""
 _WILDCARDS: Final = frozenset({"0.0.0.0", "::", ""})
 _HALTS: Final = (AddressInUse, AuthenticationFailed, ClusterMismatch, VersionMismatch)
 
@@ -91,7 +84,7 @@ class Service(Protocol):
 
 
 def run(config: Config, log_level: str = "info", services: Sequence[Callable[["Server"], Service]] = ()) -> int:
-    """Be a node until SIGTERM or SIGINT; return the exit code 0. Raises an error of the tree when it cannot start."""
+    """Run a node until SIGTERM or SIGINT, and return 0. Raises a DynacacheError if it cannot start."""
     log = LogWriter(level=log_level)
     try:
         trio.run(partial(serve, config, log, owns_process=True, services=services))
@@ -108,12 +101,11 @@ async def serve(
     services: Sequence[Callable[["Server"], Service]] = (),
     task_status: "trio.TaskStatus[Server]" = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Run one node until it is stopped.
+    """Run one node until it is stopped. Raises a DynacacheError, not a group, if it cannot start or continue.
 
-    Reports itself started, with its `Server`, as soon as it listens; `Server.ready` tells when it serves. Raises an
-    error of the tree, alone and not in a group, when it cannot start or must not go on. ``owns_process`` says that the
-    process does nothing else: the collector's thresholds, the limit of descriptors and signals are then set as a node
-    needs them, and the data loop may block for a millisecond (see `DataLoop`).
+    The task reports its `Server` as soon as it listens, and `Server.ready` is set once it serves. With
+    ``owns_process``, it also handles signals, tunes the garbage collector and the descriptor limit, and lets the data
+    loop block briefly (`DataLoop.linger_s`).
     """
     server = Server.bound(config, log, owns_process=owns_process)
     server.services += [service(server) for service in services]
@@ -128,7 +120,7 @@ class Server:
     config: Config
     log: LogWriter
     loop: DataLoop
-    birth: Birth
+    bootstrap: Bootstrap
     address: Address
     """Where others reach this node."""
     owns_process: bool = False
@@ -141,7 +133,7 @@ class Server:
     monitor: Monitor = attrs.field(init=False)
     _reloader: Reloader = attrs.field(init=False)
     disk: Disk | None = attrs.field(default=None, init=False)
-    _driver: BirthDriver = attrs.field(init=False)
+    _driver: BootstrapDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
     _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
     _links: PeerLinks | None = attrs.field(default=None, init=False)
@@ -153,7 +145,7 @@ class Server:
 
     @classmethod
     def bound(cls, config: Config, log: LogWriter, *, owns_process: bool = False) -> "Server":
-        """Listen, and prepare everything that comes before the node. Raises AddressInUse, InvalidOption."""
+        """Bind the sockets and prepare bootstrap. Raises AddressInUse or InvalidOption."""
         network = config.network
         if network.host in _WILDCARDS and not network.advertise_host:
             raise InvalidOption(
@@ -170,42 +162,42 @@ class Server:
         listener, gossip = bind(network.host, network.port)
         address = (network.advertise_host or network.host, listener.address[1])
         try:
-            birth = _birth_of(config, address, reloader.founding_refusal)
-            disk = Disk(config, birth, log.write) if config.persistence.data_dir else None
-            if isinstance(birth.outcome, Failed):
-                raise birth.outcome.error
+            bootstrap = _bootstrap_of(config, address, reloader.founding_refusal)
+            disk = Disk(config, bootstrap, log.write) if config.persistence.data_dir else None
+            if isinstance(bootstrap.outcome, Failed):
+                raise bootstrap.outcome.error
         except (WireValueError, DynacacheError) as error:
             listener.close()
             gossip.close()
             if isinstance(error, WireValueError):
                 raise InvalidOption(str(error)) from error
             raise
-        hello = _Hello(birth, access)
-        driver = BirthDriver(birth, hello.initiator, log.write, lambda: access.outbound)
+        hello = _Hello(bootstrap, access)
+        driver = BootstrapDriver(bootstrap, hello.initiator, log.write, lambda: access.outbound)
         transport = Transport(
             network,
-            lambda: NodeAcceptor(birth, access.secret, draw_nonce(), driver.changed),
+            lambda: NodeAcceptor(bootstrap, access.secret, draw_nonce(), driver.changed),
             log.write,
             request_limit(config),
             access,
         )
         access.on_withdrawal = transport.detach_withdrawn
-        core = BirthCore(birth, driver.changed)
+        core = BootstrapCore(bootstrap, driver.changed)
         linger_s = LINGER_S if owns_process else 0.0
         loop = DataLoop(network, core, transport, _ignore, listener, gossip, linger_s, buffer_budget(config))
-        server = cls(config, log, loop, birth, address, owns_process)
-        server.monitor = Monitor(config, birth.node_id, loop, log.write)
+        server = cls(config, log, loop, bootstrap, address, owns_process)
+        server.monitor = Monitor(config, bootstrap.node_id, loop, log.write)
         server._driver, server._reloader, server.disk = driver, reloader, disk
         server._trimmer = Trimmer(log.write)
         loop.perform = server._perform
-        log.context["logged_by"] = birth.node_id
+        log.context["logged_by"] = bootstrap.node_id
         log.write(Note("node.listening", {"host": listener.address[0], "port": address[1]}))
         return server
 
     @property
     def node_id(self) -> NodeId:
         """This node's name."""
-        return self.birth.node_id
+        return self.bootstrap.node_id
 
     @property
     def access(self) -> Access:
@@ -213,7 +205,7 @@ class Server:
         return self._reloader.access
 
     def stop(self) -> None:
-        """Begin a stop that keeps the node's place."""
+        """Begin a graceful stop. The node stays in the ring."""
         self._stop.set()
 
     async def run(self) -> None:
@@ -235,19 +227,19 @@ class Server:
             except StartupError as error:
                 self._failure = self._failure or error
         if self.node is not None:
-            # A start that failed is told by whoever started the process, in one sentence.
+            # A failed start is reported by the caller instead.
             self.log.write(Note("node.ended", {"reason": str(self._failure or "stopped")}))
         if self._failure is not None:
             raise self._failure
 
-    # The start.
+    # Startup
 
     async def _begin(self, nursery: trio.Nursery) -> None:
-        self.loop.admission.hold_all(self.birth.is_listening)
+        self.loop.admission.hold_all(self.bootstrap.is_listening)
         await self._start_node(await self._driver.run(), nursery)
         if self.node is None:
             return
-        nursery.start_soon(self._keep_house)
+        nursery.start_soon(self._housekeeping)
         if self.config.observability.metrics:
             nursery.start_soon(self.monitor.run)
         if self.config.memory.limit_bytes:
@@ -266,7 +258,7 @@ class Server:
             self._scope.cancel()
             return
         self._discarded_writes = writes = self.node.counters.writes
-        if self.birth.split.successor is None:
+        if self.bootstrap.split.successor is None:
             text = "this node is rejoining the cluster it belonged to before its restart; "
             text += f"the {writes} writes and any invalidations since then are lost"
         else:
@@ -278,17 +270,17 @@ class Server:
         for connection in list(self.loop.transport.by_number.values()):
             if connection.closing_s is None:
                 self.loop.transport.refuse(connection, ConnectionLost(text))
-        self.birth.rejoin()
-        assert self.birth.outcome is not None
-        await self._start_node(self.birth.outcome, nursery)
+        self.bootstrap.rejoin()
+        assert self.bootstrap.outcome is not None
+        await self._start_node(self.bootstrap.outcome, nursery)
 
-    async def _start_node(self, outcome: Born | Joined | Failed, nursery: trio.Nursery) -> None:
+    async def _start_node(self, outcome: Founded | Joined | Failed, nursery: trio.Nursery) -> None:
         if isinstance(outcome, Failed):
             self._fail(outcome.error)
             return
         node, disk = self._make_node(outcome), self.disk
         if disk is not None:
-            self.loop.replace_core(BirthCore(self.birth, self._driver.changed))
+            self.loop.replace_core(BootstrapCore(self.bootstrap, self._driver.changed))
             try:
                 await disk.start(node, self.loop, nursery)
             except StartupError as error:
@@ -303,7 +295,7 @@ class Server:
         }
         node.commands.caller, self.access.node = self.loop.transport.caller, node
         self.access.apply()
-        hello = _Hello(self.birth, self.access)
+        hello = _Hello(self.bootstrap, self.access)
         self._links = PeerLinks(self.loop, nursery, hello.initiator, self.log.write, draw_random())
         node.gate.is_pinned = self.is_pinned
         self.loop.replace_core(disk or node)
@@ -315,13 +307,13 @@ class Server:
         self.log.write(Note("node.serving", {"cluster": cluster_id, "complete": outcome.complete}))
         self.ready.set()
 
-    def _make_node(self, outcome: Born | Joined) -> Node:
+    def _make_node(self, outcome: Founded | Joined) -> Node:
         me, disk = outcome.entry, self.disk
         return Node(
             self.config,
             me.node_id,
             me.generation,
-            self.birth,
+            self.bootstrap,
             outcome.table,
             outcome.complete or (disk is not None and disk.is_restart),  # the log says what is missing
             draw_random(),
@@ -329,7 +321,7 @@ class Server:
             None if disk is None else disk.take_tables(),
         )
 
-    # What the loop asks for.
+    # Effects
 
     def _perform(self, other: Other) -> None:
         if isinstance(other, Note):
@@ -345,7 +337,7 @@ class Server:
             self._trim_asked.set()
         elif isinstance(other, Stopped):
             self._stopped.set()
-            self._stop.set()  # not asked for here, where the node gave up its place
+            self._stop.set()  # a node that left the ring stops without being asked
         elif isinstance(other, Halt):
             kind = next((each for each in _HALTS if each.exit_code == other.exit_code), StartupError)
             self._fail(kind(other.reason))
@@ -354,7 +346,7 @@ class Server:
         self._failure = self._failure or error
         self._scope.cancel()
 
-    # Tasks.
+    # Tasks
 
     async def _run_loop(self) -> None:
         await self.loop.run()
@@ -383,8 +375,8 @@ class Server:
             await self._stopped.wait()
         self.loop.finish(monotonic_now() + FINISH_GRACE_S)
 
-    async def _keep_house(self) -> None:
-        care = CollectorCare(self.log.write)
+    async def _housekeeping(self) -> None:
+        care = FullCollections(self.log.write)
         while True:
             await trio.sleep(HOUSEKEEPING_INTERVAL_S)
             if self.owns_process:
@@ -416,10 +408,10 @@ class Server:
                 balloon.deflate()
 
 
-def _birth_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Birth:
+def _bootstrap_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Bootstrap:
     network, cluster = config.network, config.cluster
     host, port = address
-    return Birth(
+    return Bootstrap(
         node_id=shortened(network.name or f"{host}:{port}"),
         incarnation=draw_incarnation(),
         host=host,
@@ -433,28 +425,28 @@ def _birth_of(config: Config, address: Address, founding_refusal: DynacacheError
         expected_cluster_id=bytes.fromhex(cluster.cluster_id) or None,
         join_timeout_s=cluster.join_timeout_s,
         founding_refusal=founding_refusal,
-        rejoin_wait_s=REJOIN_WAIT_S if network.port else 0.0,  # nobody knows a port that the system chose
+        rejoin_wait_s=REJOIN_WAIT_S if network.port else 0.0,  # no former member can know a port that the kernel chose
         is_durable=bool(config.persistence.data_dir),
     )
 
 
 def _ignore(_: Other) -> None:
-    """Until the server exists there is nobody to perform effects."""
+    """The `perform` callback until the server exists."""
 
 
 @attrs.frozen
 class _Hello:
-    """Makes hellos with what is known of the cluster at that moment."""
+    """Creates handshakes with the current cluster id and secret."""
 
-    birth: Birth
+    bootstrap: Bootstrap
     access: Access
 
     def initiator(self, role: Role = Role.PEER) -> Initiator:
-        return Initiator(role, self.birth.cluster_id, self.birth.node_id, self.access.secret, draw_nonce())
+        return Initiator(role, self.bootstrap.cluster_id, self.bootstrap.node_id, self.access.secret, draw_nonce())
 
 
 def _allow_many_descriptors() -> None:
-    """Every connection is a descriptor; take as many as the operator's hard limit grants."""
+    """Raise the descriptor limit to the hard limit, since every connection needs one."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(OSError, ValueError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))

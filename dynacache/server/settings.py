@@ -1,4 +1,4 @@
-"""Load a node's configuration. Later sources win: defaults, TOML file, environment, flags.
+"""Loads a node's configuration. Later sources win: defaults, TOML file, environment, flags.
 
 In the file a section is a table, in the environment an option is ``DYNACACHE_SECTION_OPTION``, and flags arrive as a
 map from ``section.option`` to a value. The suffix of an option's name selects its parser, so a new option that ends in
@@ -23,8 +23,6 @@ from dynacache.parsing import parse_bool, parse_duration, parse_duration_ms, par
 from dynacache.server.memory_limits import parse_memory
 from dynacache.server.text_files import read_toml
 
-__all__ = ["ENVIRONMENT_PREFIX", "load_config"]
-
 ENVIRONMENT_PREFIX: Final = "DYNACACHE_"
 _PARSERS: Final = {"_bytes": parse_size, "bytes_per_s": parse_size, "_ms": parse_duration_ms, "_s": parse_duration}
 _TYPE_NAMES: Final = {int: "a whole number", float: "a number", str: "a string"}
@@ -35,7 +33,7 @@ def load_config(
     overrides: Mapping[str, object] | None = None,
     environment: Mapping[str, str] | None = None,
 ) -> Config:
-    """Merge all sources; raises InvalidOption. ``environment`` is the process's own if left out."""
+    """Merge all sources. ``environment`` defaults to the process's. Raises InvalidOption."""
     types = _option_types()
     merged: dict[str, object] = {} if path is None else _of_file(path)
     merged |= _of_environment(os.environ if environment is None else environment, types)
@@ -51,7 +49,7 @@ def load_config(
 
 
 def _option_types() -> dict[str, Any]:
-    """Every option as ``section.option``, with the type of its value."""
+    """Return the type of every ``section.option``."""
     return {
         f"{name}.{option.name}": option.type
         for name, section in _section_types().items()
@@ -77,7 +75,7 @@ def _of_file(path: Path) -> dict[str, object]:
 
 
 def _of_environment(environment: Mapping[str, str], types: Mapping[str, Any]) -> dict[str, object]:
-    """Variables with our prefix that name no option are left alone: other tools of ours read some of them."""
+    """Unknown variables with our prefix are ignored, because other dynacache commands read some of them."""
     names = {name: ENVIRONMENT_PREFIX + name.upper().replace(".", "_") for name in types}
     return {name: environment[variable] for name, variable in names.items() if variable in environment}
 

@@ -12,8 +12,6 @@ from typing import Any, TextIO
 
 from dynacache.errors import DynacacheError, InvalidOption
 
-__all__ = ["as_text", "read_text", "read_toml"]
-
 _LIMIT_CHARACTERS = 64 * 1024 * 1024
 _PASTED = {"\u00a0": "a no-break space", "\u201c": "curly quotes", "```": "a Markdown code fence"}
 """What copying from a web page leaves behind. The TOML parser's own message does not name these."""

@@ -8,8 +8,6 @@ import trio
 from dynacache.errors import TlsFailed
 from dynacache.security.tls.session import TlsSession
 
-__all__ = ["HANDSHAKE_LIMIT_BYTES", "TlsStream"]
-
 HANDSHAKE_LIMIT_BYTES: Final = 32 * 1024
 """The most that the other side may send before it is authenticated."""
 _GOODBYE_S: Final = 0.1

@@ -1,17 +1,11 @@
-"""The connections of one node: opened, greeted, written to, slowed down, refused and closed; never waited for.
+"""Owns a node's selector and TCP connections: handshakes, output, backpressure and closing. Nothing here waits.
 
-What: `Transport` owns the selector and the table of connections. The data loop asks it to read and to send; what the
-core must hear about (a connection came, went, is full, has drained) is gathered in `inputs` until the next turn.
+A client whose output exceeds its high-water mark is not read until half has drained. An outbound link above its mark is
+reported `Blocked` but still read, because acknowledgements arrive on it, and is dropped at `PEER_LIMIT_FACTOR` times
+the mark. The core gets `Connected` after the handshake, and then `Disconnected` exactly once.
 
-Invariant: nothing here waits. A socket that does not take its output keeps the rest, and alone is watched for
-writability. A client above its high-water mark is not read until it has drained to half of it; an outbound peer above
-its own is reported `Blocked` and still read (its acknowledgements are on the way), and dropped at `PEER_LIMIT_FACTOR`
-times that. The core hears `Connected` once the hello is done and `Disconnected` exactly once after that.
-
-Why closing lingers: a close with unread bytes in the socket sends a reset, and a reset destroys the error message that
-was to explain it. So a refused connection sends what it has, ends its own direction, throws away what still comes, and
-is cut when the other end is done or `LINGER_S` later. Deadlines are looked at in one sweep, not by a timer for each
-connection.
+Closing a socket with unread input sends a reset, which would destroy the error message. A refused connection therefore
+sends its output, shuts down its own direction, and discards input until the other side closes or `LINGER_S` has passed.
 """
 
 from collections.abc import Callable
@@ -30,31 +24,62 @@ from dynacache.security.tls.session import HANDSHAKE_BYTE, TlsSession
 from dynacache.server.access import Access, secret_grant
 from dynacache.server.connections import Connection, advance_hello, overdue
 from dynacache.server.poller import READABLE, WRITABLE, Poller
-from dynacache.server.strangers import Strangers
 from dynacache.server.tls_stream import HANDSHAKE_LIMIT_BYTES
 from dynacache.types import NodeId, Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.handshake import Acceptor, Initiator, refusal_of
 from dynacache.wire.messages import FRAME_LIMIT_BYTES
 
-__all__ = ["PEER_LIMIT_FACTOR", "PEER_RESERVE", "STALL_S", "Transport"]
-
 STALL_S: Final = 1.0
 """Seconds without progress after which a connection counts as stalled."""
 PEER_LIMIT_FACTOR: Final = 4
 PEER_RESERVE: Final = 4096
-"""Connections accepted beyond the limit of clients: peers, and hellos in progress."""
+"""Connections accepted beyond the client limit, for peers and handshakes in progress."""
 _DISCARD_LIMIT_BYTES: Final = 1024 * 1024
-"""What a refused stranger may still send before it is cut off."""
+"""How much a refused, unauthenticated connection may still send before it is dropped."""
+
+
+@attrs.define(eq=False)
+class Strangers:
+    """The connections that have not authenticated yet, by host and oldest first.
+
+    When there are too many, the oldest one of the host with the most is closed. Refusing the newest instead would let
+    one host lock all others out.
+    """
+
+    _by_host: dict[str, dict[Connection, None]] = attrs.field(factory=dict)
+    _count: int = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, connection: Connection) -> None:
+        """Count a new connection."""
+        self._by_host.setdefault(connection.address[0], {})[connection] = None
+        self._count += 1
+
+    def discard(self, connection: Connection) -> None:
+        """Stop counting a connection, if it was counted."""
+        host = connection.address[0]
+        if connection in self._by_host.get(host, ()):
+            del self._by_host[host][connection]
+            self._count -= 1
+            if not self._by_host[host]:
+                del self._by_host[host]
+
+    def most_dispensable(self) -> Connection:
+        """Return the connection to close."""
+        busiest = max(self._by_host.values(), key=len)
+        return next(iter(busiest))
 
 
 @attrs.define(eq=False)
 class Transport:
-    """Every TCP connection of one node, and the selector that they stand in."""
+    """Every TCP connection of one node, and their selector."""
 
     network: NetworkConfig
     acceptor: Callable[[], Acceptor]
-    """Makes the hello of an accepted connection, with a fresh nonce."""
+    """Creates a handshake with a fresh nonce."""
     note: Callable[[Note], None]
     request_limit_bytes: int = FRAME_LIMIT_BYTES
     """A larger request from a client is skipped instead of buffered."""
@@ -64,7 +89,7 @@ class Transport:
     by_descriptor: dict[int, Connection] = attrs.field(factory=dict, init=False)
     by_number: dict[ConnectionId, Connection] = attrs.field(factory=dict, init=False)
     inputs: list[Input] = attrs.field(factory=list, init=False)
-    """What the core has not been told yet."""
+    """Inputs for the core's next turn."""
     clients: int = attrs.field(default=0, init=False)
     accepted: int = attrs.field(default=0, init=False)
     refused: int = attrs.field(default=0, init=False)
@@ -86,7 +111,7 @@ class Transport:
         ended: Callable[[DynacacheError | None], None] | None = None,
         tls: TlsSession | None = None,
     ) -> Connection:
-        """Take over a connected, non-blocking socket; an initiator's hello is sent at once."""
+        """Take over a connected, non-blocking socket. An initiator sends its first message at once."""
         self._last_number += 1
         connection = Connection(
             self._last_number, socket, socket.fileno(), hello, monotonic_now(), expected_node_id, tls=tls
@@ -100,7 +125,7 @@ class Transport:
         return connection
 
     def accept(self, socket: Socket) -> Connection | None:
-        """Take an accepted connection, or cut it where there are too many."""
+        """Take over an accepted socket, or close it if there are too many."""
         self.accepted += 1
         if len(self.by_number) >= self.network.client_limit + PEER_RESERVE:
             self.refused += 1
@@ -117,7 +142,7 @@ class Transport:
         return connection
 
     def open_dialect(self, connection: Connection, *, is_stranger: bool) -> None:
-        """Open an accepted connection without a hello. Its dialect authenticates the client."""
+        """Open an accepted connection without a handshake. Its dialect authenticates the client."""
         connection.hello, connection.open, connection.is_client = None, True, True
         connection.high_water_bytes = self.network.client_high_water_bytes
         self.clients += 1
@@ -125,15 +150,15 @@ class Transport:
         self.set_stranger(connection, is_stranger)
 
     def set_stranger(self, connection: Connection, is_stranger: bool) -> None:
-        """Say whether a connection counts toward ``network.handshake_limit``."""
+        """Set whether a connection counts toward ``network.handshake_limit``."""
         self._strangers.discard(connection)
         if is_stranger:
             self._strangers.add(connection)
 
     def greet(self, connection: Connection, data: bytes) -> list[Message]:
-        """Take bytes of a connection that is not open: its hello goes on, or what comes after a close is dropped.
+        """Handle input of a connection that is not open: continue its handshake, or discard it if it is closing.
 
-        Return the messages behind the hello. Raises an error of the tree when the hello fails.
+        Returns the messages after the handshake. Raises a DynacacheError if the handshake fails.
         """
         is_first, hello = not connection.stranger_bytes, connection.hello
         connection.stranger_bytes += len(data)
@@ -159,7 +184,7 @@ class Transport:
         return []
 
     def choose_encryption(self, connection: Connection, data: bytes) -> None:
-        """Use TLS if a connection's first bytes begin it. Raises if the node does not allow what they show."""
+        """Use TLS if a connection's first bytes start it. Raises if the node does not allow that choice."""
         tls = self.access.tls
         if data[0] == HANDSHAKE_BYTE:
             if tls is None:
@@ -169,7 +194,7 @@ class Transport:
             raise AuthenticationFailed("this node requires TLS; connect with tls= or --tls-ca")
 
     def _admit(self, connection: Connection, hello: Acceptor | Initiator) -> list[Message]:
-        """Open a connection whose hello is done, and return the messages behind the hello."""
+        """Open a connection after its handshake, and return the messages that followed it."""
         if isinstance(hello, Acceptor):
             if hello.token_id:
                 connection.grant = self.access.find(hello.token_id)
@@ -194,7 +219,7 @@ class Transport:
         return connection.feed(b"")
 
     def send(self, connection: Connection, data: bytes | memoryview) -> None:
-        """Write frames, at once as far as the socket takes them; the rest waits its turn."""
+        """Send as much as the socket takes, and queue the rest."""
         if connection.closing_s is not None:
             return
         if connection.tls is not None:
@@ -226,7 +251,7 @@ class Transport:
         self.watch(connection)
 
     def flush(self, connection: Connection) -> None:
-        """Go on writing to a socket that has room again."""
+        """Send queued output to a socket that has room again."""
         output = connection.output
         while output:
             piece = output[0]
@@ -249,7 +274,7 @@ class Transport:
             self._end_output(connection)
 
     def watch(self, connection: Connection) -> None:
-        """Draw the consequences of how much output is waiting."""
+        """Apply backpressure and update the watched events for a connection's queued output."""
         waiting_bytes = connection.output_bytes
         is_link = connection.outbound
         high_water_bytes = connection.high_water_bytes
@@ -293,12 +318,12 @@ class Transport:
         return sum(link.output_bytes for link in self._busy_links if link.progress_s > since_s) > self.link_limit_bytes
 
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
-        """Tell the other end why, then close."""
+        """Send the error, then close."""
         self.refused += 1
         self.access.refused(error, format_address(*connection.address))
         if isinstance(connection.hello, Initiator):
             if connection.tls is not None:
-                self.send(connection, b"")  # the alert that says why
+                self.send(connection, b"")  # flushes the TLS alert
             connection.error = error
             self.lose(connection)
             return
@@ -307,7 +332,7 @@ class Transport:
         self.close(connection, error)
 
     def close(self, connection: Connection, error: DynacacheError | None = None) -> None:
-        """Close once what was sent has left; bytes that still come are thrown away."""
+        """Close once the output is sent. Further input is discarded."""
         if connection.closing_s is None and connection.number in self.by_number:
             connection.closing_s = monotonic_now()
             connection.open = False
@@ -323,7 +348,7 @@ class Transport:
             self.lose(connection)
 
     def _report_end(self, connection: Connection) -> None:
-        """Tell the core, if it had been told of the connection, and whoever opened it."""
+        """Report the close to whoever opened the connection, and to the core if it knew of it."""
         if connection.hello is None:
             self.inputs.append(Disconnected(connection.number, connection.node_id))
             if connection.is_client:
@@ -338,7 +363,7 @@ class Transport:
             connection.dialect.hang_up()
 
     def lose(self, connection: Connection) -> None:
-        """Forget a connection and give its socket back at once."""
+        """Close a connection's socket at once."""
         if self.by_number.pop(connection.number, None) is None:
             return
         del self.by_descriptor[connection.descriptor]
@@ -364,17 +389,20 @@ class Transport:
             self.close(connection, error)
 
     def detach_withdrawn(self) -> None:
-        """Stop pushing to the connections of withdrawn tokens. `sweep` closes them later, so that replies can leave."""
+        """Stop pushing to the connections of withdrawn tokens.
+
+        `sweep` closes them later, so that replies can be sent.
+        """
         access = self.access
         for connection in self.by_number.values():
             if access.node is not None and access.withdrawal(connection.grant):
                 access.node.push.disconnected(connection.number)
 
     def sweep(self, now_s: float) -> None:
-        """Look at every connection's deadlines; the only timer that connections have."""
+        """Check every connection's credentials and deadlines. Connections have no other timer."""
         access, has_cut_link = self.access, False
         for connection in list(self.by_number.values()):
-            # Peers' links go one at a time, so that the node stays reachable while they are made again.
+            # Peer links are closed one at a time, so that the node stays reachable while they reconnect.
             may_cut = connection.open and (connection.is_client or not has_cut_link)
             if may_cut and (error := access.withdrawal(connection.grant, connection.tls)):
                 has_cut_link = has_cut_link or not connection.is_client
@@ -396,7 +424,7 @@ class Transport:
         return {"by": connection.grant.name if connection.grant else "", "address": format_address(*connection.address)}
 
     def close_everything(self) -> None:
-        """Cut every connection and give the selector back."""
+        """Close every connection and the selector."""
         for connection in list(self.by_number.values()):
             self.lose(connection)
         self.poller.close()

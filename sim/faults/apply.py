@@ -18,7 +18,7 @@ from ..world.disks import Disk
 from ..world.heap import Heap
 from ..world.machine import Machine
 from ..world.network import Network
-from ..world.operators import command, wants_place
+from ..world.operators import command, wants_to_join
 from ..world.recorder import Recorder
 from .schedule import Fault
 
@@ -233,7 +233,7 @@ class Trouble:
         """Start with the setting to take a place; what runs already is asked for it, once it has left."""
         is_leaving = machine.name in self.gone and (machine.process is not None or self._is_leaving(machine.name))
         if not is_leaving:
-            wants_place(machine)
+            wants_to_join(machine)
         machine.start()
         # After a crash it goes on leaving first, even if only its own disk remembers that.
         if is_leaving or (machine.name in self.gone and self._is_leaving(machine.name)):
@@ -285,7 +285,7 @@ class Trouble:
         if machine.lives != life:
             return
         for other in self.machines.values():
-            if other is not machine and command(other, lambda running: running.ring.request_remove(machine.name)):
+            if other is not machine and command(other, lambda running: running.ring.removals.request(machine.name)):
                 self.recorder.coverage["removal asked for"] += 1
                 return
         self.heap.after(_OPERATOR_S, self._ask_to_remove, machine, life)

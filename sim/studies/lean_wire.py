@@ -20,7 +20,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Birth, Born, Joined
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.config import Config
 from dynacache.events import Connect, Connected, DatagramReceived, Effects, Input, Message
@@ -74,10 +75,10 @@ class LeanWire:
         entries = [MemberEntry(name, 1, 1, MemberState.NORMAL, "", 1, name, 1) for name in names]
         table = MemberTable.of(b"c" * 16, 1024, min(3, self.size), entries)
         for name, entry in zip(names, entries, strict=True):
-            birth = Birth(node_id=name, incarnation=1, host=name, port=1, founders=1, join_timeout_s=1.0)
-            assert isinstance(birth.outcome, Born)
-            birth.outcome = Joined(birth.outcome.record, table, entry)
-            self.nodes[name] = Node(self.config, name, 1, birth, table, True, Random(name), self._instant())
+            bootstrap = Bootstrap(node_id=name, incarnation=1, host=name, port=1, founders=1, join_timeout_s=1.0)
+            assert isinstance(bootstrap.outcome, Founded)
+            bootstrap.outcome = Joined(bootstrap.outcome.record, table, entry)
+            self.nodes[name] = Node(self.config, name, 1, bootstrap, table, True, Random(name), self._instant())
             self._wake_s[name] = math.inf
         for name in names:
             self._turn(name, "housekeeping", [], [Connected(CLIENT, Role.CLIENT, None, False)])

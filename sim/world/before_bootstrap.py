@@ -1,17 +1,12 @@
-"""What a process answers while it does not know its cluster.
+"""What a simulated process answers during bootstrap, as ``dynacache.server.bootstrap`` does.
 
-What: ``answer_before_birth`` takes what came in one turn: questions of the birth exchange are answered by the birth
-machine, clients are told ``NotReady``, and links of nodes that are further already are closed.
-
-Invariant: no client is served before the member table is known.
-
-Why like runtime/birth.py: founders that start at different moments meet exactly these answers.
+Bootstrap requests get a reply, clients get ``NotReady``, and other links are closed.
 """
 
 from collections.abc import Sequence
 from typing import Any
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import NotReady
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
@@ -21,13 +16,17 @@ from dynacache.wire.requests import REQUESTS
 from .connections import Connections
 from .network import Network
 
-__all__ = ["answer_before_birth"]
+__all__ = ["answer_before_bootstrap"]
 
 
-def answer_before_birth(
-    connections: Connections, network: Network, birth: Birth, now_s: float, received: Sequence[tuple[int, list[Any]]]
+def answer_before_bootstrap(
+    connections: Connections,
+    network: Network,
+    bootstrap: Bootstrap,
+    now_s: float,
+    received: Sequence[tuple[int, list[Any]]],
 ) -> None:
-    """Answer what came in; nothing else happens before the birth."""
+    """Answer what came in; nothing else happens before the bootstrap."""
     for number, messages in received:
         for message in messages:
             connection = connections.by_number.get(number)
@@ -38,7 +37,7 @@ def answer_before_birth(
                 reply = [ERROR, rid, NotReady.code, "this node does not know the cluster yet"]
                 network.send(connection.end, frame_of_messages([reply]))
             elif message[0] == BIRTH:
-                answer = birth.handle_request(now_s, message[1] if len(message) > 1 else None)
+                answer = bootstrap.handle_request(now_s, message[1] if len(message) > 1 else None)
                 network.send(connection.end, frame_of_messages([[BIRTH, answer]]))
             else:
                 connections.close(connection)

@@ -1,20 +1,14 @@
-"""What a node tells of its hot keys and misses, and beside it what clients really asked of it.
+"""The true reads and misses of a node, to check its hot-key and miss reports against.
 
-What: ``Counts`` keeps, for the life of one process, every read that a client sent there and every miss that was told
-from there; ``follow`` has the node's own parts tell of them, and ``report`` puts them beside the node's two reports.
-
-Invariant: a node is not asked for what it is judged by. What is read is counted as it arrives, before anything of the
-product looks at it; of what has weighed half in the node since, half counts here.
-
-Why at the node and not at the clients: the tables of one node say what was asked of that node, and a request that was
-sent on counts as a read where it was sent to, and as a miss where it was answered.
+Reads are counted as they arrive, before sampling, and halved whenever the node halves its own counts. They are counted
+at the node because a forwarded request is a read where the client sent it, and a miss where it was answered.
 """
 
 from collections import Counter
-from typing import Any
 
 import attrs
 
+from dynacache.coordinator.read.misses import Miss
 from dynacache.datatypes.operations import OPERATIONS
 from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
@@ -22,7 +16,6 @@ from dynacache.node import Node
 from dynacache.wire.messages import CALL, GET
 
 from ..recording.evidence import NodeReport
-from .wrapping import Method, around
 
 __all__ = ["Counts", "follow", "reads_collection"]
 
@@ -46,6 +39,17 @@ class Counts:
     requests: int = 0
     window_s: float = 0.0
     """What the reads before ``halved_s`` stand for."""
+
+    def add_requests(self, messages: list[Message]) -> None:
+        """Count a client's batch."""
+        read = [message[2] for message in messages if message[0] == GET or reads_collection(message)]
+        self.requests += len(messages)
+        self.reads += len(read)
+        self.read.update(read)
+
+    def add_misses(self, misses: list[Miss]) -> None:
+        """Count a turn's misses."""
+        self.missed.update((without_factor(miss[0]), miss[3]) for miss in misses)
 
     def halve(self) -> None:
         """Let everything read so far weigh half."""
@@ -74,24 +78,6 @@ class Counts:
 def follow(node: Node) -> Counts:
     """Count what happens at a node from its start on."""
     counts = Counts(node, node.observed.hot_keys.started_s)
-
-    @around(node.turn.misses, "settle")
-    def settle(original: Method) -> Any:
-        settled = original()
-        counts.missed.update((without_factor(miss[0]), miss[3]) for miss in settled)
-        return settled
-
-    @around(node.observed, "sample")
-    def sample(original: Method, messages: list[Message]) -> None:
-        counts.requests += len(messages)
-        read = [message[2] for message in messages if message[0] == GET or reads_collection(message)]
-        counts.read.update(read)
-        counts.reads += len(read)
-        original(messages)
-
-    @around(node.observed.hot_keys._table, "halve")
-    def halve(original: Method) -> None:
-        original()
-        counts.halve()
-
+    node.observed.on_requests, node.observed.on_misses = counts.add_requests, counts.add_misses
+    node.observed.hot_keys.on_halved = counts.halve
     return counts

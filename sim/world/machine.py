@@ -1,14 +1,9 @@
-"""One machine: a process with a node core in it, started, fed, slowed, paused, killed and started again.
+"""One simulated machine, whose process can be started, slowed, paused, killed and restarted.
 
-What: ``Machine`` is a host of the network. ``start`` begins a life: the birth machine first, then a ``Node`` with what
-the birth ended in. Arrivals are handed to the core in turns, its effects are performed at once, and it is woken at its
-deadlines. Everything of a life hangs on its ``Process``; ``crash`` cuts that off first and drops it afterwards.
-
-Invariant: one turn at a time; while the process is paused, or busy with a slow turn, what arrives waits and is handed
-over together. Nothing of an earlier life acts in a later one.
-
-Memory is lost with the process, and only the disk stays, if the run has disks. An exception that leaves ``Node.handle``
-is itself a violation: it ends the run.
+A process runs bootstrap and then a ``Node``, one turn at a time. What arrives during a pause or a slow turn waits and
+is delivered together. All of its state hangs on one ``Process``, which a crash drops, so nothing of an earlier process
+acts in a later one. Only the disk survives, if the run has disks. An exception from ``Node.handle`` is a violation and
+ends the run.
 """
 
 from collections.abc import Callable
@@ -16,7 +11,8 @@ from typing import Any
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Birth, Failed
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import Failed
 from dynacache.config import Config
 from dynacache.events import (
     Close,
@@ -34,7 +30,7 @@ from dynacache.node import Node
 from dynacache.types import Instant
 
 from ..scenario.draws import Draws
-from .before_bootstrap import answer_before_birth
+from .before_bootstrap import answer_before_bootstrap
 from .clocks import WallClock
 from .connections import Connection, Connections
 from .disks import Disk
@@ -43,7 +39,7 @@ from .network import UNACKNOWLEDGED_LIMIT_S, Address, End, Network
 from .observer import Observer
 from .peering import Peering
 from .persistence import Logged, report_restored
-from .process import Hellos, Process, Settings, birth_of
+from .process import Hellos, Process, Settings, bootstrap_of
 from .recorder import Recorder
 from .traffic import send_effects
 
@@ -103,8 +99,8 @@ class Machine:
 
     # Lives
 
-    def start(self, birth: Birth | None = None) -> None:
-        """Start a process, unless one runs. ``birth`` is given for one that changes to another cluster."""
+    def start(self, bootstrap: Bootstrap | None = None) -> None:
+        """Start a process, unless one runs. ``bootstrap`` is given for one that changes to another cluster."""
         if self.process is not None:
             return
         self.lives += 1
@@ -113,20 +109,20 @@ class Machine:
         draws = self.draws.stream("incarnation", self.name, self.lives)
         wall_ms = self.clock.now_ms(now_s)
         incarnation = (wall_ms & (1 << 48) - 1) << 16 | draws.integer(0, 65_535)
-        if birth is None:
-            birth = birth_of(settings, incarnation)
-            birth.is_durable = self.disk is not None
+        if bootstrap is None:
+            bootstrap = bootstrap_of(settings, incarnation)
+            bootstrap.is_durable = self.disk is not None
         else:
-            birth.incarnation = incarnation  # the nonces of a life are drawn by it
+            bootstrap.incarnation = incarnation  # the nonces of a life are drawn by it
         if self.disk is not None:
-            self._logged = Logged(self.disk, self.heap, self.recorder, birth, lambda: self.disk_extra_s, self._soon)
-        hellos = Hellos(settings, self.draws, birth)
+            self._logged = Logged(self.disk, self.heap, self.recorder, bootstrap, lambda: self.disk_extra_s, self._soon)
+        hellos = Hellos(settings, self.draws, bootstrap)
         connections = Connections(self.heap, self.network, settings.peer_high_water_bytes, self._soon)
         peering = Peering(self, self.heap, self.network, connections, hellos.initiator, self._answered, self.draws)
-        self.process = Process(incarnation, birth, hellos, connections, peering)
+        self.process = Process(incarnation, bootstrap, hellos, connections, peering)
         self._busy_until_s = now_s
         self.recorder.machine(self.name, "started", incarnation)
-        self._tend_birth()
+        self._tend_bootstrap()
 
     def crash(self, silent: bool = False, tamper: Callable[[Disk], None] | None = None) -> None:
         """Kill the process; ``silent``: as if the power went, so that nobody is told. ``tamper`` harms the disk."""
@@ -277,7 +273,7 @@ class Machine:
             messages = [each for number, group in connections.received if number == connection.number for each in group]
             if messages:
                 connections.received = [each for each in connections.received if each[0] != connection.number]
-            process.peering.birth_progress(connection, messages, hello is not None and connection.hello is None)
+            process.peering.bootstrap_progress(connection, messages, hello is not None and connection.hello is None)
 
     def _turn(self) -> None:
         """Hand everything that waits to the core, and perform what it answers."""
@@ -294,7 +290,7 @@ class Machine:
         inputs, connections.inputs = connections.inputs, []
         node = process.node
         if node is None:
-            self._turn_before_birth(process, received)
+            self._turn_before_bootstrap(process, received)
             return
         if self._datagrams:
             inputs += self._datagrams
@@ -361,58 +357,58 @@ class Machine:
             self._exit(process)
             self.heap.after(_SUPERVISOR_S, self.start)
 
-    # Birth
+    # Bootstrap
 
-    def _tend_birth(self) -> None:
-        """Let the birth machine ask, and act on its outcome."""
+    def _tend_bootstrap(self) -> None:
+        """Let the bootstrap machine ask, and act on its outcome."""
         process = self.process
         if process is None:
             return
-        birth, now_s = process.birth, self.heap.now_s
+        bootstrap, now_s = process.bootstrap, self.heap.now_s
         if not self.paused:
-            if birth.next_cluster is not None:  # the server replaces its node; a new life loses the same
+            if bootstrap.next_cluster is not None:  # the server replaces its node; a new life loses the same
                 self.recorder.coverage["a node changed to the other half of a split cluster"] += 1
                 self.crash(tamper=Disk.wipe)
-                birth.rejoin()
-                self.start(birth)
+                bootstrap.rejoin()
+                self.start(bootstrap)
                 return
-            for question in birth.tick(now_s):
+            for question in bootstrap.tick(now_s):
                 process.peering.ask(question.address, dict(question.message), question.is_anonymous)
-            if process.node is None and birth.outcome is not None:
+            if process.node is None and bootstrap.outcome is not None:
                 self._settle(process)
                 if self.process is not process:
                     return
-        self._plan_birth(process)
+        self._plan_bootstrap(process)
 
-    def _plan_birth(self, process: Process) -> None:
-        """See to it that the birth machine is looked at when it wishes, which news may have brought forward."""
+    def _plan_bootstrap(self, process: Process) -> None:
+        """See to it that the bootstrap machine is looked at when it wishes, which news may have brought forward."""
         now_s = self.heap.now_s
-        due_s = max(process.birth.next_deadline(), now_s + 0.01)
-        if due_s < process.birth_wake_s or process.birth_wake_s <= now_s:
-            process.birth_wake_s = due_s
+        due_s = max(process.bootstrap.next_deadline(), now_s + 0.01)
+        if due_s < process.bootstrap_wake_s or process.bootstrap_wake_s <= now_s:
+            process.bootstrap_wake_s = due_s
             if due_s != float("inf"):
-                self.heap.at(due_s, self._birth_due, process, due_s)
+                self.heap.at(due_s, self._bootstrap_due, process, due_s)
 
-    def _birth_due(self, process: Process, due_s: float) -> None:
-        if self.process is process and process.birth_wake_s == due_s:
-            self._tend_birth()
+    def _bootstrap_due(self, process: Process, due_s: float) -> None:
+        if self.process is process and process.bootstrap_wake_s == due_s:
+            self._tend_bootstrap()
 
     def _answered(self, address: Address, reply: Any) -> None:
         process = self.process
         if process is None:
             return
         if reply is None:
-            process.birth.handle_unreachable(self.heap.now_s, address, "no answer")
+            process.bootstrap.handle_unreachable(self.heap.now_s, address, "no answer")
         else:
-            process.birth.handle_reply(self.heap.now_s, address, reply)
-        if process.node is None and process.birth.outcome is not None:
+            process.bootstrap.handle_reply(self.heap.now_s, address, reply)
+        if process.node is None and process.bootstrap.outcome is not None:
             self._settle(process)
         if self.process is process:
-            self._plan_birth(process)
+            self._plan_bootstrap(process)
 
     def _settle(self, process: Process) -> None:
-        """The birth has an outcome: there is a node from now on, or this process ends."""
-        outcome = process.birth.outcome
+        """The bootstrap has an outcome: there is a node from now on, or this process ends."""
+        outcome = process.bootstrap.outcome
         if isinstance(outcome, Failed) or outcome is None:
             self.recorder.hashed(self.name, "failed", str(outcome))
             self._exit(process)
@@ -425,7 +421,7 @@ class Machine:
         complete = outcome.complete or (logged is not None and logged.is_restart)
         tables = None if logged is None else logged.tables
         node = Node(
-            self.config, me.node_id, me.generation, process.birth, outcome.table, complete, random, instant, tables
+            self.config, me.node_id, me.generation, process.bootstrap, outcome.table, complete, random, instant, tables
         )
         self.settings.prepare(node)
         try:
@@ -446,10 +442,10 @@ class Machine:
         self.recorder.machine(self.name, "serving", me.generation, complete=outcome.complete)
         self._soon()
 
-    def _turn_before_birth(self, process: Process, received: list[tuple[int, list[Any]]]) -> None:
+    def _turn_before_bootstrap(self, process: Process, received: list[tuple[int, list[Any]]]) -> None:
         """Answer what comes in while there is no node."""
-        answer_before_birth(process.connections, self.network, process.birth, self.heap.now_s, received)
-        if process.birth.outcome is not None:
+        answer_before_bootstrap(process.connections, self.network, process.bootstrap, self.heap.now_s, received)
+        if process.bootstrap.outcome is not None:
             self._settle(process)
         if self.process is process:
-            self._plan_birth(process)
+            self._plan_bootstrap(process)

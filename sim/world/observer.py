@@ -1,17 +1,14 @@
-"""The observer: every change of a node's store and hint store becomes a ``StoreEvent``.
-
-What: ``Observer`` is told by the parts of one node (``observed``) what they do, and writes it into the run's recorder
-with its cause.
-
-Invariant: what is held at each place is known at any time, so an event has what was there before and after.
+"""Records every change of a node's store and hints as a ``StoreEvent``, with its cause and the records before and
+after.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 import attrs
 
 from dynacache.errors import DynacacheError
+from dynacache.events import Message
 from dynacache.namespaces.names import without_factor
 from dynacache.node import Node
 from dynacache.versioning import packed
@@ -22,7 +19,8 @@ from ..recording.history import StoreCause, StoreEvent
 from .counts import Counts
 from .recorder import Recorder
 
-__all__ = ["Observer"]
+_IS_BATCH_AT = 7
+"""The field of a WRITE that marks an atomic batch."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -113,15 +111,21 @@ class Observer:
             )
         )
 
-    def batched(self, begin_sequence: int, hint_for: str, payload: Sequence[bytes]) -> None:
-        """Tell that the node was sent a batch."""
+    @contextmanager
+    def writing(self, message: Message) -> Iterator[None]:
+        """Record a WRITE that the node handles within the block, if it is an atomic batch."""
+        if len(message) <= _IS_BATCH_AT or not message[_IS_BATCH_AT]:
+            yield
+            return
+        begin_sequence, hint_for, payload = self.recorder.next_sequence(), message[5], message[6]
+        yield
         brought = tuple(
             (without_factor(key), dot)
             for key, record in zip(payload[::2], payload[1::2], strict=True)
             for dot in decode(record).dots
         )
         end_sequence = self.recorder.next_sequence()
-        self.recorder.batches.append(BatchTaken(begin_sequence, end_sequence, self.node_id, hint_for, brought))
+        self.recorder.batches.append(BatchTaken(begin_sequence, end_sequence, self.node_id, hint_for or "", brought))
 
     def discarded(self, key: bytes, count: int) -> None:
         """Tell that the store counted values that lost their place to a concurrent write."""

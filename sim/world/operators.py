@@ -1,7 +1,7 @@
 """What an operator does to a node: asks it for something, and starts its process with another setting.
 
 What: ``command`` calls a running node between two of its turns and performs what comes of it, as a command from a
-client would within one; ``wants_place`` has the next process of a machine take a place in the ring.
+client would within one; ``wants_to_join`` has the next process of a machine take a place in the ring.
 
 Invariant: what the node refuses, and what a paused process is asked, changes nothing.
 
@@ -19,7 +19,7 @@ from dynacache.node import Node
 
 from .machine import Machine
 
-__all__ = ["command", "wants_place"]
+__all__ = ["command", "wants_to_join"]
 
 
 def command(machine: Machine, what: Callable[[Node], None]) -> bool:
@@ -37,6 +37,6 @@ def command(machine: Machine, what: Callable[[Node], None]) -> bool:
     return True
 
 
-def wants_place(machine: Machine) -> None:
+def wants_to_join(machine: Machine) -> None:
     """From its next start on, a process of this machine takes a place where it has none."""
     machine.config = attrs.evolve(machine.config, cluster=attrs.evolve(machine.config.cluster, join=True))

@@ -1,12 +1,12 @@
-"""A machine's outbound side: links to peers, dialled until they stand, and the questions of a birth.
+"""A machine's outbound side: links to peers, dialled until they stand, and the questions of a bootstrap.
 
 What: ``Peering.connect`` keeps two links to a node (requests and bulk), dialled again with growing waits when they
-break; ``ask`` carries one question of the birth machine over a short stream of its own.
+break; ``ask`` carries one question of the bootstrap machine over a short stream of its own.
 
 Invariant: a link has at most one stream at any moment; what was asked of an address ends once, in an answer or in
 nothing. After ``end`` nothing more is dialled.
 
-Why like runtime/peer_links.py and runtime/birth.py: the waits and limits are part of what a cluster lives with.
+Why like runtime/peer_links.py and runtime/bootstrap.py: the waits and limits are part of what a cluster lives with.
 """
 
 from collections.abc import Callable
@@ -134,7 +134,7 @@ class Peering:
     # Questions
 
     def ask(self, address: Address, message: dict[str, Any], is_anonymous: bool = False) -> None:
-        """Carry one question of the birth machine."""
+        """Carry one question of the bootstrap machine."""
         question = _Question(address, message, is_anonymous)
         self.heap.after(ASK_TIMEOUT_S * 0.9, self._finish, question, None)
         self.network.dial(self.host, address, "BIRTH", lambda end: self._asking(question, end))
@@ -153,7 +153,7 @@ class Peering:
         question.connection = connection
         self._questions[connection.number] = question
 
-    def birth_progress(self, connection: Connection, messages: list[Any], greeted: bool) -> None:
+    def bootstrap_progress(self, connection: Connection, messages: list[Any], greeted: bool) -> None:
         """Go on with a question: send it after the hello, take the answer."""
         question = self._questions.get(connection.number)
         if question is None:

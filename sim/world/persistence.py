@@ -10,7 +10,7 @@ from math import inf
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.events import Effects, Input, Received
 from dynacache.node import Node
 from dynacache.persistence.core import PersistentNode
@@ -40,7 +40,7 @@ class Logged:
     disk: Disk
     heap: Heap
     recorder: Recorder
-    birth: Birth
+    bootstrap: Bootstrap
     extra_s: Callable[[], float]
     done: Callable[[], None]
     """Called when a batch has ended. The next turn must begin with ``finish``."""
@@ -58,12 +58,12 @@ class Logged:
     _wake_s: float = inf
 
     def __attrs_post_init__(self) -> None:
-        self.stored = scan(self.disk, self.birth.node_id)
-        self._writer = LogWriter(self.disk, self.birth.node_id, self.stored)
-        known = known_cluster(self.stored, self.birth.node_id)
+        self.stored = scan(self.disk, self.bootstrap.node_id)
+        self._writer = LogWriter(self.disk, self.bootstrap.node_id, self.stored)
+        known = known_cluster(self.stored, self.bootstrap.node_id)
         self.tables, self.is_restart = durable_tables(self.stored), known is not None
         if known is not None:
-            self.birth.resume(known)
+            self.bootstrap.resume(known)
 
     def start(self, node: Node) -> list[Effects]:
         """Load the disk into a node and log its start, all at once."""

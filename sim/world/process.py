@@ -1,18 +1,13 @@
-"""One life of a machine's process: who it is, how it greets, and what hangs on it.
+"""The state of one process on a machine: exactly what a crash drops.
 
-What: ``Settings`` are common to all lives of a machine; ``Process`` holds one; ``birth_of`` starts its birth machine;
-``Hellos`` makes the first messages of its streams.
-
-Invariant: an incarnation is new in every life, and a nonce in every hello; both are drawn by name and number.
-
-Why apart from the machine: what is dropped by a crash is exactly one object.
+Each process has a new incarnation, and each handshake a new nonce. Both are drawn by name and number.
 """
 
 from collections.abc import Callable
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Birth
+from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.node import Node
 from dynacache.types import Role
@@ -27,7 +22,7 @@ from .observer import Observer
 from .peering import Peering
 from .recorder import Recorder
 
-__all__ = ["Hellos", "Process", "Settings", "birth_of"]
+__all__ = ["Hellos", "Process", "Settings", "bootstrap_of"]
 
 
 @attrs.frozen
@@ -54,20 +49,20 @@ class Hellos:
 
     settings: Settings
     draws: Draws
-    birth: Birth
+    bootstrap: Bootstrap
     _nonces: int = 0
 
     def acceptor(self) -> Acceptor:
         """Return the hello of a stream that somebody opened."""
-        return NodeAcceptor(self.birth, self.settings.secret, self._nonce(), lambda: None)
+        return NodeAcceptor(self.bootstrap, self.settings.secret, self._nonce(), lambda: None)
 
     def initiator(self, role: Role) -> Initiator:
         """Return the hello of a stream that this process opens."""
-        return Initiator(role, self.birth.cluster_id, self.settings.name, self.settings.secret, self._nonce())
+        return Initiator(role, self.bootstrap.cluster_id, self.settings.name, self.settings.secret, self._nonce())
 
     def _nonce(self) -> bytes:
         self._nonces += 1
-        stream = self.draws.stream("nonce", self.settings.name, self.birth.incarnation, self._nonces)
+        stream = self.draws.stream("nonce", self.settings.name, self.bootstrap.incarnation, self._nonces)
         return b"".join(stream.bits().to_bytes(8, "big") for _ in range(NONCE_BYTES // 8))
 
 
@@ -76,7 +71,7 @@ class Process:
     """One life."""
 
     incarnation: int
-    birth: Birth
+    bootstrap: Bootstrap
     hellos: "Hellos"
     connections: Connections
     peering: Peering
@@ -86,7 +81,7 @@ class Process:
     """When the core is woken; no later than its deadline."""
     due_s: float = 0.0
     """The core's deadline after its last turn."""
-    birth_wake_s: float = float("-inf")
+    bootstrap_wake_s: float = float("-inf")
     stopping: bool = False
     digest: int = 0
 
@@ -97,10 +92,10 @@ class Process:
         self.observer.counts = follow(node)
 
 
-def birth_of(settings: Settings, incarnation: int) -> Birth:
-    """Return the birth machine of a process that starts now."""
+def bootstrap_of(settings: Settings, incarnation: int) -> Bootstrap:
+    """Return the bootstrap machine of a process that starts now."""
     host, port = settings.address
-    return Birth(
+    return Bootstrap(
         node_id=settings.name,
         incarnation=incarnation,
         host=host,

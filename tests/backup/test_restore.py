@@ -182,9 +182,11 @@ def test_collected_tombstones_protect_their_keys_and_then_the_restore_is_refused
 
 def test_a_new_cluster_takes_a_backup_of_any_age(backup):
     cache = later(1, after_s=400 * DAY_MS / 1000)
-    birth = cache.node.members.birth
+    bootstrap = cache.node.members.bootstrap
     founders = (("n1", cache.node.turn.now_ms - 1_000 << 16),)
-    birth.outcome = attrs.evolve(birth.outcome, record=attrs.evolve(birth.outcome.record, founders=founders))
+    bootstrap.outcome = attrs.evolve(
+        bootstrap.outcome, record=attrs.evolve(bootstrap.outcome.record, founders=founders)
+    )
     assert cache.restore(backup) == {"restored": KEY_COUNT}
     cache.fake.run(30.0)
     assert contents(cache) == CONTENTS

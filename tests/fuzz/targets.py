@@ -14,8 +14,8 @@ from typing import Any
 import msgpack
 from pyroaring import BitMap
 
-from dynacache.cluster.bootstrap.core import Birth
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.swim.datagram import DatagramCodec
 from dynacache.cluster.swim.messages import encode_claim, exchange_payload
 from dynacache.cluster.swim.state import Member
@@ -104,12 +104,12 @@ class World:
     def __init__(self) -> None:
         now = Instant(1000.0, 1_700_000_000_000)
         self.now_s, self.inputs_run = now.monotonic_s, 0
-        birth = Birth(node_id="node", incarnation=now.wall_ms << 16, host="127.0.0.1", port=7400, founders=1)
-        birth.tick(now.monotonic_s)
+        bootstrap = Bootstrap(node_id="node", incarnation=now.wall_ms << 16, host="127.0.0.1", port=7400, founders=1)
+        bootstrap.tick(now.monotonic_s)
         names = ("node", "peer", "third")
         founders = [Candidate(name, 1 + at, "127.0.0.1", 7400 + at, "", 1) for at, name in enumerate(names)]
-        table = BirthRecord.of_candidates(founders, 1024, 3).first_table(founders)
-        self.node = Node(Config(), "node", now.wall_ms << 16, birth, table, True, random.Random(1), now)
+        table = BootstrapRecord.of_candidates(founders, 1024, 3).first_table(founders)
+        self.node = Node(Config(), "node", now.wall_ms << 16, bootstrap, table, True, random.Random(1), now)
         self.samples = self._samples(table.to_wire())
         self.codec = DatagramCodec(MembershipConfig(), "peer", table.cluster_id)
         peer = Member("peer", "127.0.0.1", 7401, 2)
@@ -256,16 +256,16 @@ def membership_streams(data: bytes) -> None:
     here.still_serves()
 
 
-def birth_messages(data: bytes) -> None:
-    """Anything into the birth machine."""
-    birth = Birth(node_id="a", incarnation=1, host="127.0.0.1", port=1, founders=2, seeds=(("127.0.0.1", 2),))
-    birth.tick(1.0)
+def bootstrap_messages(data: bytes) -> None:
+    """Anything into the bootstrap machine."""
+    bootstrap = Bootstrap(node_id="a", incarnation=1, host="127.0.0.1", port=1, founders=2, seeds=(("127.0.0.1", 2),))
+    bootstrap.tick(1.0)
     try:
         message = msgpack.unpackb(data, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException):
         message = Choices(data).value()
-    pack_message(birth.handle_request(1.0, message))
-    birth.handle_reply(1.1, ("127.0.0.1", 2), message)
+    pack_message(bootstrap.handle_request(1.0, message))
+    bootstrap.handle_reply(1.1, ("127.0.0.1", 2), message)
 
 
 TARGETS: tuple[Callable[[bytes], None], ...] = (
@@ -274,7 +274,7 @@ TARGETS: tuple[Callable[[bytes], None], ...] = (
     node_bytes,
     node_messages,
     node_datagrams,
-    birth_messages,
+    bootstrap_messages,
     signed_datagrams,
     membership_streams,
     backup_files,

@@ -1,4 +1,4 @@
-"""When enough nodes hold a change of the catalogue: against a count over every partition."""
+"""The consistency level of a catalogue change, compared with a count over every partition."""
 
 from itertools import combinations
 
@@ -41,7 +41,7 @@ def test_a_member_that_is_gone_is_not_waited_for() -> None:
     assert levels.lacking(Level.ALL, {"n1", "n2", "n3"}) is None
 
 
-def test_the_author_hears_once() -> None:
+def test_finished_is_called_once() -> None:
     levels = Levels(FakeCluster(3).nodes["n1"].members)
     heard: list[object] = []
     sent: list[object] = []
@@ -59,7 +59,7 @@ def test_the_author_hears_once() -> None:
     assert heard == [None]
 
 
-def test_where_clocks_are_asked_for_only_those_count_that_ours_may_follow() -> None:
+def test_a_clock_poll_counts_only_accepted_clocks() -> None:
     levels = Levels(FakeCluster(2).nodes["n1"].members)
     for told, counts in ((99, True), (100, True), (101, False)):
         heard: list[object] = []

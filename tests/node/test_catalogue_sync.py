@@ -1,4 +1,4 @@
-"""The catalogue reaches every node: at once, over lost links, after restarts; reads wait for what a peer knew."""
+"""The catalogue reaches every node despite lost links and restarts, and reads wait for what a peer knew."""
 
 from random import Random
 from typing import Any
@@ -34,7 +34,7 @@ def cluster_of(count: int) -> FakeCluster:
 def change(
     cluster: FakeCluster, name: str, entry: bytes, value: bytes = b"", level: int = Level.ONE, wait_s: float = 0.0
 ) -> list[DynacacheError | None]:
-    """Change one entry at a node in a turn of its own; returns what its author heard so far, a list that fills."""
+    """Change one entry at a node, and return the list that collects the outcome."""
     heard: list[DynacacheError | None] = []
     node = cluster.nodes[name]
     cluster._turn(name, [], [])
@@ -66,7 +66,7 @@ def test_a_change_is_everywhere_at_once_and_needs_no_pull() -> None:
     assert pulls(cluster) == before
 
 
-def test_at_rest_a_comparison_is_one_small_pair() -> None:
+def test_an_idle_comparison_is_one_small_request_and_reply() -> None:
     cluster = cluster_of(3)
     change(cluster, "n1", b"Na", b"v" * 1_000, wait_s=10.0)
     cluster.seen.clear()
@@ -76,7 +76,7 @@ def test_at_rest_a_comparison_is_one_small_pair() -> None:
     assert all(content[7] == [] for content in seen if content[0] == CATALOGUE_PAGE)
 
 
-def test_who_was_cut_off_has_it_when_the_link_is_back() -> None:
+def test_a_partitioned_node_catches_up_when_the_link_returns() -> None:
     cluster = cluster_of(3)
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
@@ -89,14 +89,14 @@ def test_who_was_cut_off_has_it_when_the_link_is_back() -> None:
     assert is_everywhere(cluster, b"Nb")
 
 
-def test_a_change_goes_round_a_cut_between_two() -> None:
+def test_a_change_spreads_around_a_broken_link() -> None:
     cluster = cluster_of(3)
     cluster.cut_link("n1", "n3")
     change(cluster, "n1", b"Na", wait_s=10.0)
     assert is_everywhere(cluster, b"Na")
 
 
-def test_a_node_that_starts_again_knows_everything_soon() -> None:
+def test_a_restarted_node_catches_up_soon() -> None:
     cluster = cluster_of(3)
     for number in range(50):
         change(cluster, f"n{number % 3 + 1}", b"N%d" % number)
@@ -106,7 +106,7 @@ def test_a_node_that_starts_again_knows_everything_soon() -> None:
     cluster.restart("n2")
     cluster.run(1.0)
     assert is_everywhere(cluster, b"Nlate")
-    change(cluster, "n2", b"Nnew", wait_s=0.1)  # its numbers have begun again, and nobody mistakes them
+    change(cluster, "n2", b"Nnew", wait_s=0.1)  # its sequence numbers have restarted, and peers must notice
     assert is_everywhere(cluster, b"Nnew")
     assert len(maps(cluster)[0]) == 52
 
@@ -127,7 +127,7 @@ def test_pages_are_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_maps_converge_whatever_is_cut_killed_and_changed(seed: int) -> None:
+def test_catalogues_converge_under_partitions_kills_and_changes(seed: int) -> None:
     random = Random(seed)
     cluster = FakeCluster(4)
     cluster.run(3.0)
@@ -176,7 +176,7 @@ def test_levels() -> None:
     assert is_everywhere(cluster, b"Nd")  # kept, and it has spread
 
 
-def test_a_silent_node_makes_a_change_at_all_time_out_and_no_other() -> None:
+def test_a_silent_node_times_out_only_changes_at_level_all() -> None:
     cluster = cluster_of(3)
     cluster.paused.add("n3")
     assert change(cluster, "n1", b"Na", level=Level.QUORUM, wait_s=0.1) == [None]
@@ -186,7 +186,7 @@ def test_a_silent_node_makes_a_change_at_all_time_out_and_no_other() -> None:
     assert [type(each) for each in heard] == [TimedOut]
 
 
-def test_what_cannot_be_changed_changes_nothing() -> None:
+def test_an_invalid_change_changes_nothing() -> None:
     node = cluster_of(1).nodes["n1"]
     for entries, level, error in (
         ([(b"", 1, b"")], Level.ONE, InvalidRequest),
@@ -201,7 +201,7 @@ def test_what_cannot_be_changed_changes_nothing() -> None:
     assert node.catalogue.entries == {}
 
 
-def test_a_change_from_a_wrong_future_is_not_taken() -> None:
+def test_a_change_dated_too_far_ahead_is_refused() -> None:
     cluster = cluster_of(3)
     node = cluster.nodes["n1"]
     ahead = node.turn.clock.last + (3_600_000 << 16)
@@ -218,7 +218,7 @@ def test_a_change_from_a_wrong_future_is_not_taken() -> None:
     assert is_everywhere(cluster, b"Nsound")
 
 
-def test_what_one_node_has_lost_comes_back_though_no_number_is_missing() -> None:
+def test_a_lost_entry_returns_although_no_sequence_number_is_missing() -> None:
     cluster = cluster_of(2)
     change(cluster, "n1", b"Na", wait_s=7.0)
     cluster.nodes["n2"].catalogue.drop(b"Na")
@@ -237,7 +237,7 @@ def replies(cluster: FakeCluster) -> list[Any]:
     return [content for _, _, _, content in cluster.seen if content[0] == READ_REPLY]
 
 
-def test_a_read_reply_tells_how_far_the_catalogue_has_come() -> None:
+def test_a_read_reply_carries_the_catalogue_sequence() -> None:
     cluster = cluster_of(3)
     set_everywhere(cluster, b"k")
     assert cluster.ask("n1", [GET, b"k", Level.QUORUM])[0] == VALUE
@@ -249,7 +249,7 @@ def test_a_read_reply_tells_how_far_the_catalogue_has_come() -> None:
 
 
 def quorum_read_over_a_lost_push(level: int) -> tuple[FakeCluster, int]:
-    """n2 knows a change that n1 was not told; n1 reads, asking n2; returns the cluster and the request."""
+    """n1 reads from n2, which has a change that n1 lacks. Returns the cluster and the request."""
     cluster = cluster_of(3)
     set_everywhere(cluster, b"k")
     cluster.cut_link("n1", "n3")
@@ -310,7 +310,7 @@ def test_a_held_read_asks_another_when_the_peer_cannot_tell(monkeypatch: pytest.
 # Ring changes
 
 
-def test_who_holds_another_table_is_told_again_before_it_counts() -> None:
+def test_a_peer_with_another_table_counts_only_after_a_resend() -> None:
     cluster = cluster_of(3)
     cluster.join("n4")
     cluster.run(3.0)
@@ -371,7 +371,7 @@ def test_a_page_is_asked_for_again_where_the_catalogue_cannot_be_pulled() -> Non
     assert shared_waits == [False]
 
 
-def test_a_full_catalogue_leaves_out_and_counts_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_full_catalogue_counts_refused_entries_and_keeps_the_link(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
     monkeypatch.setattr("dynacache.cluster.metadata.catalogue.ENTRIES_LIMIT", 1)
     cluster.nodes["n1"].catalogue.merge(b"Na", 1, b"\x80")
@@ -383,7 +383,7 @@ def test_a_full_catalogue_leaves_out_and_counts_and_keeps_the_link(monkeypatch: 
     assert all(node.counters.malformed_messages == 0 for node in cluster.nodes.values())
 
 
-def test_who_has_no_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_peer_without_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = cluster_of(2)
     for name in (b"Na", b"Nb"):
         cluster.nodes["n2"].catalogue.merge(name, 1, b"\x80")
@@ -392,7 +392,7 @@ def test_who_has_no_room_for_a_change_does_not_count(monkeypatch: pytest.MonkeyP
     assert isinstance(error, TimedOut)
 
 
-def test_it_is_known_until_when_all_was_heard_of_a_peer() -> None:
+def test_the_time_of_the_last_complete_pull_is_known() -> None:
     cluster = cluster_of(2)
     sync, now_ms = cluster.nodes["n1"].catalogue_sync, cluster.nodes["n1"].turn.now_ms
     assert not sync.has_heard("n2", now_ms + 1)

@@ -1,4 +1,4 @@
-"""Cleaning: what is due together is freed within a second in small slices, and the limit follows what is measured."""
+"""Entries that expire together are freed in slices within a second, and the limit follows measured memory."""
 
 import itertools
 from typing import Any
@@ -41,7 +41,7 @@ class Bench:
         self.set(end_s)
 
     def set(self, now_s: float) -> None:
-        """Let it be that second."""
+        """Advance to that second."""
         turn = self.cleaning.turn
         turn.now_s = now_s
         turn.now_ms = self.start_ms + int((now_s - self.start_s) * 1000)
@@ -64,20 +64,20 @@ def fill(bench: Bench, count: int, ttl_ms: int = 0, size: int = 20) -> None:
         bench.engine.put(number % 1024, key_of(number), value(size, ttl_ms=ttl_ms, now_ms=now_ms))
 
 
-def test_what_becomes_due_together_is_freed_within_a_second_and_never_at_once() -> None:
+def test_entries_that_expire_together_are_freed_in_slices_within_a_second() -> None:
     bench = bench_of()
     fill(bench, COUNT, ttl_ms=5_000)
     due_s = -(-(bench.start_ms + 5_000) // 1000) - bench.start_ms / 1000
     bench.run(due_s - 0.001)
     assert bench.engine.expired == 0
     bench.slices.clear()
-    bench.run(DRAIN_S + 0.6)  # half a second: the longest rest of an idle node
+    bench.run(DRAIN_S + 0.6)  # half a second: an idle node's longest sleep
     assert bench.engine.expired == COUNT
     assert max(bench.slices) <= max(64, COUNT / DRAIN_S * EXPIRY_SLICE_S)
     assert sum(count > 0 for count in bench.slices) >= COUNT / 64 / 2
 
 
-def test_entries_of_long_lives_are_got_ready_in_small_slices_and_freed_as_soon() -> None:
+def test_entries_with_long_ttls_are_prepared_in_slices_and_freed_as_fast() -> None:
     bench, life_ms = bench_of(), 3 * 3_600_000
     bench.run(1)
     fill(bench, COUNT, ttl_ms=life_ms)
@@ -89,7 +89,7 @@ def test_entries_of_long_lives_are_got_ready_in_small_slices_and_freed_as_soon()
     assert max(bench.slices) <= EXPIRY_COUNT
 
 
-def test_who_slept_for_hours_frees_what_ended_meanwhile_at_the_same_pace() -> None:
+def test_a_backlog_after_a_long_pause_is_freed_at_the_same_pace() -> None:
     bench = bench_of()
     bench.run(1)
     fill(bench, COUNT, ttl_ms=3 * 3_600_000)
@@ -99,7 +99,7 @@ def test_who_slept_for_hours_frees_what_ended_meanwhile_at_the_same_pace() -> No
     assert max(bench.slices) <= EXPIRY_COUNT
 
 
-def test_a_turn_with_messages_leaves_the_slice_to_the_next_but_not_for_long() -> None:
+def test_a_busy_turn_postpones_the_slice_briefly() -> None:
     bench = bench_of()
     fill(bench, COUNT, ttl_ms=1_000, size=1)
     cleaning, turn = bench.cleaning, bench.cleaning.turn
@@ -118,7 +118,7 @@ def test_a_turn_with_messages_leaves_the_slice_to_the_next_but_not_for_long() ->
     assert cleaning.due_s > turn.now_s
 
 
-def test_who_is_far_behind_takes_more_slices_and_no_larger_ones() -> None:
+def test_a_large_backlog_takes_more_slices_and_not_larger_ones() -> None:
     bench = bench_of()
     fill(bench, 3 * COUNT, ttl_ms=1_000, size=1)
     cleaning, turn = bench.cleaning, bench.cleaning.turn
@@ -136,7 +136,7 @@ def test_who_is_far_behind_takes_more_slices_and_no_larger_ones() -> None:
     assert max(bench.slices) <= EXPIRY_COUNT
 
 
-def test_a_backlog_beyond_all_pace_is_freed_in_full_slices() -> None:
+def test_a_huge_backlog_is_freed_in_full_slices() -> None:
     bench = bench_of()
     bench.engine.settings = attrs.evolve(bench.engine.settings, collect_count=50)
     fill(bench, 3 * COUNT, ttl_ms=2_000, size=1)
@@ -157,7 +157,7 @@ def test_nothing_is_expired_while_the_clock_is_in_doubt() -> None:
     assert bench.engine.expired == 100
 
 
-def test_an_idle_store_costs_two_looks_a_second() -> None:
+def test_an_idle_store_is_checked_twice_a_second() -> None:
     bench = bench_of()
     bench.run(10)
     assert len(bench.slices) <= 21
@@ -199,7 +199,7 @@ def test_a_lowered_limit_is_reached_in_steps() -> None:
     assert bench.cleaning.statistics()["memory_buffer_bytes"] == 7
 
 
-def test_where_nothing_is_evicted_a_lowered_limit_is_in_force_at_once_and_costs_an_idle_node_nothing() -> None:
+def test_without_eviction_a_lowered_limit_applies_at_once_and_costs_an_idle_node_nothing() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20, eviction="noeviction")
     fill(bench, COUNT, size=400)
     bench.cleaning.measured(MemoryMeasured(MEMORY.limit_bytes + 4 * 2**20))
@@ -211,7 +211,7 @@ def test_where_nothing_is_evicted_a_lowered_limit_is_in_force_at_once_and_costs_
     assert len(bench.slices) <= 21
 
 
-def test_room_that_is_promised_to_deletes_counts_as_resident() -> None:
+def test_memory_reserved_for_deletes_counts_as_resident() -> None:
     """Or they would take the process beyond its limit, and nothing could be evicted for it."""
     limits: list[Any] = []
     for eviction in ("noeviction", "s3fifo"):
@@ -225,7 +225,7 @@ def test_room_that_is_promised_to_deletes_counts_as_resident() -> None:
     assert limits[0] < limits[1] == 16 * 2**20
 
 
-def test_the_floor_is_told_once_and_its_end_too() -> None:
+def test_reaching_and_leaving_the_floor_are_logged_once() -> None:
     bench = bench_of(MEMORY, limit_bytes=16 * 2**20)
     for resident_bytes in (2**30, 2**30, 2**20, 2**20):
         bench.cleaning.measured(MemoryMeasured(resident_bytes))

@@ -1,4 +1,4 @@
-"""Judging a clock: by the quickest answers, by majority, afresh after every jump."""
+"""Clock trust: by the fastest answers, by majority, and afresh after every jump."""
 
 import pytest
 from hypothesis import given
@@ -22,7 +22,7 @@ def _watch() -> ClockWatch:
 def _round(
     watch: ClockWatch, now_s: float, ahead_ms: dict[str, float], trip_s: float = 0.01, own_ms: float = 0
 ) -> Trust:
-    """Ask everybody, let each answer with a clock so far ahead of the true time, and judge."""
+    """Let each peer answer with a clock this far ahead of the true time, and return the verdict."""
     watch.moved(_at(now_s, own_ms))
     peers = tuple(ahead_ms)
     for node_id, sequence in watch.questions(_at(now_s, own_ms), peers):
@@ -37,13 +37,13 @@ def test_a_clock_that_agrees_is_safe() -> None:
     assert sorted(round(ahead) for ahead, _ in watch.differences_ms(_at(9.0), PEERS).values()) == [-300, 100]
 
 
-def test_one_wrong_peer_of_two_is_its_own_trouble() -> None:
+def test_one_wrong_peer_of_two_does_not_make_this_clock_unsafe() -> None:
     watch = _watch()
     assert _round(watch, 1, {"a": 0.0, "b": 60_000.0}) is Trust.SAFE
     assert watch.skewed(watch.differences_ms(_at(1.0), PEERS)) == ["b"]
 
 
-def test_who_differs_from_more_than_half_is_wrong_until_it_agrees_again() -> None:
+def test_a_clock_that_differs_from_the_majority_is_unsafe_until_it_agrees() -> None:
     watch = _watch()
     assert _round(watch, 1, {"a": -2_000.0, "b": -2_001.0, "c": 0.0}) is Trust.UNSAFE
     assert _round(watch, 2, {"a": -2_000.0, "b": -2_001.0, "c": 0.0}) is Trust.UNSAFE
@@ -63,7 +63,7 @@ def test_a_slow_answer_proves_nothing() -> None:
     assert _round(watch, 9, {"a": 900.0, "b": 900.0}, trip_s=0.1) is Trust.UNSAFE
 
 
-def test_a_jump_of_our_own_clock_shows_at_once_and_old_answers_do_not_judge_it() -> None:
+def test_a_local_jump_is_noticed_at_once_and_discards_old_samples() -> None:
     watch = _watch()
     _round(watch, 1, {"a": 0.0, "b": 0.0})
     assert watch.moved(_at(1.5, 3_600_000))
@@ -73,14 +73,14 @@ def test_a_jump_of_our_own_clock_shows_at_once_and_old_answers_do_not_judge_it()
     assert _round(watch, 2.6, {"a": 0.0, "b": 0.0}, own_ms=0) is Trust.SAFE
 
 
-def test_machines_that_jump_together_go_on() -> None:
+def test_machines_that_jump_together_stay_safe() -> None:
     watch = _watch()
     _round(watch, 1, {"a": 0.0, "b": 0.0})
     assert watch.moved(_at(1.5, 3_600_000))
     assert _round(watch, 1.5, {"a": 3_600_000.0, "b": 3_600_000.0}, own_ms=3_600_000) is Trust.SAFE
 
 
-def test_without_answers_a_jump_is_believed_after_a_second() -> None:
+def test_without_answers_a_jump_is_accepted_after_a_second() -> None:
     watch = _watch()
     watch.moved(_at(1.0, 60_000))
     assert watch.judge(_at(1.9, 60_000), PEERS) is Trust.UNSURE
@@ -89,7 +89,7 @@ def test_without_answers_a_jump_is_believed_after_a_second() -> None:
     assert watch.judge(_at(3.0, 0), ()) is Trust.SAFE, "there is nobody to ask"
 
 
-def test_a_jump_that_all_who_answered_contradict_is_not_believed_though_they_are_few() -> None:
+def test_a_jump_is_rejected_if_the_few_who_answer_all_contradict_it() -> None:
     watch = _watch()
     peers = ("a", "b", "c", "d")
     _round(watch, 1, dict.fromkeys(peers, 0.0))
@@ -104,7 +104,7 @@ def test_a_jump_that_all_who_answered_contradict_is_not_believed_though_they_are
 
 
 @pytest.mark.parametrize("jump_ms", [60_000, -60_000])
-def test_a_jump_that_was_believed_unanswered_is_judged_by_the_first_who_answer(jump_ms: int) -> None:
+def test_an_unconfirmed_jump_is_checked_against_the_first_answers(jump_ms: int) -> None:
     for second_ms, trust in ((0, Trust.UNSAFE), (jump_ms, Trust.SAFE), (None, Trust.UNSAFE)):
         watch = _watch()
         watch.moved(_at(1.0, jump_ms))
@@ -117,7 +117,7 @@ def test_a_jump_that_was_believed_unanswered_is_judged_by_the_first_who_answer(j
         assert watch.judge(_at(4.01, jump_ms), PEERS) is trust
 
 
-def test_a_jump_that_half_of_the_few_who_answered_share_is_believed() -> None:
+def test_a_jump_is_accepted_if_half_of_the_answers_share_it() -> None:
     watch = _watch()
     peers = ("a", "b", "c", "d")
     watch.moved(_at(1.5, 60_000))
@@ -139,7 +139,7 @@ def test_a_peer_whose_clock_was_moved_is_seen_by_its_next_answer() -> None:
     assert _round(watch, 2, {"a": 5_000.0}, trip_s=0.1) is Trust.UNSAFE, "though an older answer was quicker"
 
 
-def test_an_answer_nobody_asked_for_is_dropped() -> None:
+def test_an_unsolicited_answer_is_ignored() -> None:
     watch = _watch()
     ((_, sequence),) = watch.questions(_at(1.0), ("a",))
     watch.answered("b", sequence, 0, _at(1.0))
@@ -148,7 +148,7 @@ def test_an_answer_nobody_asked_for_is_dropped() -> None:
     assert watch.differences_ms(_at(1.0), PEERS) == {}, "the first to come with a number uses it up"
 
 
-def test_while_all_agree_one_is_asked_in_a_round() -> None:
+def test_one_peer_is_asked_per_round_while_all_agree() -> None:
     watch = _watch()
     _round(watch, 1, {"a": 0.0, "b": 0.0, "c": 0.0})
     asked = [watch.questions(_at(second), ("a", "b", "c")) for second in (2.0, 3.0, 4.0)]
@@ -157,7 +157,7 @@ def test_while_all_agree_one_is_asked_in_a_round() -> None:
 
 
 @given(st.integers(1, 40), st.integers(1, 60))
-def test_a_large_cluster_is_asked_in_turn_and_everybody_in_time(peers: int, rounds: int) -> None:
+def test_a_large_cluster_is_polled_in_rotation(peers: int, rounds: int) -> None:
     watch = _watch()
     names = [f"n{number:02}" for number in range(peers)]
     asked: list[str] = []

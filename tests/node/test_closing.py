@@ -1,4 +1,4 @@
-"""Drained, stopped, left: clients are told, hints are handed over, nothing is dropped that somebody may take."""
+"""Draining, stopping and leaving: clients are notified, and hints are handed over."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def drain(cluster: FakeCluster, name: str, undo: bool = False) -> None:
     cluster.ask(name, [COMMAND, "drain", {"node": name, "undo": undo}])
 
 
-def test_a_drained_node_refuses_clients_and_tells_them_before() -> None:
+def test_a_drained_node_notifies_and_then_refuses_clients() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.pushed.clear()
@@ -31,7 +31,7 @@ def test_a_drained_node_refuses_clients_and_tells_them_before() -> None:
     }
 
 
-def test_a_drained_node_stays_a_replica_with_its_place_until_it_serves_again() -> None:
+def test_a_drained_node_stays_a_replica_and_can_serve_again() -> None:
     cluster = FakeCluster(3)
     drain(cluster, "n1")
     assert cluster.ask("n2", [SET, b"key", RAW, b"value", Level.ALL])[0] == DONE
@@ -66,7 +66,7 @@ def test_hints_of_a_drained_node_find_another_holder_or_stay() -> None:
     assert cluster.nodes["n1"].closing.is_handed_over
 
 
-def test_what_is_in_flight_is_finished_before_a_drain_is_done() -> None:
+def test_requests_in_flight_finish_before_a_drain_is_done() -> None:
     cluster = FakeCluster(3, delay_s=0.2)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL, 5_000], 0.0)
     closing = cluster.nodes["n1"].closing
@@ -77,7 +77,7 @@ def test_what_is_in_flight_is_finished_before_a_drain_is_done() -> None:
     assert closing.is_handed_over
 
 
-def test_a_stop_tells_clients_and_goes_on_from_a_drain() -> None:
+def test_a_stop_notifies_clients_and_may_follow_a_drain() -> None:
     cluster = FakeCluster(3)
     drain(cluster, "n1")
     cluster.stop("n1", 2.0)
@@ -88,7 +88,7 @@ def test_a_stop_tells_clients_and_goes_on_from_a_drain() -> None:
     assert "n1" in cluster.stopped
 
 
-def test_an_operation_in_parts_is_done_before_the_process_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_sliced_operation_finishes_before_the_process_exits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynacache.datatypes.lists.TURN", 8)
     cluster = FakeCluster(3, repair=False, pinned=True)
     push, trim = [[CALL, b"key", NUMBERS[f"list.{name}"]] for name in ("push_right", "trim")]

@@ -1,4 +1,4 @@
-"""The node composed: turns, stopping, wrong bytes from peers, clocks."""
+"""The whole node: turns, stopping, malformed peer messages and clocks."""
 
 from typing import Any
 

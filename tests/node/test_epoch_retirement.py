@@ -112,7 +112,7 @@ def test_a_node_that_missed_retired_epochs_evicts_and_gets_the_valid_values_back
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
 @pytest.mark.parametrize("reader", ["n1", "n3"])
-def test_reads_in_the_moment_of_the_return_miss(reader: str, level: int) -> None:
+def test_reads_miss_at_the_moment_a_node_returns(reader: str, level: int) -> None:
     cluster = small()
     gone = store(cluster, "n1", b"gone")
     isolate(cluster, "n3")

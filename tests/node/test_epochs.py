@@ -1,4 +1,4 @@
-"""The end of epochs: when nodes forget that something was invalidated."""
+"""When nodes drop epochs."""
 
 import attrs
 import pytest
@@ -27,9 +27,11 @@ def test_epochs_retire_everywhere_and_do_not_come_back() -> None:
 
 
 @pytest.mark.parametrize("state", ["stale", "warming"])
-def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> None:
-    """Seed 716: with all nodes apart for longer than the grace limit, only one knew the epoch, and forgot it.
-    Seed 301: a node that two such copies filled took the value from one, and refused the epoch from the other."""
+def test_an_epoch_stays_while_a_replica_is_incomplete(state: str) -> None:
+    """If all nodes were apart beyond the grace limit, the only one that knows the epoch must keep it.
+
+    A warming node that receives the value from one stale replica must also accept the epoch from another.
+    """
     cluster = FakeCluster(1, copies=1)
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     node = cluster.nodes["n1"]
@@ -47,8 +49,8 @@ def test_an_epoch_does_not_retire_where_a_copy_is_not_complete(state: str) -> No
     assert not node.catalogue.merge(epoch_name(TAG, b"", b"v"), node.turn.now_ms - 70_000 << 16, b"")
 
 
-def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> None:
-    """Seed 4537: what it had ended was alive again, and repair brought it back to those who had let it go."""
+def test_an_epoch_learned_late_stays_until_the_store_is_swept() -> None:
+    """Otherwise the invalidated values would be valid again, and repair would spread them."""
     cluster = FakeCluster(1, copies=1)
     node = cluster.nodes["n1"]
     node.epochs.retention_ms = 60_000
@@ -67,7 +69,7 @@ def test_an_epoch_that_was_heard_of_late_stays_until_the_store_was_swept() -> No
     assert node.engine.invalidation.epochs.tags(b"").keys() == {b"u"}
 
 
-def test_an_epoch_that_retires_makes_nobody_sweep_again() -> None:
+def test_dropping_an_epoch_starts_no_sweep() -> None:
     cluster = FakeCluster(1, copies=1)
     node = cluster.nodes["n1"]
     node.epochs.retention_ms = 60_000

@@ -29,7 +29,7 @@ def set_factor(cluster: FakeCluster, node: str, name: str, factor: int) -> Any:
 
 
 def holders(cluster: FakeCluster, name: str, key: bytes, factor: int) -> list[str]:
-    """Return the nodes that hold a key of a namespace, by a look into their stores."""
+    """Return the nodes whose stores hold a key of a namespace."""
     inside = with_factor(qualify(name, key), factor)
     partition = cluster.partition(qualify(name, key))
     assert partition // 1024 == factor
@@ -53,7 +53,7 @@ def settled(cluster: FakeCluster) -> bool:
     return not any(node.engine.warming or node.exchange.departing for node in cluster.nodes.values())
 
 
-def test_each_namespace_has_as_many_copies_as_it_says() -> None:
+def test_each_namespace_has_its_own_number_of_replicas() -> None:
     cluster = cluster_of(6, **{ONE: 1, FIVE: 5})
     for name, factor in ((ONE, 1), (FIVE, 5)):
         keys = fill(cluster, name, 40)
@@ -66,7 +66,7 @@ def test_each_namespace_has_as_many_copies_as_it_says() -> None:
     assert all(not node.engine.warming for node in cluster.nodes.values()), "a new factor fills nothing"
 
 
-def test_the_clusters_own_factor_is_none_of_its_own() -> None:
+def test_the_cluster_factor_adds_no_partitions() -> None:
     cluster = cluster_of(4, same=3)
     assert cluster.nodes["n1"].members.table.factors == ()
     keys = fill(cluster, "same", 5)
@@ -88,7 +88,7 @@ def test_a_quorum_of_five_is_three(down: int) -> None:
     assert reply[0] == (DONE if down == 1 else ERROR)
 
 
-def test_one_copy_needs_no_other_node() -> None:
+def test_a_single_replica_needs_no_other_node() -> None:
     cluster = cluster_of(3, **{ONE: 1})
     keys = fill(cluster, ONE, 30)
     mine = [key for key in keys if cluster.owners(qualify(ONE, key)) == ["n1"]]
@@ -124,7 +124,7 @@ def test_a_node_that_joins_takes_its_part_of_every_factor() -> None:
     assert [fields for _, note in cluster.notes if note.event == "memory.lost" for fields in [note.fields]] == []
 
 
-def test_a_node_that_leaves_hands_its_only_copies_on() -> None:
+def test_a_leaving_node_hands_over_its_only_replicas() -> None:
     cluster = cluster_of(4, **{ONE: 1})
     keys = fill(cluster, ONE, 100)
     cluster.nodes["n2"].ring.request_leave()
@@ -133,7 +133,7 @@ def test_a_node_that_leaves_hands_its_only_copies_on() -> None:
     assert read(cluster, "n1", ONE, keys, Level.STRICT_QUORUM) == []
 
 
-def test_who_starts_again_is_filled_with_every_factor() -> None:
+def test_a_restarted_node_receives_every_factor() -> None:
     cluster = cluster_of(5, **{FIVE: 5})
     keys = fill(cluster, FIVE, 60)
     cluster.kill("n3")
@@ -147,7 +147,7 @@ def test_who_starts_again_is_filled_with_every_factor() -> None:
     assert all("n3" in holders(cluster, FIVE, key, 5) for key in keys)
 
 
-def test_a_factor_that_comes_while_a_node_joins() -> None:
+def test_a_factor_is_added_while_a_node_joins() -> None:
     cluster = cluster_of(4)
     fill(cluster, "plain", 50)
     cluster.join("n5")
@@ -190,7 +190,7 @@ def test_sides_of_a_split_that_each_add_a_factor() -> None:
         assert read(cluster, "n4", name, keys) == []
 
 
-def test_a_copy_that_was_cut_off_is_repaired() -> None:
+def test_a_partitioned_replica_is_repaired() -> None:
     cluster = cluster_of(5, **{FIVE: 5})
     for other in ("n1", "n2", "n3", "n4"):
         cluster.cut_link("n5", other)
@@ -261,7 +261,7 @@ def test_a_client_may_not_name_a_factor_itself() -> None:
         assert "without a replication factor" in reply[3]
 
 
-def test_what_a_node_tells_of_a_key_is_of_its_own_partition() -> None:
+def test_key_reports_use_the_partition_of_the_factor() -> None:
     cluster = cluster_of(4, **{ONE: 1})
     (key,) = fill(cluster, ONE, 1)
     qualified = qualify(ONE, key)
@@ -274,7 +274,7 @@ def test_what_a_node_tells_of_a_key_is_of_its_own_partition() -> None:
     assert cluster.ask("n1", [GET, qualified, Level.ALL])[0] == MISS
 
 
-def test_what_concerns_other_namespaces_does_not_wait_for_those_of_one_copy() -> None:
+def test_other_namespaces_do_not_wait_for_those_with_one_replica() -> None:
     cluster = cluster_of(4, **{ONE: 1, FIVE: 5})
     fill(cluster, ONE, 3)
     cluster.kill("n4")
@@ -287,7 +287,7 @@ def test_what_concerns_other_namespaces_does_not_wait_for_those_of_one_copy() ->
     assert reply[0] == ERROR, "the keys that n4 owns alone may be read there"
 
 
-def test_what_is_dropped_is_gone_and_may_be_made_anew() -> None:
+def test_a_dropped_namespace_is_empty_and_can_be_recreated() -> None:
     cluster = cluster_of(4, **{ONE: 1})
     keys = fill(cluster, ONE, 20)
     assert cluster.ask("n1", [COMMAND, "namespace_drop", {"name": ONE}], 2.0)[0] == REPORTED

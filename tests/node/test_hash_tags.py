@@ -9,7 +9,7 @@ PATTERN = 112
 
 
 def tagged(name: str = "", tag: str = "user:7", count: int = 60) -> list[bytes]:
-    """Return keys of one tag, as they travel."""
+    """Return qualified keys with one tag."""
     return [qualify(name, f"{{{tag}}}:{number}".encode()) for number in range(count)]
 
 
@@ -33,7 +33,7 @@ def test_keys_of_one_tag_have_the_same_owners() -> None:
     assert len(others) > 40, "other tags live elsewhere"
 
 
-def test_what_an_owner_missed_is_repaired_and_transferred() -> None:
+def test_writes_that_an_owner_missed_are_repaired_and_transferred() -> None:
     cluster = FakeCluster(4)
     cluster.run(3.0)
     keys = [*tagged(), *tagged("web")]
@@ -45,7 +45,7 @@ def test_what_an_owner_missed_is_repaired_and_transferred() -> None:
     replies = cluster.ask_many(start, [[SET, key, 0, b"v"] for key in keys], 2.0)
     assert [reply[0] for reply in replies] == [DONE] * len(keys)
     for node in cluster.nodes.values():
-        for target in list(node.hints.targets()):  # so that exchanges alone can bring it
+        for target in list(node.hints.targets()):  # so that only anti-entropy can bring it
             for key in node.hints.keys(target):
                 node.hints.remove(target, key)
     cluster.heal()
@@ -77,7 +77,7 @@ def test_scans_and_invalidations_take_the_application_key() -> None:
     assert cluster.ask("n1", [GET, keys[0]])[0] == MISS, "the default namespace's settings hold for escaped keys"
 
 
-def test_a_namespace_with_copies_of_its_own_keeps_tags_together() -> None:
+def test_a_namespace_with_its_own_factor_keeps_tags_together() -> None:
     cluster = FakeCluster(5)
     cluster.run(3.0)
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "wide", "options": {"replication_factor": 5}}], 2.0)

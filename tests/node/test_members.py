@@ -1,4 +1,4 @@
-"""The view of the cluster: joining, restarting, dying, and what clients are told."""
+"""Membership in whole nodes: joins, restarts, failures, and the topology that clients get."""
 
 import attrs
 
@@ -39,7 +39,7 @@ def test_a_killed_node_is_suspected_then_dead_while_requests_go_on() -> None:
     assert all(_states(cluster, name)["n5"] == "alive" for name in cluster.nodes)
 
 
-def test_clients_are_told_the_table_and_every_change() -> None:
+def test_clients_get_the_table_and_every_change() -> None:
     cluster = FakeCluster(3)
     cluster.pushed.clear()
     cluster.join("n4")
@@ -70,7 +70,7 @@ def test_any_datagram_is_survived() -> None:
     assert _states(cluster, "n1")["n1"] == "alive"
 
 
-def test_an_entry_that_is_written_here_reaches_everyone() -> None:
+def test_a_written_entry_reaches_every_node() -> None:
     cluster = FakeCluster(3)
     members = cluster.nodes["n1"].members
     members.write_entry(members.table.entries["n3"].at_removal(1))
@@ -80,7 +80,7 @@ def test_an_entry_that_is_written_here_reaches_everyone() -> None:
     assert len({node.cluster.digest for node in cluster.nodes.values()}) == 1
 
 
-def test_a_removal_and_how_far_its_member_had_come_are_part_of_the_digest() -> None:
+def test_the_digest_covers_the_progress_of_a_removal() -> None:
     cluster = FakeCluster(3)
     members = cluster.nodes["n1"].members
     digests = [members.cluster.digest]
@@ -97,7 +97,7 @@ def test_a_removal_and_how_far_its_member_had_come_are_part_of_the_digest() -> N
     assert members.cluster.digest == digests[-1]
 
 
-def test_liveness_in_words() -> None:
+def test_liveness_names() -> None:
     cluster = FakeCluster(5)
     cluster.run(3.0)
     liveness = cluster.nodes["n1"].members.liveness
@@ -107,7 +107,7 @@ def test_liveness_in_words() -> None:
     assert [liveness(name) for name in ("n1", "n2", "n4", "n5", "n9")] == ["alive", "alive", "stopped", "dead", "dead"]
 
 
-def test_zones_that_cannot_hold_the_copies_are_told() -> None:
+def test_zone_violations_are_reported() -> None:
     cluster = FakeCluster(3)
     members = cluster.nodes["n1"].members
     members._warn_of_zones()

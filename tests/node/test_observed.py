@@ -45,7 +45,7 @@ def test_misses_are_counted_by_reason_and_prefix() -> None:
     assert report(cluster, "n2", "misses")["by_reason"]["deleted"] == 0
 
 
-def test_a_plain_value_that_expired_is_told_from_one_never_written() -> None:
+def test_an_expired_value_is_distinguished_from_one_never_written() -> None:
     cluster = FakeCluster()
     cluster.ask("n2", [SET, b"brief", 0, b"v", Level.ALL, 0, 700])
     for seconds in (0.8, 5.0):
@@ -72,7 +72,7 @@ def test_the_delimiter_is_an_option() -> None:
     assert (told["delimiter"], told["prefixes"][0][0]) == ("/", b"a:b")
 
 
-def test_hot_keys_are_told_by_the_node_that_was_asked() -> None:
+def test_hot_keys_are_reported_by_the_node_that_was_asked() -> None:
     cluster = FakeCluster()
     for _ in range(40):
         cluster.ask_many("n2", [[GET, b"hot"] for _ in range(50)], 0.05)
@@ -84,7 +84,7 @@ def test_hot_keys_are_told_by_the_node_that_was_asked() -> None:
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 @pytest.mark.parametrize("nodes", [1, 3])
-def test_reads_of_collections_miss_as_others_do_and_writes_never(nodes: int, level: Level) -> None:
+def test_collection_reads_count_as_misses_and_writes_do_not(nodes: int, level: Level) -> None:
     cluster = FakeCluster(nodes)
 
     def call(name: str, key: bytes, *arguments: Any) -> None:
@@ -111,7 +111,7 @@ def test_reads_of_collections_miss_as_others_do_and_writes_never(nodes: int, lev
     assert cluster.nodes["n1"].counters.hits - before == 2, "a collection is found or not, whatever is in it"
 
 
-def test_a_full_node_tells_what_was_evicted_from_what_never_was_and_what_a_flush_has_ended() -> None:
+def test_a_full_node_distinguishes_evicted_absent_and_flushed_keys() -> None:
     cluster = FakeCluster(1, attrs.evolve(Config(), storage=StorageSettings(limit_bytes=4_000_000, ghost_share=0.2)))
     for start in range(0, 16_000, 500):
         cluster.ask_many("n1", [[SET, b"page:%d" % each, 0, b"v" * 600] for each in range(start, start + 500)], 0.0)

@@ -22,7 +22,7 @@ def test_a_client_request_on_a_peers_connection_closes_it_with_a_note() -> None:
     assert str(SET) in note.fields["reason"]
 
 
-def test_a_forwarded_request_that_lay_too_long_does_not_undo_what_came_after_it() -> None:
+def test_a_late_forwarded_request_does_not_undo_newer_writes() -> None:
     cluster = FakeCluster(5)
     owners = cluster.owners(b"key")
     outsider = min(set(cluster.nodes) - set(owners))

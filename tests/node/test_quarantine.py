@@ -1,4 +1,4 @@
-"""A node with a wrong clock serves nobody, stays a member, and comes back clean."""
+"""A node with a wrong clock stops serving, stays a member, and cleans up before it returns."""
 
 from typing import Any
 
@@ -75,7 +75,7 @@ def test_a_jump_that_one_peer_contradicts_while_the_other_is_silent_dates_nothin
 
 
 @pytest.mark.parametrize("back_ms", [2_000, HOUR_MS])
-def test_a_clock_set_back_while_nobody_answers_lets_nothing_live_longer(back_ms: int) -> None:
+def test_an_unconfirmed_jump_back_extends_no_ttl(back_ms: int) -> None:
     cluster = FakeCluster(3)
     cluster.run(1.5)
     assert cluster.ask("n3", [SET, b"key", RAW, b"value", Level.ALL, 0, 5_000])[0] == DONE
@@ -102,8 +102,8 @@ def test_a_clock_set_back_while_nobody_answers_lets_nothing_live_longer(back_ms:
     assert not node.turn.clock_safe, "and contradicted"
 
 
-def test_a_clock_that_jumped_ahead_and_back_while_nobody_answered_is_found_out() -> None:
-    """Seed 3057: what it wrote meanwhile was dated in the future, lived longer, and won over what came after it."""
+def test_an_unconfirmed_jump_ahead_and_back_is_detected() -> None:
+    """Otherwise its writes would be dated in the future, outlive their TTL, and beat later writes."""
     cluster = FakeCluster(3)
     cluster.run(1.5)
     assert cluster.ask("n3", [SET, b"kept", RAW, b"value", Level.ALL])[0] == DONE
@@ -151,7 +151,7 @@ def test_a_clock_that_jumped_unanswered_is_stopped_by_the_first_peer_that_answer
     assert node.turn.clock.last >> 16 <= cluster.instant("n3").wall_ms + 1, "nothing is dated ahead any more"
 
 
-def test_after_a_suspension_time_goes_on_where_the_others_are() -> None:
+def test_after_a_suspension_time_follows_the_peers() -> None:
     cluster = FakeCluster(3)
     cluster.run(1.5)
     assert cluster.ask("n3", [SET, b"key", RAW, b"value", Level.ALL, 0, 15_000])[0] == DONE
@@ -169,7 +169,7 @@ def test_after_a_suspension_time_goes_on_where_the_others_are() -> None:
     assert node.quarantine.times == 0
 
 
-def test_clocks_that_jump_together_stop_nobody_for_long() -> None:
+def test_clocks_that_jump_together_stop_no_node_for_long() -> None:
     cluster = FakeCluster(3)
     cluster.run(1.5)
     for offset_ms in (HOUR_MS, -HOUR_MS):
@@ -181,7 +181,7 @@ def test_clocks_that_jump_together_stop_nobody_for_long() -> None:
     assert not any("clock.unsafe" in _notes(cluster, name) for name in cluster.nodes)
 
 
-def test_one_wrong_peer_is_only_noted() -> None:
+def test_one_wrong_peer_is_only_logged() -> None:
     cluster = FakeCluster(3)
     cluster.wall_offset_ms["n3"] = 5_000
     cluster.run(5.0)
@@ -271,7 +271,7 @@ def test_a_request_forwarded_to_a_node_in_quarantine_is_served_by_another() -> N
     assert cluster.ask(outside, [GET, b"key", Level.QUORUM])[0] == VALUE
 
 
-def test_what_counts_as_dated_later() -> None:
+def test_is_dated_after() -> None:
     issuer = ActorIssuer(1)
     early = packed.write(None, issuer, 1_000 << 16, 0, 0, b"v", 1_000)[1]
     late = packed.write(None, issuer, 9_000 << 16, 0, 0, b"v", 9_000)[1]

@@ -37,7 +37,7 @@ def values(cluster: FakeCluster, node: str, keys: list[bytes]) -> set[bytes | No
 
 
 def copies(cluster: FakeCluster, key: bytes) -> int:
-    """Return how many copies there are of exactly this key."""
+    """Return the number of replicas of exactly this key."""
     return sum(
         node.engine.peek(partition, key) is not None
         for node in cluster.nodes.values()
@@ -50,7 +50,7 @@ def moved(cluster: FakeCluster) -> int:
     return sum(node.rehoming.moved for node in cluster.nodes.values())
 
 
-def test_a_namespace_in_use_that_gets_a_factor_keeps_what_it_held() -> None:
+def test_a_namespace_that_gets_a_factor_keeps_its_entries() -> None:
     cluster = FakeCluster(6)
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 60)
@@ -69,7 +69,7 @@ def test_a_namespace_in_use_that_gets_a_factor_keeps_what_it_held() -> None:
     assert not [note for _, note in cluster.notes if note.event in ("hint.lost", "namespace.entries_dropped")]
 
 
-def test_what_was_written_since_wins() -> None:
+def test_newer_writes_win_over_moved_entries() -> None:
     cluster = FakeCluster(4)
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 20)
@@ -113,7 +113,7 @@ def test_two_sides_that_chose_differently_end_with_one_factor_and_every_entry() 
     assert all(node.rehoming.is_idle for node in cluster.nodes.values())
 
 
-def test_what_there_is_no_room_for_stays_until_there_is(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entries_stay_until_there_is_room_to_move_them(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster = FakeCluster(5)
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 10)
@@ -127,7 +127,7 @@ def test_what_there_is_no_room_for_stays_until_there_is(monkeypatch: pytest.Monk
     assert all(copies(cluster, key) == 0 for key in keys)
 
 
-def test_what_is_too_old_is_dropped_and_told() -> None:
+def test_entries_that_are_too_old_are_dropped_and_logged() -> None:
     cluster = FakeCluster(3)
     cluster.run(3.0)
     keys = written(cluster, "n1", "web", 8)
@@ -141,7 +141,7 @@ def test_what_is_too_old_is_dropped_and_told() -> None:
     assert sum(int(str(entries)) for _, entries in told) == len(keys)
 
 
-def test_a_walk_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_scan_runs_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rehoming, "RECORDS_A_TICK", 7)
     monkeypatch.setattr(rehoming, "PARTITIONS_A_TICK", 100)
     cluster = FakeCluster(3)
@@ -153,7 +153,7 @@ def test_a_walk_takes_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     assert values(cluster, "n1", keys) == {b"1"}
 
 
-def test_a_walk_ends_its_turn_when_it_has_looked_at_enough(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_slice_examines_a_bounded_number_of_entries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rehoming, "ENTRIES_A_TICK", 1)
     cluster = FakeCluster(1)
     cluster.run(3.0)
@@ -170,7 +170,7 @@ def test_a_walk_ends_its_turn_when_it_has_looked_at_enough(monkeypatch: pytest.M
     assert 15 < held <= ticks <= held + len(everything) // rehoming.PARTITIONS_A_TICK + 1
 
 
-def test_without_factors_nothing_is_looked_at() -> None:
+def test_without_factors_nothing_is_scanned() -> None:
     cluster = FakeCluster(3)
     written(cluster, "n1", "web", 5)
     node = cluster.nodes["n2"]
@@ -179,7 +179,7 @@ def test_without_factors_nothing_is_looked_at() -> None:
     node.rehoming.tick()
 
 
-def test_a_node_that_has_begun_serves_no_namespace_before_it_knows_them() -> None:
+def test_a_restarted_node_serves_no_namespace_before_it_knows_the_settings() -> None:
     cluster = FakeCluster(4)
     cluster.run(3.0)
     set_factor(cluster, "n1", "web", 2)
@@ -198,7 +198,7 @@ def test_a_node_that_has_begun_serves_no_namespace_before_it_knows_them() -> Non
 
 
 def begun_cut_off(*names: str, members: int) -> tuple[FakeCluster, list[bytes]]:
-    """Return a cluster of which some have begun without memory and reach each other alone, and keys of ``web``."""
+    """Return a cluster in which some nodes restarted empty and reach only each other, and keys of ``web``."""
     cluster = FakeCluster(members)
     cluster.run(3.0)
     set_factor(cluster, "n1", "web", 2)
@@ -218,7 +218,7 @@ def known(cluster: FakeCluster, *names: str) -> list[bool]:
     return [cluster.nodes[name].namespaces.is_known for name in names]
 
 
-def test_who_has_begun_as_well_is_not_believed_to_know_of_namespaces() -> None:
+def test_another_restarted_node_is_no_source_of_settings() -> None:
     cluster, keys = begun_cut_off("n2", "n3", members=5)
     assert known(cluster, "n2", "n3") == [False, False]
     assert cluster.ask("n2", [SET, keys[0], RAW, b"2", Level.ONE], 0.05)[0] == ERROR
@@ -228,7 +228,7 @@ def test_who_has_begun_as_well_is_not_believed_to_know_of_namespaces() -> None:
     assert values(cluster, "n2", keys) == {b"1"}
 
 
-def test_where_most_have_begun_nobody_is_waited_for() -> None:
+def test_a_restarted_majority_does_not_wait_for_unreachable_nodes() -> None:
     cluster, _ = begun_cut_off("n2", "n3", "n4", members=5)
     assert known(cluster, "n2", "n3", "n4") == [True, True, True]
 
@@ -262,7 +262,7 @@ def test_a_scan_is_refused_and_not_empty_before_namespaces_are_known() -> None:
     assert reply[0] == SCANNED
 
 
-def test_an_invalidation_is_counted_where_every_namespace_may_be_before_they_are_known(
+def test_an_invalidation_covers_every_factor_while_settings_are_unknown(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     cluster, _ = begun_cut_off("n2", members=4)

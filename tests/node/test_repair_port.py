@@ -1,4 +1,4 @@
-"""Questions of the repair cores between real nodes: one answer or one failure each, never inside the asking."""
+"""A repair request between real nodes gets one answer or one failure, never before ``ask`` returns."""
 
 from collections.abc import Mapping
 
@@ -14,22 +14,20 @@ from tests.fake_cluster import FakeCluster
 
 @attrs.define
 class Asked:
-    """A waiter that remembers."""
+    """A waiter that records its calls."""
 
     answers: list[Message] = attrs.field(factory=list)
     failures: int = 0
 
     def answered(self, message: Message) -> None:
-        """Remember an answer."""
         self.answers.append(message)
 
     def failed(self) -> None:
-        """Remember a failure."""
         self.failures += 1
 
 
 def _answering(cluster: FakeCluster, name: str) -> list[int]:
-    """Let a node answer FENCE by an empty state; returns the digests it was asked with."""
+    """Let a node answer FENCE with an empty state, and return the digests that it receives."""
     node = cluster.nodes[name]
     asked: list[int] = []
 
@@ -53,7 +51,7 @@ class Asker:
     asked: bool = False
 
     def tick(self) -> None:
-        """Ask once; nothing is heard before the turn is over."""
+        """Ask once. No result may arrive within the turn."""
         if not self.asked:
             self.asked = True
             self.port.ask("n2", FENCE, (self.digest,), self.waiter, self.timeout_ms)
@@ -68,7 +66,6 @@ class Asker:
         """Nothing changes here."""
 
     def statistics(self) -> Mapping[str, object]:
-        """Nothing is counted here."""
         return {}
 
 
@@ -80,7 +77,7 @@ def _ask(cluster: FakeCluster, waiter: Asked, *, digest: int | None = None, time
     assert asker.asked
 
 
-def test_a_question_is_answered_once() -> None:
+def test_a_request_is_answered_once() -> None:
     cluster = FakeCluster(3)
     asked = _answering(cluster, "n2")
     waiter = Asked()
@@ -90,7 +87,7 @@ def test_a_question_is_answered_once() -> None:
     assert asked == [cluster.nodes["n1"].repair_port.digest]
 
 
-def test_a_sender_with_another_table_is_corrected_and_told_that_it_failed() -> None:
+def test_a_sender_with_another_table_gets_ours_and_fails() -> None:
     cluster = FakeCluster(3)
     asked = _answering(cluster, "n2")
     waiter = Asked()
@@ -99,7 +96,7 @@ def test_a_sender_with_another_table_is_corrected_and_told_that_it_failed() -> N
     assert cluster.nodes["n2"].counters.stale_tables == 1
 
 
-def test_a_peer_that_is_away_fails_in_the_next_turn() -> None:
+def test_a_request_to_a_down_peer_fails_in_the_next_turn() -> None:
     cluster = FakeCluster(3)
     cluster.cut_link("n1", "n2")
     waiter = Asked()
@@ -109,7 +106,7 @@ def test_a_peer_that_is_away_fails_in_the_next_turn() -> None:
     assert not cluster.nodes["n1"].repair_port.is_up("n2")
 
 
-def test_a_lost_link_and_a_deadline_fail_the_question_once() -> None:
+def test_a_lost_link_or_a_timeout_fails_the_request_once() -> None:
     cluster = FakeCluster(3)
     cluster.nodes["n2"].upkeep._handlers[FENCE] = lambda connection, node_id, message: None
     lost, late = Asked(), Asked()
@@ -122,7 +119,7 @@ def test_a_lost_link_and_a_deadline_fail_the_question_once() -> None:
     assert (lost.failures, lost.answers) == (1, [])
 
 
-def test_load_is_what_is_in_flight() -> None:
+def test_load_follows_the_requests_in_flight() -> None:
     port = FakeCluster(3).nodes["n1"].repair_port
     assert port.load == 0.0
     for request_id in range(BUSY_PENDING_COUNT + 1):

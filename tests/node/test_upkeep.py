@@ -1,4 +1,4 @@
-"""The cores of repair are served, ticked and told of new owners; strangers to our table or time are not served."""
+"""Background cores are served, ticked and notified of new owners, but not for peers with another table or clock."""
 
 from collections.abc import Mapping
 
@@ -13,7 +13,7 @@ from tests.fake_cluster import FakeCluster
 
 @attrs.define
 class FakeCore:
-    """A core that remembers what it was told."""
+    """A core that records its calls."""
 
     due_s: float = float("inf")
     served: list[tuple[ConnectionId, str, Message]] = attrs.field(factory=list)
@@ -22,26 +22,21 @@ class FakeCore:
 
     @property
     def handlers(self) -> Mapping[int, Handler]:
-        """One kind."""
         return {PULL: self._serve}
 
     def _serve(self, connection: ConnectionId, node_id: str, message: Message) -> None:
         self.served.append((connection, node_id, message))
 
     def tick(self) -> None:
-        """Count."""
         self.ticks += 1
 
     def next_due_s(self) -> float:
-        """As told."""
         return self.due_s
 
     def table_changed(self, before: Placement, after: Placement) -> None:
-        """Count."""
         self.changes += 1
 
     def statistics(self) -> Mapping[str, object]:
-        """One figure."""
         return {"ticks": self.ticks}
 
 
@@ -63,7 +58,7 @@ def test_a_core_is_ticked_and_asks_for_its_next_turn() -> None:
     assert cluster.nodes["n1"].statistics()["fake_ticks"] == core.ticks
 
 
-def test_only_senders_with_our_table_and_time_are_served() -> None:
+def test_only_senders_with_our_table_and_clock_are_served() -> None:
     cluster, core = _cluster()
     node = cluster.nodes["n1"]
     clock, digest = node.repair_port.hybrid, node.repair_port.digest
@@ -76,7 +71,7 @@ def test_only_senders_with_our_table_and_time_are_served() -> None:
     assert len(core.served) == 1
 
 
-def test_cores_hear_of_other_owners() -> None:
+def test_cores_are_notified_of_new_owners() -> None:
     cluster, core = _cluster()
     placement = cluster.nodes["n1"].members.placement
     cluster.nodes["n1"].members.owners_changed(placement, placement)

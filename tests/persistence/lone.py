@@ -4,7 +4,7 @@ from random import Random
 
 import attrs
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.config import Config, PersistenceConfig
 from dynacache.events import Connected
 from dynacache.node import Node
@@ -38,14 +38,14 @@ class Lone:
     def __init__(self, disk, fsync="always", now_s=100.0, config=None, **persistence):
         self.disk, self.now_s, self.replies, self.others = disk, now_s, [], []
         config = attrs.evolve(config or Config(), persistence=PersistenceConfig("disk", fsync, **persistence))
-        birth = Birth(node_id="n1", incarnation=int(now_s), host="n1", port=1, founders=1, partition_count=16)
+        bootstrap = Bootstrap(node_id="n1", incarnation=int(now_s), host="n1", port=1, founders=1, partition_count=16)
         self.stored = stored = scan(disk, "n1")
         with refusing_malformed():
             known, tables = known_cluster(stored, "n1"), durable_tables(stored)
         if known is not None:
-            birth.resume(known)
-        table, generation = birth.outcome.table, birth.outcome.entry.generation
-        self.node = Node(config, "n1", generation, birth, table, True, Random(1), self.now(), tables)
+            bootstrap.resume(known)
+        table, generation = bootstrap.outcome.table, bootstrap.outcome.entry.generation
+        self.node = Node(config, "n1", generation, bootstrap, table, True, Random(1), self.now(), tables)
         self.core, self.writer = PersistentNode(self.node), LogWriter(disk, "n1", stored)
         for _ in self.core.start(stored if known else None):
             pass

@@ -11,14 +11,14 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from dynacache.cli import main
 from dynacache.cli.app import app
-from dynacache.cluster.bootstrap.core import Failed, Joined
+from dynacache.cluster.bootstrap.outcome import Failed, Joined
 from dynacache.config import Config, NetworkConfig
 from dynacache.errors import InvalidOption
 from dynacache.security.tls.authority import Authority
 from dynacache.security.tls.contexts import client_context
 from dynacache.server import reloading
 from dynacache.server.credential_files import read_secret_file, read_token_file
-from tests.cluster.bootstrap.test_core import birth, settle
+from tests.cluster.bootstrap.test_core import bootstrap, settle
 from tests.observability.test_alerts import Watched
 from tests.security.test_tls import connect, load
 
@@ -57,12 +57,12 @@ def test_what_pasting_left_in_a_token_file_is_named(text, cause, tmp_path):
 
 def test_founders_that_refuse_never_let_another_decide_and_still_rejoin_a_cluster():
     refusal = InvalidOption("a comment")
-    refusing, other = birth("a", 2, "b", founding_refusal=refusal), birth("b", 2, "a")
+    refusing, other = bootstrap("a", 2, "b", founding_refusal=refusal), bootstrap("b", 2, "a")
     settle(refusing, other)
     assert (refusing.outcome, other.outcome) == (Failed(refusal), None)
-    first, second = birth("a", 2, "b"), birth("b", 2, "a")
+    first, second = bootstrap("a", 2, "b"), bootstrap("b", 2, "a")
     settle(first, second)
-    upgraded = birth("a", 2, "b", incarnation=2, founding_refusal=refusal)
+    upgraded = bootstrap("a", 2, "b", incarnation=2, founding_refusal=refusal)
     settle(upgraded, second, start_s=100)
     assert isinstance(upgraded.outcome, Joined)
 

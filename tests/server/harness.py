@@ -1,4 +1,4 @@
-"""A data loop with a scripted core, on real loopback sockets, and a small blocking-free client for it."""
+"""A data loop with a scripted core on loopback sockets, and a small async client for it."""
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
@@ -21,12 +21,12 @@ from dynacache.wire.messages import DONE
 
 CLUSTER = b"c" * 16
 WAKE = Writable(0)
-"""An input that means nothing to a scripted core, for a turn of the loop."""
+"""An input that a scripted core ignores, to trigger a turn."""
 
 
 @attrs.define(eq=False)
 class ScriptedCore:
-    """Answers every message with DONE unless told otherwise, and remembers what it was told."""
+    """Records its inputs, and by default answers every message with DONE."""
 
     answer: Callable[[Message], list[Message]] = lambda message: [[DONE, message[1], True]]
     received: list[tuple[int, list[Message]]] = attrs.field(factory=list)
@@ -58,7 +58,7 @@ class ScriptedCore:
 
 @attrs.define(eq=False)
 class Bench:
-    """A running loop and what it was told and told others."""
+    """A running loop, with its recorded inputs and effects."""
 
     loop: DataLoop
     core: ScriptedCore
@@ -74,7 +74,7 @@ class Bench:
                 await trio.sleep(0.005)
 
     def do(self, effects: Effects) -> None:
-        """Have the core ask for these effects in the next turn."""
+        """Have the core return these effects in the next turn."""
         self.core.next_effects.append(effects)
         self.core.deadline_s = 0.0
         self.loop.add_input(WAKE)
@@ -125,7 +125,7 @@ class Caller:
         return messages
 
     async def closed(self, timeout_s: float = 5.0) -> bool:
-        """Wait until the other end closes; say whether it did."""
+        """Return whether the other side closes the connection."""
         with trio.move_on_after(timeout_s):
             try:
                 while await self.stream.receive_some():
@@ -136,7 +136,7 @@ class Caller:
         return False
 
     async def greet(self) -> None:
-        """Do the hello."""
+        """Perform the handshake."""
         await self.send(self.hello.first())
         (welcome,) = await self.receive()
         await self.send(*self.hello.receive(welcome))
@@ -146,7 +146,7 @@ class Caller:
 async def calling(
     bench: Bench, role: Role = Role.CLIENT, node_id: str = "", secret: str | None = None, greet: bool = True
 ) -> AsyncIterator[Caller]:
-    """Connect to the loop and do the hello."""
+    """Connect to the loop and perform the handshake."""
     name = node_id if role is Role.CLIENT or node_id else "peer"
     async with await trio.open_tcp_stream(*bench.address) as stream:
         caller = Caller(stream, Initiator(role, b"", name, secret, draw_nonce()))

@@ -1,4 +1,4 @@
-"""The birth machine driven over real connections: founding, joining, refusals, and what is answered meanwhile."""
+"""Bootstrap over real connections: founding, joining, refusals, and requests that arrive meanwhile."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -7,7 +7,8 @@ import attrs
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.core import Birth, BirthOutcome, Born, Failed, Joined
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.bootstrap.outcome import BootstrapOutcome, Failed, Founded, Joined
 from dynacache.config import NetworkConfig
 from dynacache.entropy import draw_incarnation, draw_nonce, monotonic_now
 from dynacache.errors import (
@@ -19,7 +20,7 @@ from dynacache.errors import (
     error_from_code,
 )
 from dynacache.events import Address, Note
-from dynacache.server.bootstrap import BirthCore, BirthDriver
+from dynacache.server.bootstrap import BootstrapCore, BootstrapDriver
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.listener import bind
 from dynacache.server.transport import Transport
@@ -32,16 +33,16 @@ from tests.server.test_exchange import free_port
 
 @attrs.define(eq=False)
 class Starting:
-    """A node that is not born yet."""
+    """A node that is still bootstrapping."""
 
-    birth: Birth
-    driver: BirthDriver
+    bootstrap: Bootstrap
+    driver: BootstrapDriver
     loop: DataLoop
     address: Address
     notes: list[Note]
-    outcomes: list[BirthOutcome] = attrs.field(factory=list)
+    outcomes: list[BootstrapOutcome] = attrs.field(factory=list)
 
-    async def outcome(self) -> BirthOutcome:
+    async def outcome(self) -> BootstrapOutcome:
         outcome = await self.driver.run()
         self.outcomes.append(outcome)
         return outcome
@@ -66,7 +67,7 @@ async def starting(wish: Wish, address: Address = ("127.0.0.1", 0)) -> AsyncIter
     notes: list[Note] = []
     listener, gossip = bind(*address)
     host, port = listener.address
-    birth = Birth(
+    bootstrap = Bootstrap(
         node_id=wish.name,
         incarnation=draw_incarnation(),
         host=host,
@@ -78,8 +79,8 @@ async def starting(wish: Wish, address: Address = ("127.0.0.1", 0)) -> AsyncIter
     )
 
     def cluster_id() -> bytes:
-        outcome = birth.outcome
-        return outcome.record.cluster_id if isinstance(outcome, Born | Joined) else wish.cluster_id or b""
+        outcome = bootstrap.outcome
+        return outcome.record.cluster_id if isinstance(outcome, Founded | Joined) else wish.cluster_id or b""
 
     def initiator() -> Initiator:
         return Initiator(Role.PEER, cluster_id(), wish.name, wish.secret, draw_nonce(), *wish.versions)
@@ -87,21 +88,21 @@ async def starting(wish: Wish, address: Address = ("127.0.0.1", 0)) -> AsyncIter
     def acceptor() -> Acceptor:
         return Acceptor(cluster_id(), wish.name, wish.secret, draw_nonce(), *wish.versions)
 
-    driver = BirthDriver(birth, initiator, notes.append)
+    driver = BootstrapDriver(bootstrap, initiator, notes.append)
     network = NetworkConfig(port=0)
     transport = Transport(network, acceptor, notes.append)
-    core = BirthCore(birth, driver.changed)
+    core = BootstrapCore(bootstrap, driver.changed)
     loop = DataLoop(network, core, transport, lambda _: None, listener, gossip)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(loop.run)
-        yield Starting(birth, driver, loop, listener.address, notes)
+        yield Starting(bootstrap, driver, loop, listener.address, notes)
         loop.finish(monotonic_now())
 
 
-async def test_one_founder_is_born_at_once() -> None:
+async def test_a_sole_founder_founds_at_once() -> None:
     async with starting(Wish("a", founders=1)) as node:
         with trio.fail_after(2):
-            assert isinstance(await node.outcome(), Born)
+            assert isinstance(await node.outcome(), Founded)
 
 
 async def test_two_founders_find_each_other() -> None:
@@ -111,15 +112,15 @@ async def test_two_founders_find_each_other() -> None:
                 nursery.start_soon(one.outcome)
                 nursery.start_soon(other.outcome)
         (first,), (second,) = one.outcomes, other.outcomes
-        assert isinstance(first, Born)
-        assert isinstance(second, Born)
+        assert isinstance(first, Founded)
+        assert isinstance(second, Founded)
         assert first.record == second.record
 
 
 async def test_a_later_node_joins() -> None:
     async with starting(Wish("a", founders=1)) as founder:
         born = await founder.outcome()
-        assert isinstance(born, Born)
+        assert isinstance(born, Founded)
         async with starting(Wish("b", seeds=(founder.address,))) as later:
             with trio.fail_after(5):
                 joined = await later.outcome()
@@ -127,7 +128,7 @@ async def test_a_later_node_joins() -> None:
             assert joined.record == born.record
 
 
-async def test_unreachable_seeds_end_the_start() -> None:
+async def test_unreachable_seeds_fail_the_start() -> None:
     port = free_port()
     async with starting(Wish("a", seeds=(("127.0.0.1", port),), join_timeout_s=0.3)) as node:
         with trio.fail_after(5):
@@ -137,7 +138,7 @@ async def test_unreachable_seeds_end_the_start() -> None:
         assert f"127.0.0.1:{port} cannot connect" in str(outcome.error)
 
 
-async def refused(founder: Wish, later: Wish) -> BirthOutcome:
+async def refused(founder: Wish, later: Wish) -> BootstrapOutcome:
     """The outcome of a node whose only seed refuses it."""
     async with starting(founder) as one:
         await one.outcome()
@@ -146,20 +147,20 @@ async def refused(founder: Wish, later: Wish) -> BirthOutcome:
                 return await other.outcome()
 
 
-async def test_a_wrong_secret_ends_the_start_at_once() -> None:
+async def test_a_wrong_secret_fails_the_start_at_once() -> None:
     outcome = await refused(Wish("a", founders=1, secret="right"), Wish("b", secret="wrong"))
     assert isinstance(outcome, Failed)
     assert isinstance(outcome.error, AuthenticationFailed)
 
 
-async def test_no_common_version_ends_the_start_at_once() -> None:
+async def test_no_common_version_fails_the_start_at_once() -> None:
     outcome = await refused(Wish("a", founders=1), Wish("b", versions=(7, 9)))
     assert isinstance(outcome, Failed)
     assert isinstance(outcome.error, VersionMismatch)
     assert "7 to 9" in str(outcome.error)
 
 
-async def test_another_cluster_ends_the_start_at_once() -> None:
+async def test_another_cluster_fails_the_start_at_once() -> None:
     outcome = await refused(Wish("a", founders=1), Wish("b", cluster_id=b"x" * 16))
     assert isinstance(outcome, Failed)
     assert isinstance(outcome.error, ClusterMismatch)
@@ -175,7 +176,7 @@ async def test_one_newcomer_with_a_wrong_secret_does_not_stop_the_others() -> No
                 assert isinstance(await other.outcome(), Joined)
 
 
-async def test_what_is_answered_before_the_birth() -> None:
+async def test_requests_during_bootstrap() -> None:
     async with starting(Wish("a", founders=2)) as node:
         bench = Bench(node.loop, ScriptedCore(), node.address)
         async with calling(bench) as client:
@@ -192,7 +193,7 @@ async def test_what_is_answered_before_the_birth() -> None:
             assert await peer.closed()
 
 
-async def test_waiting_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_waiting_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynacache.server.bootstrap.WAITING_NOTE_INTERVAL_S", 0.05)
     async with starting(Wish("a", founders=2)) as node:
         with trio.move_on_after(0.3):

@@ -1,4 +1,4 @@
-"""The collector is calmed, goes on finding cycles, and its share of the time is bounded."""
+"""The tuned garbage collector still finds cycles, and takes a bounded share of the time."""
 
 import gc
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ import pytest
 
 from dynacache.events import Note
 from dynacache.server import collector
-from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, CollectorCare, calm
+from dynacache.server.collector import FULL_INTERVAL_S, YOUNG_THRESHOLD, FullCollections, calm
 
 
 @pytest.fixture(autouse=True)
@@ -58,7 +58,7 @@ def test_a_full_collection_comes_when_due(monkeypatch: pytest.MonkeyPatch) -> No
         return 0
 
     monkeypatch.setattr(gc, "collect", collect)
-    care = CollectorCare(notes.append)
+    care = FullCollections(notes.append)
     care.collect()
     assert collected == []
     care.collect()

@@ -1,4 +1,4 @@
-"""Deadlines and hello of one connection, without sockets that do anything."""
+"""The deadlines and handshake of one connection, without I/O."""
 
 import socket
 from collections.abc import Iterator
@@ -29,7 +29,7 @@ def accepted(ends: tuple[socket.socket, socket.socket]) -> Connection:
 
 
 def admitted(connection: Connection, role: Role = Role.CLIENT) -> Connection:
-    """The same connection past its hello."""
+    """The same connection after its handshake."""
     hello = Initiator(role, b"", "" if role is Role.CLIENT else "a", None, b"1" * 32)
     (welcome,) = advance_hello(connection, frame_of_messages([hello.first()]))
     assert advance_hello(connection, frame_of_messages(hello.receive(welcome))) == []
@@ -37,7 +37,7 @@ def admitted(connection: Connection, role: Role = Role.CLIENT) -> Connection:
     return connection
 
 
-def test_a_stranger_is_granted_a_hello_only(accepted: Connection) -> None:
+def test_frames_are_small_before_the_handshake(accepted: Connection) -> None:
     assert accepted.reader.limit_bytes == HELLO_LIMIT_BYTES
     assert not accepted.open
     assert admitted(accepted).reader.limit_bytes == FRAME_LIMIT_BYTES
@@ -52,7 +52,7 @@ def test_a_stranger_is_granted_a_hello_only(accepted: Connection) -> None:
         (Role.BULK, "a", NETWORK.peer_high_water_bytes),
     ],
 )
-def test_what_the_hello_proved_is_taken_over(
+def test_the_handshake_sets_role_and_limits(
     accepted: Connection, role: Role, node_id: str | None, high_water_bytes: int
 ) -> None:
     connection = admitted(accepted, role)
@@ -62,7 +62,7 @@ def test_what_the_hello_proved_is_taken_over(
     assert not connection.outbound
 
 
-def test_bytes_behind_the_hello_stay(accepted: Connection) -> None:
+def test_bytes_after_the_handshake_are_kept(accepted: Connection) -> None:
     hello = Initiator(Role.CLIENT, b"", "", None, b"1" * 32)
     (welcome,) = advance_hello(accepted, frame_of_messages([hello.first()]))
     request = [GET, 1, b"k"]
@@ -71,14 +71,14 @@ def test_bytes_behind_the_hello_stay(accepted: Connection) -> None:
     assert accepted.feed(b"") == [request]
 
 
-def test_a_hello_with_company_in_its_frame(accepted: Connection) -> None:
+def test_a_handshake_frame_with_further_messages_is_refused(accepted: Connection) -> None:
     hello = Initiator(Role.CLIENT, b"", "", None, b"1" * 32)
     (welcome,) = advance_hello(accepted, frame_of_messages([hello.first()]))
     with pytest.raises(ProtocolError, match="one message"):
         advance_hello(accepted, frame_of_messages([*hello.receive(welcome), [GET, 1, b"k"]]))
 
 
-def test_deadline_of_the_hello(accepted: Connection) -> None:
+def test_handshake_deadline(accepted: Connection) -> None:
     assert overdue(accepted, 105.0, NETWORK) is None
     assert overdue(accepted, 105.1, NETWORK) == "no handshake within 5 s"
 
@@ -91,11 +91,11 @@ def test_deadline_of_a_silent_client(accepted: Connection) -> None:
 
 
 @pytest.mark.parametrize("role", [Role.PEER, Role.BULK])
-def test_a_silent_peer_has_none(accepted: Connection, role: Role) -> None:
+def test_a_silent_peer_has_no_deadline(accepted: Connection, role: Role) -> None:
     assert overdue(admitted(accepted, role), 1e9, NETWORK) is None
 
 
-def test_deadline_of_a_frame_counts_from_the_first_look(accepted: Connection) -> None:
+def test_a_frame_deadline_counts_from_the_first_check(accepted: Connection) -> None:
     connection = admitted(accepted, Role.PEER)
     frame = frame_of_messages([[GET, 1, b"k"]])
     connection.feed(frame[:5])

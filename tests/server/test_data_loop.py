@@ -51,7 +51,7 @@ async def test_requests_are_answered(linger_s: float) -> None:
         assert bench.core.inputs_of(Connected) == [Connected(1, Role.CLIENT, None, outbound=False)]
 
 
-async def test_a_request_behind_the_proof_in_one_segment_is_served() -> None:
+async def test_a_request_in_the_same_segment_as_the_proof_is_served() -> None:
     async with running_loop() as bench, calling(bench, greet=False) as caller:
         await caller.send(caller.hello.first())
         (welcome,) = await caller.receive()
@@ -75,7 +75,7 @@ async def test_many_clients_become_one_turn() -> None:
         assert len(bench.core.turns) - before == 1
 
 
-async def test_a_shared_message_goes_to_all_behind_their_own() -> None:
+async def test_a_shared_message_follows_the_own_messages_of_each_connection() -> None:
     async with running_loop() as bench, calling(bench) as one, calling(bench) as two:
         await bench.until(lambda: len(bench.core.inputs_of(Connected)) == 2)
         first, second = (item.connection for item in bench.core.inputs_of(Connected))
@@ -87,7 +87,7 @@ async def test_a_shared_message_goes_to_all_behind_their_own() -> None:
         assert await two.receive(2) == [[DONE, 1, True], [PONG, 7]]
 
 
-async def test_an_effect_for_a_connection_that_has_ended_meets_nobody() -> None:
+async def test_an_effect_for_a_closed_connection_is_dropped() -> None:
     async with running_loop() as bench, calling(bench) as caller:
         effects = Effects()
         effects.send(999, [PONG, 1])
@@ -97,7 +97,7 @@ async def test_an_effect_for_a_connection_that_has_ended_meets_nobody() -> None:
         assert await caller.receive() == [[DONE, 1, True]]
 
 
-async def test_a_close_sends_what_was_asked_for_first() -> None:
+async def test_a_close_sends_queued_output_first() -> None:
     async with running_loop() as bench, calling(bench) as caller:
         effects = Effects()
         effects.send(1, [PONG, 1])
@@ -155,7 +155,7 @@ async def test_a_busy_loop_lets_others_run(linger_s: float) -> None:
         assert bench.core.inputs_of(LoopLag) == []
 
 
-async def test_a_late_loop_tells_the_core() -> None:
+async def test_loop_lag_is_reported_to_the_core() -> None:
     async with running_loop() as bench:
         bench.core.deadline_s = monotonic_now() + 1.0
         bench.loop.add_input(WAKE)
@@ -284,7 +284,7 @@ async def test_large_messages_in_both_directions() -> None:
 
 
 @pytest.mark.parametrize("is_shared", [False, True])
-async def test_a_message_that_no_frame_holds_ends_its_connection_and_nothing_else(is_shared: bool) -> None:
+async def test_an_oversized_reply_closes_only_its_connection(is_shared: bool) -> None:
     async with running_loop() as bench, calling(bench) as one, calling(bench) as two:
         await bench.until(lambda: len(bench.core.inputs_of(Connected)) == 2)
         effects, message = Effects(), (VALUE, 1, 1, bytes(FRAME_LIMIT_BYTES))
@@ -298,7 +298,7 @@ async def test_a_message_that_no_frame_holds_ends_its_connection_and_nothing_els
         assert await two.receive() == [[DONE, 1, True]]
 
 
-async def test_another_core_takes_over_what_is_open() -> None:
+async def test_a_new_core_takes_over_open_connections() -> None:
     async with running_loop() as bench, calling(bench, Role.PEER, "b") as peer, calling(bench) as client:
         await bench.until(lambda: len(bench.core.inputs_of(Connected)) == 2)
         following = ScriptedCore()
@@ -354,7 +354,7 @@ async def test_statistics_count() -> None:
         assert statistics["sent_bytes"] > 0
 
 
-async def test_a_turn_that_works_for_long_is_told_as_a_pause() -> None:
+async def test_a_long_turn_is_reported_as_a_pause() -> None:
     def busy(message: Message) -> list[Message]:
         began_s = time.thread_time()
         while time.thread_time() < began_s + 0.02:

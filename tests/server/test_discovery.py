@@ -6,8 +6,8 @@ from contextlib import AsyncExitStack
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.core import Born, Failed, Joined
 from dynacache.cluster.bootstrap.messages import decode
+from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.errors import AuthenticationFailed, ConnectionLost
 from dynacache.harness.processes import free_ports
 from dynacache.server.discovery import Discovery
@@ -52,8 +52,8 @@ async def test_founders_find_each_other_as_their_addresses_appear(service):
                 for host in HOSTS:
                     await trio.sleep(0.2)
                     service.hosts.append(host)
-    assert all(isinstance(node.birth.outcome, Born) for node in nodes)
-    assert len({node.birth.cluster_id for node in nodes}) == 1
+    assert all(isinstance(node.bootstrap.outcome, Founded) for node in nodes)
+    assert len({node.bootstrap.cluster_id for node in nodes}) == 1
 
 
 async def test_one_member_is_enough_to_join(service):
@@ -70,14 +70,14 @@ async def test_a_founder_waits_for_a_silent_address(service):
     async with service.node(0, founders=1) as node:
         with trio.move_on_after(1):
             await node.outcome()
-        assert "no answer from: cache.test" in node.birth.waiting()
+        assert "no answer from: cache.test" in node.bootstrap.waiting()
 
 
 async def test_addresses_need_not_answer_at_the_same_time(service):
     service.hosts = HOSTS
     async with service.node(0, founders=1) as node:
-        discovery = Discovery(node.birth, node.driver.initiator, lambda: None)
-        (question,) = node.birth.tick(0.0)
+        discovery = Discovery(node.bootstrap, node.driver.initiator, lambda: None)
+        (question,) = node.bootstrap.tick(0.0)
         async with service.node(1):
             with pytest.raises(ConnectionLost, match=HOSTS[2]):
                 await discovery.ask(question)
@@ -85,7 +85,7 @@ async def test_addresses_need_not_answer_at_the_same_time(service):
             assert {decode(reply).node_id for reply in await discovery.ask(question)} == {"n0", "n1", "n2"}
 
 
-async def test_a_wrong_secret_ends_the_start(service):
+async def test_a_wrong_secret_fails_the_start(service):
     service.hosts = HOSTS[:2]
     async with service.node(0, founders=2, secret="right"), service.node(1, secret="wrong") as node:
         with trio.fail_after(30):

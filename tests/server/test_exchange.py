@@ -1,4 +1,4 @@
-"""One question, one answer, one error."""
+"""A single request on a connection of its own."""
 
 import socket
 
@@ -29,7 +29,7 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-async def test_the_answer_of_the_kind_that_was_asked_for() -> None:
+async def test_the_reply_of_the_requested_kind_is_returned() -> None:
     async with running_loop(core=answering([TOPOLOGY, 0, [], {}], [BIRTH, {"x": 1}])) as bench:
         assert await ask(bench.address, hello(), [BIRTH, {}], BIRTH) == [BIRTH, {"x": 1}]
         assert [messages for _, messages in bench.core.received] == [[[BIRTH, {}]]]
@@ -55,7 +55,7 @@ async def test_a_wrong_secret() -> None:
             await ask(bench.address, hello("wrong"), [BIRTH, {}], BIRTH)
 
 
-async def test_nobody_there() -> None:
+async def test_connection_refused() -> None:
     port = free_port()
     with pytest.raises(ConnectionLost, match=rf"cannot connect to 127.0.0.1:{port}: Connection refused$"):
         await dial(("127.0.0.1", port))

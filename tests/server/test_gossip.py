@@ -1,4 +1,4 @@
-"""Datagrams in and out, without waiting and without a queue of our own."""
+"""The non-blocking gossip socket."""
 
 import socket
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ def two() -> Iterator[tuple[GossipSocket, GossipSocket]]:
     other.close()
 
 
-def test_there_and_back(two: tuple[GossipSocket, GossipSocket]) -> None:
+def test_datagrams_round_trip(two: tuple[GossipSocket, GossipSocket]) -> None:
     one, other = two
     address = other.socket.getsockname()
     one.send([(b"first", address), (b"second", address)])
@@ -73,7 +73,7 @@ def test_a_closed_port_does_not_stop_the_reading(two: tuple[GossipSocket, Gossip
     assert [item.payload for item in one.receive()] == [b"y"]
 
 
-async def test_a_name_is_looked_up_beside_the_loop(two: tuple[GossipSocket, GossipSocket]) -> None:
+async def test_a_name_is_resolved_in_the_background(two: tuple[GossipSocket, GossipSocket]) -> None:
     one, other = two
     address = ("localhost", other.socket.getsockname()[1])
     one.send([(b"too early", address)])

@@ -1,4 +1,4 @@
-"""TCP and UDP on one address, or one clear sentence."""
+"""Binding TCP and UDP to one port."""
 
 import errno
 import socket
@@ -39,7 +39,7 @@ def test_a_taken_udp_port() -> None:
 
 
 @pytest.mark.parametrize("host", ["192.0.2.1", "no.such.host.invalid", "a" * 300])
-def test_an_address_of_somebody_else(host: str) -> None:
+def test_an_address_of_another_machine(host: str) -> None:
     with pytest.raises(AddressInUse, match=host[:20]):
         bind(host, 0)
 

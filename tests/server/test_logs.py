@@ -1,4 +1,4 @@
-"""Log lines are JSON, complete, without keys, and never block whoever writes them."""
+"""Log lines are JSON, hide keys, and never block the caller."""
 
 import io
 import json
@@ -62,7 +62,7 @@ def test_odd_fields_do_not_end_the_thread() -> None:
     assert [line["event"] for line in lines_of(stream)] == ["one", "two"]
 
 
-def test_a_pipe_that_nobody_reads_blocks_nobody() -> None:
+def test_a_full_pipe_does_not_block() -> None:
     reading, writing = os.pipe()
     with os.fdopen(writing, "w") as stream:
         log = LogWriter(stream, limit_count=100)
@@ -78,7 +78,7 @@ def test_a_pipe_that_nobody_reads_blocks_nobody() -> None:
             stream.flush()
 
 
-def test_a_reader_that_has_gone_is_survived() -> None:
+def test_a_closed_pipe_is_survived() -> None:
     reading, writing = os.pipe()
     os.close(reading)
     stream = os.fdopen(writing, "w", buffering=1)

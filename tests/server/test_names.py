@@ -1,12 +1,12 @@
-"""Names become addresses without anybody waiting for it."""
+"""Host names are resolved in the background."""
 
 import socket
 
 import pytest
 import trio
 
-from dynacache.server import names as names_module
-from dynacache.server.names import NAME_LIMIT, REFRESH_INTERVAL_S, Names
+from dynacache.server import gossip
+from dynacache.server.gossip import NAME_LIMIT, REFRESH_INTERVAL_S, Names
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ async def test_a_name_is_looked_up_again_and_keeps_its_address_on_failure(
         return answers.pop(0)
 
     monkeypatch.setattr(Names, "_look_up", look_up)
-    monkeypatch.setattr(names_module, "monotonic_now", lambda: now_s[0])
+    monkeypatch.setattr(gossip, "monotonic_now", lambda: now_s[0])
     seen = []
     names.address_of("node")
     for moment_s in (1.0, 2.0, 2.0 + REFRESH_INTERVAL_S, 8.0 + REFRESH_INTERVAL_S):

@@ -1,4 +1,4 @@
-"""Which pauses a node tells of, by a processor clock that the test sets."""
+"""Pause measurement, with a fake CPU clock."""
 
 import attrs
 
@@ -7,7 +7,7 @@ from dynacache.server.pauses import LONG_S, RECENT_S, RESOLUTION_S, PauseWatch
 
 @attrs.define
 class Thread:
-    """Works and waits as it is told; looks as the data loop does."""
+    """Simulates work and sleep, and calls `look` as the data loop does."""
 
     worked_s: float = 700.0
     now_s: float = 50.0
@@ -33,7 +33,7 @@ def test_the_longest_turn_is_the_pause() -> None:
     assert thread.recent_ms() == 4.0
 
 
-def test_what_came_before_the_first_turn_is_none() -> None:
+def test_time_before_the_first_turn_is_not_a_pause() -> None:
     thread = Thread(worked_s=9.0)
     thread.turn(0.001)
     assert thread.recent_ms() == 0.0

@@ -1,4 +1,4 @@
-"""Links come up, come back, and go; the core hears of it, and nobody is dialled too often."""
+"""Peer links connect, reconnect with backoff and close, and the core is notified."""
 
 import random
 import socket
@@ -58,7 +58,7 @@ async def test_two_links_to_each_peer() -> None:
         assert len(peer.core.inputs_of(Connected)) == 2
 
 
-async def test_a_link_that_is_cut_ends_before_the_system_would_try_again() -> None:
+async def test_a_silent_link_is_closed_before_tcp_would_retransmit() -> None:
     async with running_loop() as peer, dialling() as here:
         here.links.connect("node", peer.address)
         await here.bench.until(lambda: roles_of(here.bench) == {Role.PEER, Role.BULK})
@@ -93,7 +93,7 @@ async def test_a_broken_link_is_reported_and_comes_back() -> None:
         assert {item.connection for item in here.bench.core.inputs_of(Disconnected)} == first
 
 
-async def test_nobody_there_is_reported_and_noted_once() -> None:
+async def test_an_unreachable_peer_is_reported_and_logged_once() -> None:
     async with dialling() as here:
         here.links.connect("node", ("127.0.0.1", free_port()))
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Disconnected)) >= 2)
@@ -102,7 +102,7 @@ async def test_nobody_there_is_reported_and_noted_once() -> None:
         assert {note.fields["role"] for note in here.notes} == {"peer", "bulk"}
 
 
-async def test_somebody_else_at_the_address_is_refused() -> None:
+async def test_another_node_at_the_address_is_refused() -> None:
     async with running_loop() as peer, dialling() as here:
         here.links.connect("b", peer.address)
         await here.bench.until(lambda: here.bench.core.inputs_of(Disconnected))
@@ -110,14 +110,14 @@ async def test_somebody_else_at_the_address_is_refused() -> None:
         assert "found 'node'" in here.notes[0].fields["reason"]
 
 
-async def test_a_wrong_secret_is_noted_and_retried() -> None:
+async def test_a_wrong_secret_is_logged_and_retried() -> None:
     async with running_loop(secret="right") as peer, dialling("wrong") as here:
         here.links.connect("node", peer.address)
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Disconnected)) >= 2)
         assert "secret" in here.notes[0].fields["reason"]
 
 
-async def test_disconnect_drops_and_dials_no_more() -> None:
+async def test_disconnect_closes_the_links_and_stops_reconnecting() -> None:
     async with running_loop() as peer, dialling() as here:
         here.links.connect("node", peer.address)
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Connected)) == 2)

@@ -1,4 +1,4 @@
-"""The poller says what is ready, again and again, and only that."""
+"""The poller is level-triggered."""
 
 import socket
 from collections.abc import Iterator
@@ -63,7 +63,7 @@ def test_a_hang_up_is_more_than_writable(poller: Poller, ends: tuple[socket.sock
 
 
 def test_the_limit_and_turns(poller: Poller) -> None:
-    """A limited poll hands out all that is ready, in turns."""
+    """A limited poll rotates through everything that is ready."""
     pairs = [socket.socketpair() for _ in range(6)]
     try:
         for one, other in pairs:

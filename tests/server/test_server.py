@@ -1,4 +1,4 @@
-"""Whole nodes in this process: start, serve, refuse, halt, stop; one error of the tree, never a group."""
+"""Whole servers in this process. A failure is one DynacacheError, never an exception group."""
 
 import io
 from collections.abc import AsyncIterator, Callable
@@ -9,7 +9,7 @@ import attrs
 import pytest
 import trio
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config import ClusterConfig, Config, NetworkConfig
 from dynacache.errors import (
@@ -91,7 +91,7 @@ async def ask(caller: Caller, *request: Any) -> Any:
 
 
 async def start_fails(wanted: Config) -> StartupError:
-    """The error that a start ends with."""
+    """The error that a start fails with."""
     with pytest.raises(StartupError) as caught:
         await serve(wanted, LogWriter(io.StringIO()))
     return caught.value
@@ -161,7 +161,7 @@ async def test_unreachable_seed() -> None:
     assert seed in str(error)
 
 
-async def test_a_wildcard_address_needs_one_to_tell() -> None:
+async def test_a_wildcard_address_needs_an_advertised_host() -> None:
     error = await start_fails(config({"host": "0.0.0.0", "secret": "s"}, founders=1))
     assert isinstance(error, InvalidOption)
     assert "network.advertise_host" in str(error)
@@ -182,7 +182,7 @@ async def test_a_halt_ends_the_node_with_its_reason() -> None:
         assert str(outcome.error) == "the name is taken"
 
 
-async def test_a_stop_before_the_birth_is_clean() -> None:
+async def test_a_stop_during_bootstrap_is_clean() -> None:
     async with node(config(founders=2), wait=False) as (server, outcome):
         server.stop()
         with trio.fail_after(5):
@@ -235,7 +235,7 @@ async def test_a_restarted_sole_founder_rejoins(is_late, monkeypatch):
             first.stop()
             await ended.ended.wait()
             if is_late:
-                monkeypatch.setattr(Birth, "handle_foreign_request", lambda *_: None)
+                monkeypatch.setattr(Bootstrap, "handle_foreign_request", lambda *_: None)
             async with node(founder) as (again, outcome):
                 if is_late:
                     async with client(again) as caller:
@@ -245,7 +245,7 @@ async def test_a_restarted_sole_founder_rejoins(is_late, monkeypatch):
                         assert "are lost" in (await caller.receive())[0][3]
                     await until(lambda: "node.rejoining" in outcome.stream.getvalue())
                 await until(lambda: again.node.links.usable(second.node_id))
-                assert again.birth.cluster_id == second.birth.cluster_id
+                assert again.bootstrap.cluster_id == second.bootstrap.cluster_id
                 assert again.node.statistics()["rejoin_discarded_writes"] == is_late
 
 

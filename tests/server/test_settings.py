@@ -68,7 +68,7 @@ def test_texts_are_converted(tmp_path: Path) -> None:
         ("network.host", "192.0.2.1", "network.host: got '192.0.2.1', but only loopback addresses are allowed"),
     ],
 )
-def test_mistakes_are_told_in_one_sentence(tmp_path: Path, name: str, value: object, sentence: str) -> None:
+def test_mistakes_are_reported_in_one_sentence(tmp_path: Path, name: str, value: object, sentence: str) -> None:
     with pytest.raises(InvalidOption) as caught:
         load(tmp_path, overrides={name: value})
     assert str(caught.value).startswith(sentence)
@@ -87,7 +87,7 @@ def test_a_missing_file(tmp_path: Path) -> None:
         load_config(tmp_path / "nowhere.toml", None, {})
 
 
-def test_a_secret_is_not_told(tmp_path: Path) -> None:
+def test_errors_never_show_a_secret(tmp_path: Path) -> None:
     with pytest.raises(InvalidOption) as caught:
         load(tmp_path, overrides={"network.secret": 5})
     assert "5" not in str(caught.value)
@@ -95,7 +95,7 @@ def test_a_secret_is_not_told(tmp_path: Path) -> None:
 
 
 def test_every_option_can_be_set_from_the_environment(tmp_path: Path) -> None:
-    """Each option's own default, written as a text, loads as the default."""
+    """Each option's default, written as text, loads as the default."""
     environment = {}
     for section in attrs.fields(Config):
         for option, value in attrs.asdict(getattr(Config(), section.name), recurse=False).items():

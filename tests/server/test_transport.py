@@ -1,4 +1,4 @@
-"""Connections over their whole life: greeted, refused, cut at their deadlines, counted, and told to the core once."""
+"""A connection's life cycle: handshake, refusal, deadlines, limits, and reports to the core."""
 
 import os
 import socket
@@ -47,26 +47,26 @@ async def works(bench: Bench) -> bool:
         return await caller.receive() == [[DONE, 1, True]]
 
 
-async def test_a_silent_stranger_is_cut() -> None:
+async def test_a_silent_unauthenticated_connection_is_closed() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
         assert "no handshake" in str(await refusal(caller))
         assert bench.core.inputs == []
 
 
-async def test_half_a_hello_is_cut() -> None:
+async def test_half_a_handshake_times_out() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
         await caller.stream.send_all(frame_of_messages([caller.hello.first()])[:20])
         assert "no handshake" in str(await refusal(caller))
 
 
-async def test_a_hello_without_proof_is_cut() -> None:
+async def test_a_handshake_without_proof_times_out() -> None:
     async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
         await caller.send(caller.hello.first())
         await caller.receive()
         assert "no handshake" in str(await refusal(caller))
 
 
-async def test_a_silent_client_is_cut() -> None:
+async def test_a_silent_client_is_closed() -> None:
     async with running_loop(QUICK) as bench, calling(bench) as caller:
         assert "idle" in str(await refusal(caller))
         await bench.until(lambda: bench.core.inputs_of(Disconnected) == [Disconnected(1, None)])
@@ -80,7 +80,7 @@ async def test_a_silent_peer_is_kept() -> None:
 
 
 @pytest.mark.parametrize("role", [Role.CLIENT, Role.PEER])
-async def test_half_a_frame_is_cut(role: Role) -> None:
+async def test_half_a_frame_times_out(role: Role) -> None:
     async with running_loop(QUICK) as bench, calling(bench, role) as caller:
         await caller.stream.send_all(frame_of_messages([[GET, 1, b"k"]])[:-1])
         assert "frame" in str(await refusal(caller))
@@ -109,7 +109,7 @@ async def test_an_oversized_frame_is_refused_from_its_header() -> None:
         assert await works(bench)
 
 
-async def test_a_stranger_may_not_send_a_large_frame() -> None:
+async def test_a_large_frame_before_the_handshake_is_refused() -> None:
     async with running_loop() as bench, calling(bench, greet=False) as caller:
         await caller.stream.send_all((5000).to_bytes(4, "big"))
         assert isinstance(await refusal(caller), FrameTooLarge)
@@ -156,7 +156,7 @@ async def test_more_clients_than_the_limit_are_refused() -> None:
         assert await works(bench)
 
 
-async def test_a_refusal_is_noted() -> None:
+async def test_a_refusal_is_logged() -> None:
     async with running_loop() as bench, calling(bench) as caller:
         await caller.stream.send_all(b"\xff\xff\xff\xff")
         await caller.closed()
@@ -165,7 +165,7 @@ async def test_a_refusal_is_noted() -> None:
         assert notes[0].fields["error"] == "FrameTooLarge"
 
 
-async def test_refused_bytes_do_not_destroy_the_explanation() -> None:
+async def test_unread_input_does_not_destroy_the_error_message() -> None:
     """A close with unread input would reset the connection and lose the error message."""
     async with running_loop() as bench, calling(bench) as caller:
         await caller.stream.send_all(b"\xff\xff\xff\xff" + bytes(500_000))
@@ -174,7 +174,7 @@ async def test_refused_bytes_do_not_destroy_the_explanation() -> None:
 
 @settings(max_examples=40)
 @given(st.lists(st.binary(min_size=1, max_size=400), min_size=1, max_size=3), st.booleans())
-def test_any_bytes_are_answered_or_cut_and_the_loop_serves_on(pieces: list[bytes], greet: bool) -> None:
+def test_arbitrary_bytes_are_answered_or_closed_and_the_loop_continues(pieces: list[bytes], greet: bool) -> None:
     async def main() -> None:
         async with running_loop(QUICK) as bench:
             async with calling(bench, greet=greet) as caller:
@@ -191,7 +191,7 @@ def test_any_bytes_are_answered_or_cut_and_the_loop_serves_on(pieces: list[bytes
 
 
 def pair(transport: Transport, **network: int) -> tuple[Connection, socket.socket]:
-    """An outbound connection past its hello, and its other end."""
+    """An outbound connection after its handshake, and its other end."""
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
     theirs.setblocking(False)
@@ -205,7 +205,7 @@ def pair(transport: Transport, **network: int) -> tuple[Connection, socket.socke
 
 
 def quiet(_: Note) -> None:
-    """Where notes go that no test looks at."""
+    """Discards notes."""
 
 
 def never() -> Acceptor:
@@ -224,7 +224,7 @@ def test_an_outbound_peer_is_reported_and_then_dropped() -> None:
     transport.close_everything()
 
 
-def test_output_leaves_in_order_and_whole() -> None:
+def test_output_is_sent_whole_and_in_order() -> None:
     transport = Transport(NetworkConfig(port=0), never, quiet)
     connection, theirs = pair(transport)
     sent = [os.urandom(300_000) for _ in range(5)]
@@ -243,7 +243,7 @@ def test_output_leaves_in_order_and_whole() -> None:
     transport.close_everything()
 
 
-def test_the_end_is_told_once() -> None:
+def test_a_close_is_reported_once() -> None:
     ends: list[DynacacheError | None] = []
     transport = Transport(NetworkConfig(port=0), never, quiet)
     connection, theirs = pair(transport)

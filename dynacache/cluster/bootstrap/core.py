@@ -26,7 +26,7 @@ from dynacache.cluster.bootstrap.founding import Founding
 from dynacache.cluster.bootstrap.messages import (
     REASON_LIMIT_CHARACTERS,
     Asking,
-    BirthMessage,
+    BootstrapMessage,
     Known,
     Numbers,
     Refused,
@@ -34,9 +34,9 @@ from dynacache.cluster.bootstrap.messages import (
     decode,
     encode,
 )
-from dynacache.cluster.bootstrap.outcome import PLACELESS, BirthOutcome, Born, Failed, Joined, outcome_of
+from dynacache.cluster.bootstrap.outcome import NOT_IN_RING, BootstrapOutcome, Failed, Founded, Joined, outcome_of
 from dynacache.cluster.bootstrap.split import Split
-from dynacache.cluster.placement.bootstrap_record import MAX_FOUNDERS, BirthRecord, Candidate
+from dynacache.cluster.placement.bootstrap_record import MAX_FOUNDERS, BootstrapRecord, Candidate
 from dynacache.cluster.placement.checks import WireValueError, integer
 from dynacache.cluster.placement.partitions import DEFAULT_PARTITION_COUNT, partition_shift
 from dynacache.cluster.placement.table import MAX_REPLICATION_FACTOR, MemberState, MemberTable
@@ -80,7 +80,7 @@ class AskState:
 
 
 @attrs.define(kw_only=True)
-class Birth:
+class Bootstrap:
     """One process's way into a cluster. If ``founders`` is None, it only joins.
 
     Raises ``WireValueError`` for a parameter out of range. The outcome may be known from the start.
@@ -101,10 +101,10 @@ class Birth:
     founding_refusal: DynacacheError | None = None  # the node may join a cluster, but fails with this before founding
     rejoin_wait_s: float = 0.0  # how long a sole founder without seeds listens for former members
     is_durable: bool = False  # it has a data directory, which only an operator may discard
-    outcome: BirthOutcome | None = attrs.field(default=None, init=False)
+    outcome: BootstrapOutcome | None = attrs.field(default=None, init=False)
     next_cluster: Known | None = attrs.field(default=None, init=False)
     """The cluster that this node must change to. The runtime discards its node and calls ``rejoin``."""
-    wants_place: bool = attrs.field(default=False, init=False)
+    wants_to_join: bool = attrs.field(default=False, init=False)
     """It was in the ring of the cluster that it gave up, so it joins the new ring."""
     split: Split = attrs.field(factory=Split, init=False)
     _listens_until_s: float | None = attrs.field(default=None, init=False)
@@ -150,7 +150,7 @@ class Birth:
     @property
     def cluster_id(self) -> bytes:
         """The cluster id for handshakes; empty while it is unknown."""
-        if isinstance(self.outcome, Born | Joined):
+        if isinstance(self.outcome, Founded | Joined):
             return self.outcome.record.cluster_id
         return self.expected_cluster_id or b""
 
@@ -236,7 +236,7 @@ class Birth:
 
     def set_table(self, table: MemberTable) -> None:
         """Update the member table that replies carry. Has no effect before bootstrap has finished."""
-        if isinstance(self.outcome, Born | Joined):
+        if isinstance(self.outcome, Founded | Joined):
             self.outcome = attrs.evolve(self.outcome, table=self.outcome.table.merge(table))
 
     def set_connected(self, node_ids: frozenset[NodeId]) -> None:
@@ -285,7 +285,7 @@ class Birth:
 
     def may_rejoin(self, cluster_id: bytes) -> bool:
         """Return whether another cluster could be the one that this node founded before a restart."""
-        is_alone = self.is_listening or (isinstance(self.outcome, Born) and len(self.outcome.table.entries) == 1)
+        is_alone = self.is_listening or (isinstance(self.outcome, Founded) and len(self.outcome.table.entries) == 1)
         return is_alone and cluster_id not in (b"", self.cluster_id, *self._unrelated)
 
     def handle_foreign_request(self, cluster_id: bytes, message: object) -> None:
@@ -317,9 +317,9 @@ class Birth:
         """Replace the outcome by one in ``next_cluster``, as a new incarnation."""
         known, self.next_cluster = self.next_cluster, None
         assert known is not None
-        assert isinstance(self.outcome, Born | Joined)
+        assert isinstance(self.outcome, Founded | Joined)
         own = self.outcome.table.entries[self.node_id]
-        self.wants_place, self.split, self._connected = own.state in _STAYING, Split(), frozenset()
+        self.wants_to_join, self.split, self._connected = own.state in _STAYING, Split(), frozenset()
         self._call_founder_at = float("-inf")
         self.outcome = outcome_of(known.record, known.table, attrs.evolve(self._me, incarnation=own.generation + 1))
 
@@ -338,7 +338,7 @@ class Birth:
 
     def _meet(self, now_s: float, other: Known) -> None:
         """Handle the state of a node that may belong to another cluster."""
-        assert isinstance(self.outcome, Born | Joined)
+        assert isinstance(self.outcome, Founded | Joined)
         cluster_id = other.record.cluster_id
         if cluster_id == self.cluster_id:
             return
@@ -350,11 +350,13 @@ class Birth:
 
     def _is_owner_in(self, table: MemberTable) -> bool:
         entry = table.entries.get(self.node_id)
-        return entry is not None and entry.state not in PLACELESS and (entry.host, entry.port) == (self.host, self.port)
+        return (
+            entry is not None and entry.state not in NOT_IN_RING and (entry.host, entry.port) == (self.host, self.port)
+        )
 
     def _call_founder(self, now_s: float) -> Iterator[AskState]:
         """While all founders are down, call them often enough to reach one before they create another cluster."""
-        assert isinstance(self.outcome, Born | Joined)
+        assert isinstance(self.outcome, Founded | Joined)
         if now_s < self._call_founder_at:
             return
         names, entries = [name for name, _ in self.outcome.record.founders], self.outcome.table.entries
@@ -362,7 +364,7 @@ class Birth:
             self._call_founder_at = float("inf")
             return
         self._call_founder_at = now_s + (ANNOUNCE_INTERVAL_S if self.split.successor else ASK_INTERVAL_S)
-        owners = [entries[name] for name in names if name in entries and entries[name].state not in PLACELESS]
+        owners = [entries[name] for name in names if name in entries and entries[name].state not in NOT_IN_RING]
         if owners and self._connected.isdisjoint(names):
             self._founder_calls += 1
             entry = owners[self._founder_calls % len(owners)]
@@ -371,7 +373,7 @@ class Birth:
 
     # Receiving
 
-    def _receive(self, now_s: float, address: Address | None, message: BirthMessage) -> None:
+    def _receive(self, now_s: float, address: Address | None, message: BootstrapMessage) -> None:
         if self.outcome is not None:
             if isinstance(message, Known) and not isinstance(self.outcome, Failed):
                 self._meet(now_s, message)
@@ -406,7 +408,7 @@ class Birth:
             self._fail(self.founding_refusal)  # the promise is never sent, so no other founder can decide
         elif founding.decided is not None:
             numbers = (self.partition_count, self.replication_factor)
-            record = BirthRecord.of_candidates(founding.decided, *numbers)
+            record = BootstrapRecord.of_candidates(founding.decided, *numbers)
             self._settle(record, record.first_table(founding.decided))
 
     def _adopt(self, now_s: float, address: Address | None, known: Known) -> None:
@@ -431,7 +433,7 @@ class Birth:
             self._name_check = holder, known
             self._ask_at, self._deadline_s = {holder: now_s}, float("inf")
 
-    def _check_name(self, address: Address | None, reply: BirthMessage | None) -> None:
+    def _check_name(self, address: Address | None, reply: BootstrapMessage | None) -> None:
         """Fail if the name's registered address answers under that name; otherwise this is a restart elsewhere."""
         if self._name_check is None or address != self._name_check[0]:
             return
@@ -450,7 +452,7 @@ class Birth:
         else:
             self._note = f"; not counted: {text}"
 
-    def _settle(self, record: BirthRecord, table: MemberTable) -> None:
+    def _settle(self, record: BootstrapRecord, table: MemberTable) -> None:
         self.outcome = outcome_of(record, table, self._me if self._founding is None else self._founding.me)
 
     def _fail(self, error: DynacacheError) -> None:
@@ -482,7 +484,7 @@ class Birth:
         members = [
             entry
             for entry in table.entries.values()
-            if entry.state not in PLACELESS and entry.node_id not in self._connected and entry.node_id != self.node_id
+            if entry.state not in NOT_IN_RING and entry.node_id not in self._connected and entry.node_id != self.node_id
         ]
         following = next(
             (entry for entry in members if entry.node_id > self._announced), members[0] if members else None

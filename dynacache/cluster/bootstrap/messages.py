@@ -10,7 +10,7 @@ import attrs
 
 from dynacache.cluster.placement.bootstrap_record import (
     MAX_FOUNDERS,
-    BirthRecord,
+    BootstrapRecord,
     Candidate,
     Incarnations,
     incarnations_from_wire,
@@ -72,7 +72,7 @@ class Known:
     """The cluster exists: its record and the sender's member table."""
 
     node_id: NodeId
-    record: BirthRecord
+    record: BootstrapRecord
     table: MemberTable
 
 
@@ -83,10 +83,10 @@ class Refused:
     reason: str
 
 
-BirthMessage = Standing | Asking | Known | Refused
+BootstrapMessage = Standing | Asking | Known | Refused
 
 
-def encode(message: BirthMessage) -> dict[str, object]:
+def encode(message: BootstrapMessage) -> dict[str, object]:
     """Return a message's wire form."""
     if isinstance(message, Standing):
         return {
@@ -105,7 +105,7 @@ def encode(message: BirthMessage) -> dict[str, object]:
     return {"kind": "refused", "reason": message.reason}
 
 
-def decode(wire: object) -> BirthMessage:
+def decode(wire: object) -> BootstrapMessage:
     """Parse a message. Raises ``WireValueError``."""
     if not isinstance(wire, dict):
         raise WireValueError(f"bootstrap message: got {shown(wire)}, expected a map")
@@ -141,7 +141,7 @@ def _asking(wire: Mapping[object, object]) -> Asking:
 
 
 def _known(wire: Mapping[object, object]) -> Known:
-    record = BirthRecord.from_wire(wire.get("record"))
+    record = BootstrapRecord.from_wire(wire.get("record"))
     table = MemberTable.from_wire(wire.get("table"))
     numbers = (record.cluster_id, record.partition_count, record.replication_factor)
     if numbers != (table.cluster_id, table.partition_count, table.replication_factor):
@@ -153,7 +153,7 @@ def _refused(wire: Mapping[object, object]) -> Refused:
     return Refused(text(wire.get("reason"), "reason", 0, REASON_LIMIT_CHARACTERS))
 
 
-_DECODERS: dict[str, Callable[[Mapping[object, object]], BirthMessage]] = {
+_DECODERS: dict[str, Callable[[Mapping[object, object]], BootstrapMessage]] = {
     "standing": _standing,
     "asking": _asking,
     "known": _known,

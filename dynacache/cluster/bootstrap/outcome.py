@@ -8,21 +8,21 @@ being removed, starts OUTSIDE with a new membership.
 
 import attrs
 
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.placement.checks import U64_MAX, WireValueError, integer
 from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTable
 from dynacache.errors import DynacacheError, StartupError
 
 _GONE = frozenset({MemberState.LEFT, MemberState.REMOVED, MemberState.REMOVING})
-PLACELESS = frozenset({MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED})
+NOT_IN_RING = frozenset({MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED})
 """States of members that own no partition."""
 
 
 @attrs.frozen
-class Born:
+class Founded:
     """This process is a founder, so its empty store is complete."""
 
-    record: BirthRecord
+    record: BootstrapRecord
     table: MemberTable
     entry: MemberEntry  # this node's entry in ``table``
     complete: bool = attrs.field(default=True, init=False)
@@ -32,7 +32,7 @@ class Born:
 class Joined:
     """The cluster exists already: this process is warming, or OUTSIDE."""
 
-    record: BirthRecord
+    record: BootstrapRecord
     table: MemberTable
     entry: MemberEntry  # this node's new entry in ``table``, yet to be announced
     complete: bool = attrs.field(default=False, init=False)
@@ -45,14 +45,14 @@ class Failed:
     error: DynacacheError
 
 
-BirthOutcome = Born | Joined | Failed
+BootstrapOutcome = Founded | Joined | Failed
 
 
-def outcome_of(record: BirthRecord, table: MemberTable, me: Candidate) -> BirthOutcome:
+def outcome_of(record: BootstrapRecord, table: MemberTable, me: Candidate) -> BootstrapOutcome:
     """Return the outcome for process ``me``, given an existing cluster."""
     place = table.entries.get(me.node_id)
     if record.is_founded_by(me.node_id, me.incarnation) and place is not None and _is_own(place, me):
-        return Born(record, table, place)
+        return Founded(record, table, place)
     try:
         entry = _returning_entry(me, place)
         return Joined(record, table.with_entry(entry), entry)
@@ -61,7 +61,7 @@ def outcome_of(record: BirthRecord, table: MemberTable, me: Candidate) -> BirthO
 
 
 def _is_own(place: MemberEntry, me: Candidate) -> bool:
-    return place.generation == me.incarnation and place.state not in PLACELESS
+    return place.generation == me.incarnation and place.state not in NOT_IN_RING
 
 
 def _returning_entry(me: Candidate, place: MemberEntry | None) -> MemberEntry:

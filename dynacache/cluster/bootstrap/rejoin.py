@@ -8,7 +8,7 @@ traffic. Callers need no support for it: they see a node that has no cluster id 
 
 from collections.abc import Callable
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import ClusterMismatch
 from dynacache.types import Role
 from dynacache.wire.codec import Message
@@ -19,9 +19,9 @@ from dynacache.wire.messages import BIRTH, TABLE
 class NodeAcceptor(Acceptor):
     """A node's side of the handshake on an accepted connection. ``changed`` wakes the bootstrap driver."""
 
-    def __init__(self, birth: Birth, secret: str | None, nonce: bytes, changed: Callable[[], None]) -> None:
-        super().__init__(birth.cluster_id, birth.node_id, secret, nonce)
-        self._birth = birth
+    def __init__(self, bootstrap: Bootstrap, secret: str | None, nonce: bytes, changed: Callable[[], None]) -> None:
+        super().__init__(bootstrap.cluster_id, bootstrap.node_id, secret, nonce)
+        self._bootstrap = bootstrap
         self._changed = changed
         self._is_foreign = False
         self.awaits_table = False
@@ -30,15 +30,15 @@ class NodeAcceptor(Acceptor):
     def receive(self, message: Message) -> list[Message]:
         if self.awaits_table:
             if message[0] == BIRTH and len(message) > 1:
-                self._birth.handle_foreign_request(self.peer_cluster_id, message[1])
+                self._bootstrap.handle_foreign_request(self.peer_cluster_id, message[1])
                 self._changed()
             elif message[0] == TABLE and len(message) > 2:
-                self._birth.handle_foreign_table(self.peer_cluster_id, message[2])
+                self._bootstrap.handle_foreign_table(self.peer_cluster_id, message[2])
             raise ClusterMismatch(
                 f"this node was started as a new cluster, but its peer belongs to cluster {self.peer_cluster_id.hex()}"
             )
         match message:
-            case [_, _, _, _, role, bytes(cluster_id), *_] if role != Role.CLIENT and self._birth.may_rejoin(
+            case [_, _, _, _, role, bytes(cluster_id), *_] if role != Role.CLIENT and self._bootstrap.may_rejoin(
                 cluster_id
             ):
                 self._is_foreign, self.cluster_id = True, b""

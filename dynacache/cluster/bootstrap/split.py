@@ -10,7 +10,7 @@ same rule to the same two bootstrap records, and a cluster replaces only an olde
 import attrs
 
 from dynacache.cluster.bootstrap.messages import Known
-from dynacache.cluster.bootstrap.outcome import PLACELESS
+from dynacache.cluster.bootstrap.outcome import NOT_IN_RING
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.types import NodeId
 
@@ -48,7 +48,7 @@ class Split:
         """Drop the nodes that are on this side again, or gone."""
         for name, each in list(self.others.items()):
             entry = table.entries.get(name)
-            is_awaited = each.has_replaced and entry is not None and entry.state not in PLACELESS
+            is_awaited = each.has_replaced and entry is not None and entry.state not in NOT_IN_RING
             if name in connected or not (is_awaited or now_s - each.seen_s < FORGET_AFTER_S):
                 del self.others[name]
 
@@ -56,7 +56,7 @@ class Split:
 def _is_owner_in(table: MemberTable, node: Known) -> bool:
     """Return whether a table has this node in its ring, at the address that the node has now."""
     entry, own = table.entries.get(node.node_id), node.table.entries.get(node.node_id)
-    if entry is None or own is None or entry.state in PLACELESS:
+    if entry is None or own is None or entry.state in NOT_IN_RING:
         return False
     return (entry.host, entry.port) == (own.host, own.port)
 
@@ -70,7 +70,7 @@ def _replaces(new: Known, old: Known) -> bool:
     if len(new.table.entries) == 1 or _founded(new) <= _founded(old):
         return False
     founders = {name for name, _ in new.record.founders}
-    ring = {name for name, entry in old.table.entries.items() if entry.state not in PLACELESS}
+    ring = {name for name, entry in old.table.entries.items() if entry.state not in NOT_IN_RING}
     return founders == {name for name, _ in old.record.founders} or 2 * len(founders & ring) > len(ring)
 
 

@@ -79,7 +79,7 @@ class Candidate:
 
 
 @attrs.frozen
-class BirthRecord:
+class BootstrapRecord:
     """What is fixed when a cluster is founded."""
 
     cluster_id: bytes
@@ -88,7 +88,7 @@ class BirthRecord:
     founders: Incarnations
 
     @classmethod
-    def derive(cls, founders: Incarnations, partition_count: int, replication_factor: int) -> "BirthRecord":
+    def derive(cls, founders: Incarnations, partition_count: int, replication_factor: int) -> "BootstrapRecord":
         """Return the record of these founders, which must be sorted by node id."""
         packed = msgpack.packb([partition_count, replication_factor, founders])
         cluster_id = blake2b(packed, digest_size=CLUSTER_ID_BYTES, key=_CLUSTER_ID_KEY).digest()
@@ -97,7 +97,7 @@ class BirthRecord:
     @classmethod
     def of_candidates(
         cls, candidates: Iterable[Candidate], partition_count: int, replication_factor: int
-    ) -> "BirthRecord":
+    ) -> "BootstrapRecord":
         """Return the record of these candidates, in any order."""
         founders = tuple(sorted((candidate.node_id, candidate.incarnation) for candidate in candidates))
         return cls.derive(founders, partition_count, replication_factor)
@@ -116,7 +116,7 @@ class BirthRecord:
         return [self.cluster_id, self.partition_count, self.replication_factor, founders]
 
     @classmethod
-    def from_wire(cls, wire: object) -> "BirthRecord":
+    def from_wire(cls, wire: object) -> "BootstrapRecord":
         """Parse a record and verify its cluster id. Raises ``WireValueError``."""
         fields = sequence(wire, "birth record", 4, 4)
         cluster_id = octets(fields[0], "cluster id", CLUSTER_ID_BYTES)

@@ -42,26 +42,30 @@ def gained(before: Placement, after: Placement, node_id: NodeId, memory_ms: int 
     """
     owned = after.owned_by(node_id)
     unmet: list[int] = []
-    born = dict(before.table.factors)
-    fresh = [(factor, born_ms) for factor, born_ms in after.table.factors if born_ms < born.get(factor, born_ms + 1)]
+    created = dict(before.table.factors)
+    fresh = [
+        (factor, created_ms)
+        for factor, created_ms in after.table.factors
+        if created_ms < created.get(factor, created_ms + 1)
+    ]
     if fresh:
-        new_ones = [factor for factor, _ in fresh if factor not in born]
+        new_ones = [factor for factor, _ in fresh if factor not in created]
         if new_ones:
             before = Placement.from_table(attrs.evolve(before.table, factors=after.table.factors))
-        for factor, born_ms in fresh:
+        for factor, created_ms in fresh:
             numbers = range(factor * after.partition_count, (factor + 1) * after.partition_count)
-            forgot = born_ms < memory_ms
+            forgot = created_ms < memory_ms
             unmet += [p for p in numbers if forgot or (factor in new_ones and node_id not in before.old(p))]
     kept = (owned & before.owned_by(node_id)) - BitMap(unmet)
     hidden = _possibly_full(before.table, after.table)
     if hidden:
         kept &= _owned_at_least(after.table, hidden, node_id)
     if before.in_transition:
-        kept -= BitMap(partition for partition in kept if _takes_another_place(before, after, partition, node_id))
+        kept -= BitMap(partition for partition in kept if _replaces_another_owner(before, after, partition, node_id))
     return owned - kept
 
 
-def _takes_another_place(before: Placement, after: Placement, partition: int, node_id: NodeId) -> bool:
+def _replaces_another_owner(before: Placement, after: Placement, partition: int, node_id: NodeId) -> bool:
     """Return whether a replica that was transferred for New now replaces a different owner."""
     old = before.old(partition)
     if node_id in old:

@@ -210,9 +210,9 @@ class MemberTable:
             return other
         return attrs.evolve(self, entries=merged, factors=factors)
 
-    def with_factor(self, factor: int, born_ms: int) -> "MemberTable":
+    def with_factor(self, factor: int, created_ms: int) -> "MemberTable":
         """Return the table with an extra replication factor; ``self`` if that changes nothing."""
-        factors = _union(self.factors, ((factor, born_ms),))
+        factors = _union(self.factors, ((factor, created_ms),))
         if factor == self.replication_factor or factors == self.factors:
             return self
         return attrs.evolve(self, factors=factors)
@@ -263,8 +263,10 @@ def _factors(wire: object, cluster: int, partition_count: int) -> tuple[tuple[in
         raise WireValueError(f"factors: got {partition_count} partitions, expected at most {FACTORS_PARTITION_LIMIT}")
     factors = []
     for item in sequence(wire, "factors", 1, MAX_REPLICATION_FACTOR):
-        factor, born_ms = sequence(item, "factor", 2, 2)
-        factors.append((integer(factor, "factor", 1, MAX_REPLICATION_FACTOR), integer(born_ms, "created", 0, U64_MAX)))
+        factor, created_ms = sequence(item, "factor", 2, 2)
+        factors.append(
+            (integer(factor, "factor", 1, MAX_REPLICATION_FACTOR), integer(created_ms, "created", 0, U64_MAX))
+        )
     numbers = [factor for factor, _ in factors]
     if numbers != sorted(set(numbers)) or cluster in numbers:
         raise WireValueError(f"factors: got {numbers}, expected distinct ascending values other than {cluster}")
@@ -273,11 +275,11 @@ def _factors(wire: object, cluster: int, partition_count: int) -> tuple[tuple[in
 
 def _union(*several: Iterable[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     """Return all factors, each with the earliest of its times."""
-    born: dict[int, int] = {}
+    created: dict[int, int] = {}
     for factors in several:
-        for factor, born_ms in factors:
-            born[factor] = min(born_ms, born.get(factor, born_ms))
-    return tuple(sorted(born.items()))
+        for factor, created_ms in factors:
+            created[factor] = min(created_ms, created.get(factor, created_ms))
+    return tuple(sorted(created.items()))
 
 
 def _raise_to(kept: dict[NodeId, MemberEntry], entries: Iterable[MemberEntry]) -> bool:

@@ -80,14 +80,14 @@ class RingChange:
     steps_back: int = 0
     _wants: MemberState | None = attrs.field(init=False, default=None)
     """JOINING or LEAVING, if that was requested and has not begun."""
-    _rest_until_s: float = attrs.field(init=False, default=float("-inf"))
+    _pause_until_s: float = attrs.field(init=False, default=float("-inf"))
     _gone_since_s: float | None = attrs.field(init=False, default=None)
-    _has_ended: bool = attrs.field(init=False, default=False)
+    _has_left: bool = attrs.field(init=False, default=False)
 
     def __attrs_post_init__(self) -> None:
         self.confirmations = Confirmations(self.port, self._own)
         self.removals = Removals(self.port, self.ring, self.settings, self.confirmations)
-        if (self.settings.join or self.ring.wants_place) and self._own.state is MemberState.OUTSIDE:
+        if (self.settings.join or self.ring.wants_to_join) and self._own.state is MemberState.OUTSIDE:
             self._wants = MemberState.JOINING
 
     @property
@@ -113,10 +113,6 @@ class RingChange:
         if self._is_last():
             raise InvalidRequest("leave: this is the last member; its data would be lost")
         self._wants = MemberState.LEAVING
-
-    def request_remove(self, node_id: NodeId) -> None:
-        """Remove a dead member. Raises ``InvalidRequest``."""
-        self.removals.request(node_id)
 
     def progress(self) -> dict[str, object]:
         """Return the state of this node's change, and what it is waiting for."""
@@ -171,13 +167,13 @@ class RingChange:
     def _step(self) -> None:
         own = self._own
         if own.state in (MemberState.LEFT, MemberState.REMOVED):
-            self._end_of_place(own)
+            self._end_membership(own)
         elif own.removal:
             return  # others decide; a pending request applies to the next membership
         elif own.state is MemberState.NORMAL and self._wants is MemberState.LEAVING and self._is_last():
             self._wants = None  # the other members left first
             self.port.note("ring.leave_given_up", "warning")
-        elif own.state in (MemberState.JOINING, MemberState.LEAVING) and self._makes_way(own):
+        elif own.state in (MemberState.JOINING, MemberState.LEAVING) and self._backs_off(own):
             return
         elif self._reason_to_wait(own) is None:
             following = _FOLLOWING.get(own.state)
@@ -197,7 +193,7 @@ class RingChange:
         others = blocking(self.ring.table, own.node_id)
         if others:
             return "the ring change of " + ", ".join(f"{each.node_id} ({_shown(each)})" for each in others)
-        if self.port.now_s < self._rest_until_s:
+        if self.port.now_s < self._pause_until_s:
             return "the pause between ring changes"  # no countdown, because watchers print every new text
         return None
 
@@ -252,20 +248,20 @@ class RingChange:
             )
         return self._why_not_known(own)
 
-    def _makes_way(self, own: MemberEntry) -> bool:
+    def _backs_off(self, own: MemberEntry) -> bool:
         """Back off if another change has priority, and retry after a pause."""
         other = yields_to(self.ring.table, own)
         if other is None:
             return False
         self._wants = own.state
         self.steps_back += 1
-        rest_s = self.settings.change_interval_s
-        self._rest_until_s = self.port.now_s + rest_s * (1 + self.port.random.random())
+        pause_s = self.settings.change_interval_s
+        self._pause_until_s = self.port.now_s + pause_s * (1 + self.port.random.random())
         self.port.note("ring.made_way", node=other.node_id, change=_shown(other))
         self._write(own, MemberState.OUTSIDE if own.state is MemberState.JOINING else MemberState.NORMAL)
         return True
 
-    def _end_of_place(self, own: MemberEntry) -> None:
+    def _end_membership(self, own: MemberEntry) -> None:
         """Wait until all data is handed over. Then exit, or start a new membership."""
         now_s = self.port.now_s
         if self._gone_since_s is None:
@@ -277,13 +273,13 @@ class RingChange:
         if late:
             self.port.note("ring.not_handed_over", "error", partitions=len(self.departing()))
         if own.state is MemberState.LEFT:
-            if not self._has_ended:
-                self._has_ended = True
+            if not self._has_left:
+                self._has_left = True
                 self.left()
             return
         self._gone_since_s = None
         self._wants = MemberState.JOINING
-        self._rest_until_s = now_s + self.settings.change_interval_s * self.port.random.random()
+        self._pause_until_s = now_s + self.settings.change_interval_s * self.port.random.random()
         outside = attrs.evolve(own, state=MemberState.OUTSIDE, removed_from=None, place=own.place + 1)
         self._put(attrs.evolve(outside, version=own.version + 1))
 
@@ -291,7 +287,7 @@ class RingChange:
         if state is self._wants and state in (MemberState.JOINING, MemberState.LEAVING):
             self._wants = None
         if state is MemberState.NORMAL and own.state is MemberState.SETTLING:
-            self._rest_until_s = self.port.now_s + self.settings.change_interval_s
+            self._pause_until_s = self.port.now_s + self.settings.change_interval_s
         self._put(attrs.evolve(own, state=state, version=own.version + 1))
 
     def _put(self, entry: MemberEntry) -> None:

@@ -42,9 +42,9 @@ from dynacache.errors import InvalidRequest
 from dynacache.repair.ports import RepairPort
 from dynacache.types import NodeId
 
-_STAND_IN_S = 5.0
+_TAKE_OVER_S = 5.0
 """After a removal has stalled for this long, any voter advances it, not only the first live one."""
-_LONGEST_LOOK_S = 2.0
+_LONGEST_TICK_S = 2.0
 """At most this much of the time between two ticks counts as downtime."""
 
 
@@ -57,7 +57,7 @@ class Ring(Protocol):
         ...
 
     @property
-    def wants_place(self) -> bool:
+    def wants_to_join(self) -> bool:
         """Whether this node joins the ring without being asked to."""
         ...
 
@@ -82,7 +82,7 @@ class Removals:
     finished: int = 0
     _down_since_s: dict[NodeId, float] = attrs.field(factory=dict)
     """When each member went down, shifted by this node's own pauses."""
-    _looked_s: float | None = None
+    _ticked_s: float | None = None
     _unchanged_since: dict[NodeId, tuple[MemberEntry, float]] = attrs.field(factory=dict)
 
     def request(self, node_id: NodeId) -> None:
@@ -164,8 +164,8 @@ class Removals:
         if leader and (self.settings.auto_remove_after_s or self.settings.join_undo_after_s):
             self._condemn_overdue(table)
         for node_id, (entry, known) in list(self.confirmations.removals.items()):
-            if node_id != self.port.node_id and (leader or self._is_left_lying(entry)):
-                self._carry_on(entry, known)
+            if node_id != self.port.node_id and (leader or self._is_stalled(entry)):
+                self._advance(entry, known)
         self._end_stalemate()
 
     def _end_stalemate(self) -> None:
@@ -181,15 +181,15 @@ class Removals:
 
     def _watch(self, table: MemberTable) -> None:
         now_s, own = self.port.now_s, self.port.node_id
-        stood_still_s = 0.0 if self._looked_s is None else max(0.0, now_s - self._looked_s - _LONGEST_LOOK_S)
-        self._looked_s = now_s
+        paused_s = 0.0 if self._ticked_s is None else max(0.0, now_s - self._ticked_s - _LONGEST_TICK_S)
+        self._ticked_s = now_s
         down = [
             entry.node_id
             for entry in table.entries.values()
             if entry.node_id != own and entry.state in IN_RING and self._is_down(entry.node_id)
         ]
         known = self._down_since_s
-        self._down_since_s = {each: known[each] + stood_still_s if each in known else now_s for each in down}
+        self._down_since_s = {each: known[each] + paused_s if each in known else now_s for each in down}
         for node_id, (entry, _) in self.confirmations.removals.items():
             if self._unchanged_since.get(node_id, (None, 0.0))[0] != entry:
                 self._unchanged_since[node_id] = (entry, now_s)
@@ -204,9 +204,9 @@ class Removals:
         live = (node_id for node_id in voters(table) if node_id == self.port.node_id or not self._is_down(node_id))
         return next(live, None) == self.port.node_id
 
-    def _is_left_lying(self, entry: MemberEntry) -> bool:
+    def _is_stalled(self, entry: MemberEntry) -> bool:
         since_s = self._unchanged_since[entry.node_id][1]
-        return self.port.now_s - since_s >= _STAND_IN_S and self.port.node_id in voters(self.ring.table)
+        return self.port.now_s - since_s >= _TAKE_OVER_S and self.port.node_id in voters(self.ring.table)
 
     def _condemn_overdue(self, table: MemberTable) -> None:
         """Requires a live majority of the voters, so that a minority never removes the rest."""
@@ -229,7 +229,7 @@ class Removals:
         self.port.note("ring.condemned", "warning", node=entry.node_id, state=state, reason=reason)
         self.ring.write_entry(entry.at_removal(1))
 
-    def _carry_on(self, entry: MemberEntry, known: set[NodeId]) -> None:
+    def _advance(self, entry: MemberEntry, known: set[NodeId]) -> None:
         """Write the next removal level if enough members have confirmed this one."""
         if entry.removal == 1:
             if not has_majority(known, voters(self.ring.table)):

@@ -199,7 +199,7 @@ class Swim:
     def tick(self, now_s: float, wall_ms: int) -> list[Effect]:
         """Do everything that is due."""
         self._begin(now_s, wall_ms)
-        called = self._evidence.bury_due()
+        called = self._evidence.expire_suspicions()
         if called:
             self._prober.last_call(called)
         for node_id in self._roster.forget_due(now_s):

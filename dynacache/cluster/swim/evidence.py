@@ -163,7 +163,7 @@ class Evidence:
             self._outbox.member_changed(raised, before.state)
         return raised
 
-    def bury_due(self) -> list[str]:
+    def expire_suspicions(self) -> list[str]:
         """Declare members DEAD whose suspicion has expired, and return those due for a last call."""
         now_s = self._outbox.now_s
         if now_s < self.hold_verdicts_until_s:
@@ -178,7 +178,7 @@ class Evidence:
         return called
 
     def next_deadline_s(self) -> float:
-        """Return when `bury_due` has work."""
+        """Return when `expire_suspicions` has work."""
         due_s = self.suspicions.next_deadline_s()
         return max(self.hold_verdicts_until_s, due_s)
 

@@ -73,7 +73,7 @@ class Prober:
                 self._begin()
         elif not probe.is_indirect:
             if now_s >= probe.indirect_at_s:
-                self._ask_for_help(probe)
+                self._probe_indirectly(probe)
         elif now_s >= probe.ends_at_s:
             self._fail(probe)
 
@@ -176,7 +176,7 @@ class Prober:
         self._outbox.counters.probes += 1
         self._ping(target_id, target.address, self._probe.sequence)
 
-    def _ask_for_help(self, probe: Probe) -> None:
+    def _probe_indirectly(self, probe: Probe) -> None:
         probe.is_indirect = True
         target = probe.target
         request = msgpack.packb([PING_REQUEST, probe.sequence, target.node_id, target.host, target.port])

@@ -160,7 +160,7 @@ class Gate:
                         self.serve(connection, self._in_time(connection, age_ms, left), hops)
                 else:
                     terms = None  # a command may change what they depend on
-                    self._other(connection, message, hops)
+                    self._serve_general(connection, message, hops)
             except DynacacheError as error:
                 self.turn.fail(connection, message[1], error)
             except (IndexError, TypeError, ValueError):
@@ -189,7 +189,7 @@ class Gate:
             if (self.turn.now_s - queued.arrived_s) * 1000 > self._patience_ms(message):
                 raise Overloaded("the request timed out behind earlier requests on its key and was not run")
             if follows or message[0] not in (GET, SET):
-                self._other(connection, message, hops, follows)
+                self._serve_general(connection, message, hops, follows)
             elif message[0] == GET:
                 self._get(connection, message, hops)
             else:
@@ -217,7 +217,7 @@ class Gate:
             or cluster.is_stopping
             or not self.turn.clock_safe
         ):
-            self._other(connection, message, hops)
+            self._serve_general(connection, message, hops)
             return None
         partition = key_hash(key) >> cluster.partition_shift
         if not key[0] or self.namespaces.default is not None:
@@ -284,7 +284,7 @@ class Gate:
             or cluster.is_stopping
             or not self.turn.clock_safe
         ):
-            self._other(connection, message, hops)
+            self._serve_general(connection, message, hops)
             return None
         partition = key_hash(key) >> cluster.partition_shift
         if ttl_ms < 0 or not key[0] or self.namespaces.default is not None:
@@ -305,7 +305,7 @@ class Gate:
                 partition = partition_of_key(key, cluster.partition_shift)
         route = cluster.routes.table[partition] or cluster.routes.route(partition)
         if level > _QUORUM:  # reads first
-            self._other(connection, message, hops)
+            self._serve_general(connection, message, hops)
         elif route.coordinates:
             if count > 12 and message[12]:
                 payload_flags, payload = payload_flags | TAGGED, pack_tags(message[12]) + payload
@@ -349,7 +349,7 @@ class Gate:
         self.forwarder.forward(connection, (*message[:2], key, *message[3:]), timeout_ms, hops)
         self.key_order.begin(connection, message[1], (message[2],), FORWARDED)
 
-    def _other(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
+    def _serve_general(self, connection: ConnectionId, message: Message, hops: int, follows: bool = False) -> None:
         """Serve any request. ``follows``: the previous one on its key was forwarded, so this one is too."""
         kind, rid = message[0], message[1]
         if type(rid) is not int:

@@ -20,7 +20,7 @@ Miss = tuple[bytes, int, int, int, NodeId, "NodeId | dict[NodeId, str]"]
 """(key, hybrid milliseconds, level, reason, this node, the one other node that had nothing or the answers by node)."""
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class MissMemory:
     """The latest misses of one node. The hot path appends to ``fresh`` itself."""
 

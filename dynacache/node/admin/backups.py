@@ -5,7 +5,7 @@ from typing import Any, Final
 import attrs
 import msgpack
 
-from dynacache.cluster.bootstrap.core import Born, Joined
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.coordinator.turn import Turn
 from dynacache.errors import InvalidRequest, NotReady
@@ -13,8 +13,6 @@ from dynacache.node.admin.namespaces import Later
 from dynacache.node.members import Members
 from dynacache.types import Level
 from dynacache.versioning.encoding import pack
-
-__all__ = ["Backups"]
 
 _NAME: Final = b"B"
 """The catalogue entry of the last backup. Its timestamp is when that finished."""
@@ -46,7 +44,7 @@ class Backups:
         }
 
     def done(self, keys: int, size_bytes: int) -> Later:
-        """Tell every node that a backup is complete."""
+        """Announce a complete backup to every node."""
         if min(keys, size_bytes) < 0:
             raise InvalidRequest(f"backup_done: got {keys} keys and {size_bytes} bytes, expected 0 or more")
         return Later(((_NAME, self.turn.timestamp(), pack([keys, size_bytes])),), Level.ONE, self.statistics)
@@ -62,6 +60,6 @@ class Backups:
 
     def _founded_ms(self) -> int:
         """Return when the last founder started. The cluster served no request before."""
-        outcome = self.members.birth.outcome
-        founders = outcome.record.founders if isinstance(outcome, Born | Joined) else ()
+        outcome = self.members.bootstrap.outcome
+        founders = outcome.record.founders if isinstance(outcome, Founded | Joined) else ()
         return max((incarnation >> 16 for _, incarnation in founders), default=0)

@@ -32,8 +32,6 @@ from dynacache.wire.epoch_names import FLUSH
 from dynacache.wire.messages import REPORTED
 from dynacache.wire.requests import fields_of
 
-__all__ = ["Commands"]
-
 _PARTITIONS_LIMIT = 65_536
 _NODE = {"node": str}
 _SHOWN_CHARACTERS = 80
@@ -67,7 +65,7 @@ class Commands:
     invalidator: Invalidator
     reports: Reports
     caller: Callable[[ConnectionId], Mapping[str, str]] = attrs.field(default=lambda _: {}, init=False)
-    """Says who is behind a connection, for the log. The server sets it."""
+    """Identifies a connection's caller, for the log. The server sets it."""
     _commands: Mapping[str, _Command] = attrs.field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -152,7 +150,7 @@ class Commands:
     def _drain(self, node: NodeId, undo: bool = False) -> dict[str, Any]:
         self._require_own("drain", node)
         self.closing.drain(not undo)
-        return self.reports.node_itself()
+        return self.reports.own_state()
 
     def _remove(self, node: NodeId, others: Sequence[Any] = (), accept_data_loss: bool = False) -> dict[str, Any]:
         if not all(type(name) is str for name in others):
@@ -163,7 +161,7 @@ class Commands:
             removals.removable(name)
         if (reason := removals.why_stuck(names)) is None:
             for name in names:
-                self.ring.request_remove(name)
+                removals.request(name)
             return self.reports.change()
         if not accept_data_loss:
             raise NotEnoughReplicas(f"remove: {reason}")

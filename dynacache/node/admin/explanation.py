@@ -24,8 +24,6 @@ from dynacache.versioning.actors import FLOOR, Actor, process_of
 from dynacache.versioning.collected import member_count
 from dynacache.versioning.layout import decode
 
-__all__ = ["Explainer"]
-
 _KINDS = {kernel.REGISTER: "value", kernel.TOMBSTONE: "tombstone", kernel.COUNTER: "counter"}
 
 

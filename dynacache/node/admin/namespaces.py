@@ -26,8 +26,6 @@ from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.memory.census import Tenant
 from dynacache.types import Level
 
-__all__ = ["Later", "NamespaceAdmin"]
-
 _ESCAPED = b"\x00\x00"
 """The prefix of keys of the default namespace that begin with byte 0."""
 _RETIRE_INTERVAL_S = 10.0
@@ -60,22 +58,21 @@ class NamespaceAdmin:
     members: Members
     strong: Strong
     retention_ms: int
-    """How long it is remembered that a namespace was dropped: as long as epochs are."""
-    _told: tuple[object, ...] = attrs.field(factory=lambda: ({}, {}, []))
+    """How long a dropped namespace is remembered, which is as long as epochs are."""
+    _announced: tuple[object, ...] = attrs.field(factory=lambda: ({}, {}, []))
     _groups: tuple[str, tuple[GroupSettings, ...]] | None = None
     _next_retire_s: float = 0.0
 
     def __attrs_post_init__(self) -> None:
-        """Apply settings whenever they change."""
         self.namespaces.changed.append(self._apply)
         self.catalogue.accepts.append(
-            lambda name, stamp, value: name[:1] != SETTINGS_KIND or not self._is_over(stamp, value)
+            lambda name, stamp, value: name[:1] != SETTINGS_KIND or not self._is_expired(stamp, value)
         )
 
     def change(
         self, name: str, options: dict[str, Any], version: int | None = None, write_level: int = Level.QUORUM
     ) -> Later:
-        """Change some settings; ``version`` is the one that the operator has seen. Raises as ``Namespaces.change``."""
+        """Change settings. ``version`` is the expected version. Raises as ``Namespaces.change``."""
         self.namespaces.require_known()
         for option in options:
             if not isinstance(option, str):
@@ -124,11 +121,11 @@ class NamespaceAdmin:
         self._next_retire_s = self.turn.now_s + _RETIRE_INTERVAL_S
         for name in sorted(self.namespaces.dropped):
             known = self.catalogue.get(name)
-            if known is None or self._is_over(*known):
+            if known is None or self._is_expired(*known):
                 self.catalogue.drop(name)
 
     def one(self, name: str) -> dict[str, Any]:
-        """Return settings, version and what this node holds of one namespace; raises ``InvalidRequest``."""
+        """Return one namespace's settings, version and local size. Raises ``InvalidRequest``."""
         namespaces = self.namespaces
         check_name(name)
         held = self.held().get(name, (0, 0))
@@ -142,7 +139,7 @@ class NamespaceAdmin:
         }
 
     def report(self, name: object = None) -> dict[str, Any]:
-        """Return one namespace, or all that this node knows of, the default one first; raises ``InvalidRequest``."""
+        """Return one namespace, or all known ones with the default first. Raises ``InvalidRequest``."""
         node = self.cluster.node_id
         if name is not None:
             return {"node": node, **self.one(check_name(name))}
@@ -155,7 +152,7 @@ class NamespaceAdmin:
         }
 
     def held(self) -> dict[str, tuple[int, int]]:
-        """Return entries and bytes by namespace; those of the default one are the rest."""
+        """Return entries and bytes by namespace. The default namespace gets the remainder."""
         census = self.engine.store.census
         found: dict[str, tuple[int, int]] = {}
         tenants = [tenant for tenant in census.tenants.values() if tenant.entries and tenant.prefix != _ESCAPED]
@@ -170,7 +167,7 @@ class NamespaceAdmin:
         )
         return found | self.strong.held()
 
-    def _is_over(self, stamp: int, value: bytes) -> bool:
+    def _is_expired(self, stamp: int, value: bytes) -> bool:
         return not value and self.turn.now_ms - (stamp >> 16) > self.retention_ms and not self.engine.stale
 
     def _apply(self, name: str) -> None:
@@ -180,9 +177,9 @@ class NamespaceAdmin:
         if factor:
             self.members.add_factor(factor, namespaces.version(name) >> 16)
         self._group()
-        told = namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients()
-        if told != self._told:
-            self._told = told
+        announced = namespaces.for_clients(), namespaces.factors_for_clients(), namespaces.strong_for_clients()
+        if announced != self._announced:
+            self._announced = announced
             self.members.topology_changed = True
 
     def _group(self) -> None:

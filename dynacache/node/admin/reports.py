@@ -38,8 +38,6 @@ from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.messages import KEY_LIMIT_BYTES, REPORTED
 
-__all__ = ["Reports"]
-
 
 @attrs.define(eq=False)
 class Reports:
@@ -71,7 +69,7 @@ class Reports:
     """Further topics, which need the server's measurements."""
 
     def answer(self, connection: ConnectionId, message: Message) -> None:
-        """Send the report a message asks for, or an error naming the topics there are."""
+        """Send the requested report, or an error that lists the topics."""
         about_keys = {"owners": self.owners, "explain": self.explain}
         topics = {
             "backup": self.backups.report,
@@ -80,7 +78,7 @@ class Reports:
             "hints": self.hints,
             "hot": self.observed.hot,
             "misses": self.observed.misses,
-            "node": self.node_itself,
+            "node": self.own_state,
             "ready": self.ready,
             "repair": self.repair,
             "statistics": self.statistics,
@@ -186,9 +184,9 @@ class Reports:
         return report
 
     def _awaited(self, is_changing: bool) -> list[NodeId]:
-        """Return the members that are down, if they are a minority and all else that this node lacks is in.
+        """Return the members that are down, if they are a minority and this node waits only for them.
 
-        That takes a data directory: what it lacks then is only what the absent members alone may have stored.
+        That needs a data directory: the node then lacks only what the absent members alone may have stored.
         """
         ring = voters(self.members.table)
         down = [name for name in ring if self.members.liveness(name) in ("dead", "stopped")]
@@ -200,7 +198,7 @@ class Reports:
         sources = [source for name, source in self.transfer.sources.items() if name not in down]
         return [] if any((warming & source.owned) - source.merged for source in sources) else down
 
-    def node_itself(self) -> dict[str, Any]:
+    def own_state(self) -> dict[str, Any]:
         """Return the state that only this node knows: its partitions, clock, memory, drain and ring change."""
         owned = self.members.placement.owned_by(self.cluster.node_id)
         figures = self.engine.statistics()
@@ -257,7 +255,7 @@ class Reports:
             **self.disk_figures(),
             "hints": self.replay.hints.counts(),
             "hint_bytes": self.replay.hints.total_bytes,
-            "cluster_split": len(self.members.birth.split.others),
+            "cluster_split": len(self.members.bootstrap.split.others),
             "pending": len(self.in_flight.pending),
             "clients": len(self.members.clients),
             "operation_ids": len(self.operations),
@@ -265,7 +263,7 @@ class Reports:
         }
 
     def _why_closed(self) -> str | None:
-        """Return why clients are not served, None when they are."""
+        """Return why clients are not served, or None."""
         if self.closing.is_ending:
             return "the node is stopping"
         if self.cluster.why_replaced is not None:

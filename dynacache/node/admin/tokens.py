@@ -13,8 +13,6 @@ from dynacache.security.grants import parse_grant
 from dynacache.security.tokens import Tokens
 from dynacache.types import Level
 
-__all__ = ["TokenAdmin"]
-
 
 @attrs.define(eq=False)
 class TokenAdmin:

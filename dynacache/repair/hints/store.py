@@ -40,7 +40,7 @@ class Hint:
     """It waits to be offered to all owners."""
 
 
-@attrs.define(eq=False, slots=False)
+@attrs.define(eq=False)
 class HintStore:
     """Hints by target."""
 
@@ -52,6 +52,10 @@ class HintStore:
     total_bytes: int = 0
     on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
     """Called with the target, the key and the hint, or None, after each change."""
+    on_merge: Callable[[NodeId, bytes, bytes | None, bool, int], None] | None = None
+    """Called after a merge with the target, the key, the old record, whether the new one was minted here, and now."""
+    on_drop: Callable[[NodeId, bytes, bytes | None, bool], None] | None = None
+    """Called with the target, the key, what is left of the record, and whether the rest was invalidated."""
 
     def add(
         self,
@@ -79,6 +83,7 @@ class HintStore:
             if not hints:
                 del self._by_target[target]
             return False
+        before = None if known is None else known.record
         if known is None:
             hints[key] = Hint(partition, merged, now_ms - age_ms, counted)
         else:
@@ -87,6 +92,8 @@ class HintStore:
         self._account(target, key, grown)
         if minted and len(self._by_target) > 1:
             self._disown(key, target)
+        if self.on_merge is not None:
+            self.on_merge(target, key, before, minted, now_ms)
         return True
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:
@@ -130,8 +137,10 @@ class HintStore:
                 continue  # a clock at its limit: the hint stays as it is
             grown = len(merged) - len(known.record)
             if grown <= 0 or self._room(target, grown, False):
-                known.record = merged
+                before, known.record = known.record, merged
                 self._account(target, key, grown)
+                if self.on_merge is not None and merged is not before:
+                    self.on_merge(target, key, before, False, now_ms)
 
     def find(self, key: bytes, now_ms: int) -> bytes | None:
         """Return the merge of all hints for a key, or None."""
@@ -178,6 +187,8 @@ class HintStore:
         if not hints:
             del self._by_target[target]
             del self._bytes_by_target[target]
+        if self.on_drop is not None:
+            self.on_drop(target, key, None, False)
 
     def ending(self, now_ms: int, before_end_ms: int, count: int) -> list[tuple[NodeId, bytes, Hint]]:
         """Return up to ``count`` unqueued hints with at most ``before_end_ms`` of their lifetime left, oldest first."""
@@ -213,8 +224,12 @@ class HintStore:
     def revalidate(self, target: NodeId, key: bytes) -> bool:
         """Remove what has been invalidated from a hint. Return whether the hint still exists."""
         hint = self.get(target, key)
-        valid = None if hint is None else self.uninvalidated(key, hint.record)
-        if hint is None or valid is None:
+        if hint is None:
+            return False
+        valid = self.uninvalidated(key, hint.record)
+        if self.on_drop is not None and valid is not hint.record:
+            self.on_drop(target, key, valid, True)
+        if valid is None:
             self.remove(target, key)
             return False
         if valid is not hint.record:

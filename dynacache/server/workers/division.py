@@ -11,8 +11,6 @@ from dynacache.parsing import format_address
 from dynacache.server.listener import bind
 from dynacache.storage.memory.governor import first_limit
 
-__all__ = ["divide"]
-
 
 def divide(config: Config, supervisor_bytes: int) -> list[Config]:
     """Return one configuration for each worker. Raises InvalidOption."""

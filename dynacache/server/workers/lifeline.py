@@ -17,11 +17,11 @@ from dynacache.config import Config
 from dynacache.errors import DynacacheError
 from dynacache.server.server import Server, Service
 
-__all__ = ["EXIT_RESTART", "work"]
-
 EXIT_RESTART: Final = 1
-"""A worker that ends with this code or by a signal is restarted. 0 means that it left the cluster, and any other code
-that it could not start, or could not stop cleanly."""
+"""A worker that exits with this code or by a signal is restarted.
+
+0 means that it left the cluster, and any other code that it could not start or stop cleanly.
+"""
 
 
 @attrs.define
@@ -39,7 +39,7 @@ class _Lifeline:
 
 
 def work(run_node: Callable[[Config, Callable[[Server], Service]], int]) -> int:
-    """Be a worker, and return the exit code for the supervisor."""
+    """Run a worker, and return the exit code for the supervisor."""
     config: Config = pickle.load(sys.stdin.buffer)
     lifelines: list[_Lifeline] = []
 

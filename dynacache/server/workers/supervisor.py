@@ -1,4 +1,4 @@
-"""Starts the workers, restarts those that end, and stops all of them on SIGTERM or SIGINT."""
+"""Starts the workers, restarts those that exit, and stops all of them on SIGTERM or SIGINT."""
 
 import os
 import pickle
@@ -19,11 +19,9 @@ from dynacache.server.memory import ResidentMemory
 from dynacache.server.workers.division import divide
 from dynacache.server.workers.lifeline import EXIT_RESTART
 
-__all__ = ["supervise"]
-
 _FIRST_DELAY_S: Final = 0.5
 _LONGEST_DELAY_S: Final = 30.0
-"""The delay before a restart doubles up to this. A worker that ran for longer starts again at the first."""
+"""The restart delay doubles up to this, and is reset after a worker has run for longer."""
 _KILL_GRACE_S: Final = 15.0
 """Beyond ``network.stop_timeout_s``, for draining the listeners and the last sync."""
 
@@ -75,7 +73,7 @@ class _Supervisor:
             self.note(Note("worker.ended", fields, "warning" if code else "info"))
             if code == 0:
                 return
-            if is_first and code > EXIT_RESTART:  # a mistake in the options, which waiting does not cure
+            if is_first and code > EXIT_RESTART:  # a configuration error, which a restart does not cure
                 self._exit_code = code
                 self._stop.set()
             if trio.current_time() - began_s > _LONGEST_DELAY_S:

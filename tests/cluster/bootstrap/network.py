@@ -1,8 +1,7 @@
-"""A tiny network of starting nodes under virtual time: loss, delay, reordering, kills and restarts, all from one seed.
+"""A simulated network of bootstrapping nodes, with seeded loss, delay, reordering, kills and restarts.
 
-Requests and replies are separate deliveries on one heap, so that any of them may be late or lost while the process at
-either end has been killed, or killed and started again without memory. Only the faults are random; the machines are
-the real ones. `Network.check` runs after every event and knows more than any process does: it has seen every lock.
+Requests and replies are separate events, so either may be late or lost while a process restarts. `Network.check` runs
+after every event, and has seen every lock.
 """
 
 import heapq
@@ -13,9 +12,10 @@ from functools import partial
 import attrs
 import msgpack
 
-from dynacache.cluster.bootstrap.core import Address, AskState, Birth, Born, Failed
+from dynacache.cluster.bootstrap.core import Address, AskState, Bootstrap
 from dynacache.cluster.bootstrap.messages import Asking, Known, Lock, Standing, decode, encode
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Incarnations
+from dynacache.cluster.bootstrap.outcome import Failed, Founded
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Incarnations
 
 NEVER_ANSWERS_S = 1.0
 TICK_S = 0.1
@@ -23,7 +23,7 @@ TICK_S = 0.1
 
 @attrs.frozen
 class Faults:
-    """What goes wrong until `until_s`."""
+    """The faults injected until `until_s`."""
 
     until_s: float = 4.0
     loss: float = 0.2
@@ -37,37 +37,37 @@ class Faults:
 
 @attrs.define
 class Machine:
-    """An address that processes of one node live at, one after the other."""
+    """An address at which one node's processes run, one after another."""
 
     node_id: str
     address: Address
     founders: int | None
     seeds: tuple[Address, ...]
-    birth: Birth | None = None
+    bootstrap: Bootstrap | None = None
     starts: int = 0
 
 
 @attrs.define
 class Network:
-    """Machines, what is under way between them, and what has been seen of their agreement."""
+    """Machines, messages in flight, and the agreement observed so far."""
 
     machines: list[Machine]
     random: random.Random
     faults: Faults
     now_s: float = 0.0
-    records: dict[bytes, BirthRecord] = attrs.field(factory=dict)
+    records: dict[bytes, BootstrapRecord] = attrs.field(factory=dict)
     complete: list[tuple[str, int]] = attrs.field(factory=list)
-    chosen: BirthRecord | None = None
+    chosen: BootstrapRecord | None = None
     kills: int = 0
     kills_after_choice: int = 0
     _events: list[tuple[float, int, Callable[[], None]]] = attrs.field(factory=list)
-    _witnesses: list[Birth] = attrs.field(factory=list)
-    _struck: list[Birth] = attrs.field(factory=list)
+    _witnesses: list[Bootstrap] = attrs.field(factory=list)
+    _struck: list[Bootstrap] = attrs.field(factory=list)
     _sequence: int = 0
     _locked: dict[Incarnations, dict[str, Lock]] = attrs.field(factory=dict)
 
     def run(self) -> None:
-        """Faults until their end, then peace until everyone knows the cluster."""
+        """Run with faults, and then without until all know the cluster."""
         for machine in self.machines:
             self.later(self.random.uniform(0, 0.5), partial(self.start, machine))
         if self.faults.kills_per_s:
@@ -76,15 +76,15 @@ class Network:
             self.now_s, _, event = heapq.heappop(self._events)
             event()
             assert self.now_s < self.faults.until_s + 30, [
-                machine.birth and machine.birth.waiting() for machine in self.machines
+                machine.bootstrap and machine.bootstrap.waiting() for machine in self.machines
             ]
 
     def settled(self) -> bool:
         """Whether every machine has a process that knows the outcome."""
-        return all(machine.birth is not None and machine.birth.outcome is not None for machine in self.machines)
+        return all(machine.bootstrap is not None and machine.bootstrap.outcome is not None for machine in self.machines)
 
     def later(self, delay_s: float, event: Callable[[], None]) -> None:
-        """Let something happen."""
+        """Schedule an event."""
         self._sequence += 1
         heapq.heappush(self._events, (self.now_s + delay_s, self._sequence, event))
 
@@ -94,7 +94,7 @@ class Network:
         incarnation = machine.starts * 10
         if machine.starts > 1 and self.random.random() < self.faults.clock_back:
             incarnation = 9 - machine.starts % 9
-        birth = Birth(
+        bootstrap = Bootstrap(
             node_id=machine.node_id,
             incarnation=incarnation,
             host=machine.address[0],
@@ -102,43 +102,43 @@ class Network:
             founders=machine.founders,
             seeds=machine.seeds,
         )
-        machine.birth = birth
-        self.check(machine, birth)
-        self.tick(machine, birth)
+        machine.bootstrap = bootstrap
+        self.check(machine, bootstrap)
+        self.tick(machine, bootstrap)
 
-    def tick(self, machine: Machine, birth: Birth) -> None:
-        """Let a process ask whom it wants to ask, and come back soon, while it lives."""
-        if machine.birth is not birth:
+    def tick(self, machine: Machine, bootstrap: Bootstrap) -> None:
+        """Send a process's due requests, and schedule its next tick."""
+        if machine.bootstrap is not bootstrap:
             return
-        for ask in birth.tick(self.now_s):
-            self.ask(machine, birth, ask)
-        self.check(machine, birth)
-        self.later(TICK_S * self.random.uniform(0.5, 1.5), lambda: self.tick(machine, birth))
+        for ask in bootstrap.tick(self.now_s):
+            self.ask(machine, bootstrap, ask)
+        self.check(machine, bootstrap)
+        self.later(TICK_S * self.random.uniform(0.5, 1.5), lambda: self.tick(machine, bootstrap))
 
-    def ask(self, machine: Machine, birth: Birth, ask: AskState) -> None:
-        """Deliver a request, or not, and its reply, or not."""
+    def ask(self, machine: Machine, bootstrap: Bootstrap, ask: AskState) -> None:
+        """Deliver a request and its reply, unless either is lost."""
         wire = msgpack.unpackb(msgpack.packb(ask.message))
 
         def unreachable() -> None:
-            if machine.birth is birth:
-                birth.handle_unreachable(self.now_s, ask.address, "no answer")
+            if machine.bootstrap is bootstrap:
+                bootstrap.handle_unreachable(self.now_s, ask.address, "no answer")
 
         def arrive() -> None:
             server = next(item for item in self.machines if item.address == ask.address)
-            if server.birth is None:
+            if server.bootstrap is None:
                 self.later(0.01, unreachable)
                 return
-            reply = msgpack.unpackb(msgpack.packb(server.birth.handle_request(self.now_s, wire)))
-            self.check(server, server.birth)
+            reply = msgpack.unpackb(msgpack.packb(server.bootstrap.handle_request(self.now_s, wire)))
+            self.check(server, server.bootstrap)
             if self.is_lost():
                 self.later(NEVER_ANSWERS_S, unreachable)
             else:
                 self.later(self.delay_s(), lambda: answered(reply))
 
         def answered(reply: object) -> None:
-            if machine.birth is birth:
-                birth.handle_reply(self.now_s, ask.address, reply)
-                self.check(machine, birth)
+            if machine.bootstrap is bootstrap:
+                bootstrap.handle_reply(self.now_s, ask.address, reply)
+                self.check(machine, bootstrap)
 
         if self.is_lost():
             self.later(NEVER_ANSWERS_S, unreachable)
@@ -160,41 +160,41 @@ class Network:
         if self.now_s >= self.faults.until_s:
             return
         machine = self.random.choice(self.machines)
-        if machine.birth is not None and self.is_survived(machine):
+        if machine.bootstrap is not None and self.is_survived(machine):
             self.kill(machine, self.random.uniform(0.001, self.faults.away_s))
         self.later(self.random.expovariate(self.faults.kills_per_s), self.kill_someone)
 
     def kill(self, machine: Machine, away_s: float) -> None:
-        """End a machine's process with all it knows; another comes after `away_s`."""
-        machine.birth = None
+        """Kill a machine's process, and start another after `away_s`."""
+        machine.bootstrap = None
         self.kills += 1
         self.kills_after_choice += self.chosen is not None
         self.later(away_s, lambda: self.start(machine))
 
     def is_survived(self, victim: Machine) -> bool:
-        """Whether the fault model holds without `victim`: somebody is left who was there or has heard since.
+        """Whether the fault model holds without `victim`: a process is left that saw the decision or learned it later.
 
-        Being there counts whatever the machine knows, so that a machine that should know and does not is found out.
+        A witness counts whatever its state machine knows, so that one that should know and does not is caught.
         """
-        others = (machine for machine in self.machines if machine is not victim and machine.birth is not None)
+        others = (machine for machine in self.machines if machine is not victim and machine.bootstrap is not None)
         return self.chosen is None or any(
-            any(machine.birth is witness for witness in self._witnesses) or self.is_informed(machine)
+            any(machine.bootstrap is witness for witness in self._witnesses) or self.is_informed(machine)
             for machine in others
         )
 
     def is_informed(self, machine: Machine) -> bool:
         """Whether a process holds the decision or its lock."""
-        assert machine.birth is not None
-        message = observe(self.now_s, machine.birth)
+        assert machine.bootstrap is not None
+        message = observe(self.now_s, machine.bootstrap)
         if isinstance(message, Known):
             return message.record == self.chosen
         locks = [message.lock, message.promise.reported if message.promise else None]
-        return any(lock is not None and record_of(machine.birth, lock) == self.chosen for lock in locks)
+        return any(lock is not None and record_of(machine.bootstrap, lock) == self.chosen for lock in locks)
 
-    def check(self, machine: Machine, birth: Birth) -> None:
-        """Assert that there is one record at most, and follow when it became certain."""
-        outcome = birth.outcome
-        self.strike(machine, birth)
+    def check(self, machine: Machine, bootstrap: Bootstrap) -> None:
+        """Assert that there is at most one record, and note when it is decided."""
+        outcome = bootstrap.outcome
+        self.strike(machine, bootstrap)
         assert not isinstance(outcome, Failed), outcome
         if outcome is not None:
             self.records[outcome.record.cluster_id] = outcome.record
@@ -202,50 +202,52 @@ class Network:
             assert self.chosen in (None, outcome.record), f"chosen {self.chosen}, born {outcome.record}"
             self.choose(outcome.record)
             assert outcome.table.entries[machine.node_id] == outcome.entry
-            if isinstance(outcome, Born):
+            if isinstance(outcome, Founded):
                 assert (machine.node_id, outcome.entry.generation) in outcome.record.founders
                 self.complete.append((machine.node_id, outcome.entry.generation))
             return
-        message = observe(self.now_s, birth)
+        message = observe(self.now_s, bootstrap)
         if isinstance(message, Standing) and message.lock is not None:
             locked = self._locked.setdefault(message.lock.round, {})
             locked[machine.node_id] = message.lock
             if len(locked) == len(message.lock.round) and self.chosen is None:
-                self.choose(record_of(birth, message.lock))
+                self.choose(record_of(bootstrap, message.lock))
 
-    def strike(self, machine: Machine, birth: Birth) -> None:
-        """Kill where it hurts most: just after a process has come to know something that others may not know yet."""
-        message = observe(self.now_s, birth)
+    def strike(self, machine: Machine, bootstrap: Bootstrap) -> None:
+        """Kill a process just after it has learned something that others may not know yet."""
+        message = observe(self.now_s, bootstrap)
         weighty = isinstance(message, Known) or message.lock is not None
-        if not weighty or any(birth is known for known in self._struck) or self.now_s >= self.faults.until_s:
+        if not weighty or any(bootstrap is known for known in self._struck) or self.now_s >= self.faults.until_s:
             return
-        self._struck.append(birth)
+        self._struck.append(bootstrap)
 
         def kill() -> None:
-            if machine.birth is birth and self.is_survived(machine):
+            if machine.bootstrap is bootstrap and self.is_survived(machine):
                 self.kill(machine, self.random.uniform(0.001, self.faults.away_s))
 
         if self.random.random() < self.faults.strike:
             self.later(self.random.choice((0.0, 0.005, 0.05)), kill)
 
-    def choose(self, record: BirthRecord) -> None:
-        """Note the decision, and which of its founders live to see it: their word must be enough from now on."""
+    def choose(self, record: BootstrapRecord) -> None:
+        """Record the decision and the founders alive to see it, who must preserve it from now on."""
         if self.chosen is None:
             self.chosen = record
-            living = (machine.birth for machine in self.machines if machine.birth is not None)
-            self._witnesses = [birth for birth in living if (birth.node_id, birth.incarnation) in record.founders]
+            living = (machine.bootstrap for machine in self.machines if machine.bootstrap is not None)
+            self._witnesses = [
+                bootstrap for bootstrap in living if (bootstrap.node_id, bootstrap.incarnation) in record.founders
+            ]
 
 
-def observe(now_s: float, birth: Birth) -> Known | Standing:
-    """What a process would tell a stranger."""
-    message = decode(birth.handle_request(now_s, encode(Asking("observer"))))
+def observe(now_s: float, bootstrap: Bootstrap) -> Known | Standing:
+    """The state that a process would send to another."""
+    message = decode(bootstrap.handle_request(now_s, encode(Asking("observer"))))
     assert isinstance(message, Known | Standing)
     return message
 
 
-def record_of(birth: Birth, lock: Lock) -> BirthRecord:
+def record_of(bootstrap: Bootstrap, lock: Lock) -> BootstrapRecord:
     """The record that a lock stands for."""
-    return BirthRecord.of_candidates(lock.value, birth.partition_count, birth.replication_factor)
+    return BootstrapRecord.of_candidates(lock.value, bootstrap.partition_count, bootstrap.replication_factor)
 
 
 def network(

@@ -1,4 +1,4 @@
-"""A cluster is born once: the exchange by hand, and the machines against loss, delay, kills and restarts."""
+"""Only one cluster is founded: scripted exchanges, then random loss, delay, kills and restarts."""
 
 import random
 from collections.abc import Callable
@@ -13,38 +13,38 @@ from dynacache.cluster.bootstrap.core import (
     ASK_TIMEOUT_S,
     Address,
     AskState,
-    Birth,
-    Born,
+    Bootstrap,
     Failed,
+    Founded,
     Joined,
 )
 from dynacache.cluster.bootstrap.founding import Founding
 from dynacache.cluster.bootstrap.messages import Asking, Known, Refused, decode, encode
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.placement.checks import WireValueError
 from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import ClusterMismatch, DynacacheError, NoSeedNorFounders, SeedsUnreachable, StartupError
 from tests.cluster.bootstrap.network import Faults, Network, network
 
-RECORD = BirthRecord.of_candidates(
+RECORD = BootstrapRecord.of_candidates(
     [Candidate("a", 1, "host-a", 7400, "", 1), Candidate("b", 1, "h", 1, "", 1)], 1024, 3
 )
 
 
-def birth(name: str, founders: int | None, *seeds: str, incarnation: int = 1, **more: Any) -> Birth:
+def bootstrap(name: str, founders: int | None, *seeds: str, incarnation: int = 1, **more: Any) -> Bootstrap:
     """A process at `host-<name>` with the hosts of others as seeds."""
     addresses = tuple(address(seed) for seed in seeds)
     arguments: dict[str, Any] = {"founders": founders, "seeds": addresses, "incarnation": incarnation, **more}
-    return Birth(node_id=name, host=f"host-{name}", port=7400, **arguments)
+    return Bootstrap(node_id=name, host=f"host-{name}", port=7400, **arguments)
 
 
 def address(name: str) -> Address:
-    """Where a process lives."""
+    """A process's address."""
     return f"host-{name}", 7400
 
 
-def exchange(now_s: float, *processes: Birth) -> list[AskState]:
-    """Everyone asks whom it wants to; those who are not here cannot be reached."""
+def exchange(now_s: float, *processes: Bootstrap) -> list[AskState]:
+    """Deliver everyone's due requests. Other addresses are unreachable."""
     asked = []
     for process in processes:
         for ask in process.tick(now_s):
@@ -57,14 +57,14 @@ def exchange(now_s: float, *processes: Birth) -> list[AskState]:
     return asked
 
 
-def settle(*processes: Birth, start_s: float = 0.0) -> None:
+def settle(*processes: Bootstrap, start_s: float = 0.0) -> None:
     """Two seconds of exchanges."""
     for step in range(10):
         exchange(start_s + step * ASK_INTERVAL_S, *processes)
 
 
-def failure(process: Birth) -> DynacacheError:
-    """The error that a process ended with."""
+def failure(process: Bootstrap) -> DynacacheError:
+    """The error that a process failed with."""
     assert isinstance(process.outcome, Failed), process.outcome
     return process.outcome.error
 
@@ -72,9 +72,9 @@ def failure(process: Birth) -> DynacacheError:
 # Founding
 
 
-def test_one_founder_without_seeds_is_born_at_once() -> None:
-    alone = birth("a", 1)
-    assert isinstance(alone.outcome, Born)
+def test_a_sole_founder_without_seeds_founds_at_once() -> None:
+    alone = bootstrap("a", 1)
+    assert isinstance(alone.outcome, Founded)
     assert alone.outcome.complete
     assert alone.outcome.record.founders == (("a", 1),)
     assert alone.outcome.entry.state is MemberState.NORMAL
@@ -82,49 +82,49 @@ def test_one_founder_without_seeds_is_born_at_once() -> None:
 
 
 def test_founders_find_each_other_through_one_seed() -> None:
-    processes = [birth(name, 5, *"a" * (name != "a")) for name in "abcde"]
+    processes = [bootstrap(name, 5, *"a" * (name != "a")) for name in "abcde"]
     settle(*processes)
     tables = []
     for process in processes:
-        assert isinstance(process.outcome, Born)
+        assert isinstance(process.outcome, Founded)
         assert process.outcome.entry.node_id == process.node_id
         tables.append(process.outcome.table)
     assert tables == tables[:1] * 5
 
 
-def test_the_surplus_starts_later() -> None:
-    processes = [birth(name, 3, *"abcde") for name in "ebdca"]
+def test_surplus_candidates_join_as_later_nodes() -> None:
+    processes = [bootstrap(name, 3, *"abcde") for name in "ebdca"]
     settle(*processes)
     outcomes = {process.node_id: process.outcome for process in processes}
-    assert [type(outcomes[name]) for name in "abcde"] == [Born, Born, Born, Joined, Joined]
+    assert [type(outcomes[name]) for name in "abcde"] == [Founded, Founded, Founded, Joined, Joined]
     joined = outcomes["d"]
     assert isinstance(joined, Joined)
     assert joined.entry.state is MemberState.OUTSIDE
 
 
 def test_a_founder_waits_for_the_answer_of_each_seed() -> None:
-    """b might be alive with a cluster that nobody else here knows."""
-    a, c = birth("a", 2, "b", "c"), birth("c", 2, "a")
+    """b might be running in a cluster that the others do not know."""
+    a, c = bootstrap("a", 2, "b", "c"), bootstrap("c", 2, "a")
     settle(a, c)
     assert a.outcome is None
     assert a.waiting() == "waiting for all seeds to answer; no answer from: host-b:7400"
-    settle(a, c, birth("b", None, "a"), start_s=9.0)
-    assert isinstance(a.outcome, Born)
+    settle(a, c, bootstrap("b", None, "a"), start_s=9.0)
+    assert isinstance(a.outcome, Founded)
 
 
-def test_it_says_what_it_waits_for() -> None:
-    a, b = birth("a", 3, "b"), birth("b", 3)
+def test_waiting_reports_the_reason() -> None:
+    a, b = bootstrap("a", 3, "b"), bootstrap("b", 3)
     assert b.waiting() == "waiting for founders: 1 of 3 found (b)"
     settle(a, b)
     assert a.waiting() == "waiting for founders: 2 of 3 found (a, b)"
-    late = birth("c", 3, "b")
+    late = bootstrap("c", 3, "b")
     exchange(9.0, late, b)
     exchange(9.5, a, b)
     assert a.waiting() == "waiting for all founders to answer; no answer from: c at host-c:7400"
 
 
-def test_founders_with_other_numbers_refuse_each_other() -> None:
-    a, b = birth("a", 2), birth("b", 2, "a", partition_count=4096)
+def test_founders_with_different_settings_refuse_each_other() -> None:
+    a, b = bootstrap("a", 2), bootstrap("b", 2, "a", partition_count=4096)
     settle(a, b)
     assert isinstance(failure(b), StartupError)
     assert "a was started with" in str(failure(b))
@@ -133,26 +133,26 @@ def test_founders_with_other_numbers_refuse_each_other() -> None:
     assert "not counted: b was started with" in a.waiting()
 
 
-# Coming back, and coming later
+# Restarts and later joins
 
 
 @pytest.mark.parametrize("seeds", ["b", ""])
-def test_a_founder_started_again_finds_its_cluster(seeds: str) -> None:
-    """Also without seeds: those that are alive call on every place in turn."""
-    a, b = birth("a", 2), birth("b", 2, "a")
+def test_a_restarted_founder_finds_its_cluster(seeds: str) -> None:
+    """This works without seeds too, because live members call every member in turn."""
+    a, b = bootstrap("a", 2), bootstrap("b", 2, "a")
     settle(a, b)
-    again = birth("a", 2, *seeds, incarnation=2)
+    again = bootstrap("a", 2, *seeds, incarnation=2)
     settle(again, b, start_s=10.0)
     exchange(10.0 + 2 * ANNOUNCE_INTERVAL_S, again, b)
     assert isinstance(again.outcome, Joined)
-    assert isinstance(b.outcome, Born)
+    assert isinstance(b.outcome, Founded)
     assert again.outcome.record == b.outcome.record
     assert again.outcome.entry.state is MemberState.NORMAL
     assert again.outcome.entry.generation == 2
 
 
-def test_a_later_node_is_told_by_any_member_also_a_later_one() -> None:
-    a, b, c = birth("a", 1), birth("b", None, "a"), birth("c", None, "b")
+def test_a_later_node_can_join_through_any_member() -> None:
+    a, b, c = bootstrap("a", 1), bootstrap("b", None, "a"), bootstrap("c", None, "b")
     settle(a, b, c)
     assert isinstance(b.outcome, Joined)
     assert isinstance(c.outcome, Joined)
@@ -163,10 +163,10 @@ def test_a_later_node_is_told_by_any_member_also_a_later_one() -> None:
     ] * 2
 
 
-def test_answers_carry_the_present_table() -> None:
-    a, b = birth("a", 1), birth("b", None, "a")
+def test_replies_carry_the_current_table() -> None:
+    a, b = bootstrap("a", 1), bootstrap("b", None, "a")
     settle(a, b)
-    assert isinstance(a.outcome, Born)
+    assert isinstance(a.outcome, Founded)
     assert isinstance(b.outcome, Joined)
     a.set_table(b.outcome.table)
     known = decode(a.handle_request(5.0, encode(Asking("x"))))
@@ -174,29 +174,29 @@ def test_answers_carry_the_present_table() -> None:
     assert known.table == b.outcome.table
 
 
-def test_a_later_node_waits_while_its_seed_is_being_born() -> None:
-    a, c = birth("a", 2), birth("c", None, "a")
+def test_a_later_node_waits_while_its_seed_is_bootstrapping() -> None:
+    a, c = bootstrap("a", 2), bootstrap("c", None, "a")
     for second in range(30):
         exchange(float(second), c, a)
     assert c.outcome is None
-    b = birth("b", 2, "a")
+    b = bootstrap("b", 2, "a")
     settle(a, b, start_s=30.0)
     settle(a, b, c, start_s=33.0)
     assert isinstance(c.outcome, Joined)
 
 
-def test_a_cluster_calls_only_on_those_who_have_a_place() -> None:
+def test_a_cluster_calls_only_its_ring_members() -> None:
     known = encode(Known("a", RECORD, RECORD.first_table([Candidate("a", 1, "host-a", 7400, "", 1)])))
-    stranger = birth("x", 2)
+    stranger = bootstrap("x", 2)
     assert decode(stranger.handle_request(0.0, known)) == decode(stranger.handle_request(0.0, known))
     assert stranger.outcome is None
-    returned = birth("a", 2, incarnation=7)
+    returned = bootstrap("a", 2, incarnation=7)
     returned.handle_request(0.0, known)
     assert isinstance(returned.outcome, Joined)
 
 
-def test_members_are_called_on_in_turn_but_not_those_with_a_link() -> None:
-    processes = [birth(name, 3, *"a" * (name != "a")) for name in "abc"]
+def test_members_without_a_link_are_called_in_turn() -> None:
+    processes = [bootstrap(name, 3, *"a" * (name != "a")) for name in "abc"]
     settle(*processes)
     a, start_s = processes[0], 100.0
     calls = [ask.address for step in range(40) for ask in a.tick(start_s + step * ANNOUNCE_INTERVAL_S / 10)]
@@ -207,17 +207,17 @@ def test_members_are_called_on_in_turn_but_not_those_with_a_link() -> None:
     assert a.tick(300.0) == []
 
 
-# Starts that end
+# Failed starts
 
 
 def test_neither_seed_nor_founders() -> None:
-    for process in (birth("a", None), birth("a", None, "a")):
+    for process in (bootstrap("a", None), bootstrap("a", None, "a")):
         assert isinstance(failure(process), NoSeedNorFounders)
         assert process.tick(0.0) == []
 
 
 def test_no_seed_answers() -> None:
-    a = birth("a", None, "b", "c")
+    a = bootstrap("a", None, "b", "c")
     assert isinstance(decode(a.handle_request(0.0, encode(Asking("x")))), Asking)
     for step in range(99):
         exchange(step / 10, a)
@@ -232,36 +232,38 @@ def test_no_seed_answers() -> None:
 
 
 def test_seeds_that_know_nothing_themselves() -> None:
-    a, b = birth("a", None, "b"), birth("b", None, "a")
+    a, b = bootstrap("a", None, "b"), bootstrap("b", None, "a")
     for step in range(102):
         exchange(step / 10, a, b)
     assert "host-b:7400 answered, but is neither in a cluster nor a founder" in str(failure(a))
 
 
 def test_another_cluster_than_expected() -> None:
-    a = birth("a", 1)
+    a = bootstrap("a", 1)
     for process in (
-        birth("b", None, "a", expected_cluster_id=bytes(16)),
-        birth("b", 2, "a", expected_cluster_id=bytes(16)),
+        bootstrap("b", None, "a", expected_cluster_id=bytes(16)),
+        bootstrap("b", 2, "a", expected_cluster_id=bytes(16)),
     ):
         settle(a, process)
         assert isinstance(failure(process), ClusterMismatch)
         assert "host-a:7400 belongs to cluster" in str(failure(process))
-    assert isinstance(a.outcome, Born)
-    expecting = birth("b", None, "a", expected_cluster_id=a.outcome.record.cluster_id)
+    assert isinstance(a.outcome, Founded)
+    expecting = bootstrap("b", None, "a", expected_cluster_id=a.outcome.record.cluster_id)
     settle(a, expecting)
     assert isinstance(expecting.outcome, Joined)
 
 
-def test_who_expects_a_cluster_founds_none() -> None:
-    a = birth("a", 1, expected_cluster_id=bytes(16))
+def test_a_node_that_expects_a_cluster_id_founds_none() -> None:
+    a = bootstrap("a", 1, expected_cluster_id=bytes(16))
     assert a.outcome is None
     assert a.tick(0.0) == []
 
 
 def test_a_name_that_is_taken() -> None:
-    one, b = birth("a", 3), birth("b", 3)
-    other = Birth(node_id="a", incarnation=5, host="elsewhere", port=1, founders=3, seeds=(address("b"), address("a")))
+    one, b = bootstrap("a", 3), bootstrap("b", 3)
+    other = Bootstrap(
+        node_id="a", incarnation=5, host="elsewhere", port=1, founders=3, seeds=(address("b"), address("a"))
+    )
     for step in range(40):
         exchange(step * ASK_INTERVAL_S, one, other, b)
     failed = [process for process in (one, other) if isinstance(process.outcome, Failed)]
@@ -283,14 +285,14 @@ def test_a_name_that_is_taken() -> None:
 )
 def test_bad_parameters_are_named(arguments: dict[str, Any], named: str) -> None:
     with pytest.raises(WireValueError, match=named):
-        Birth(**{"node_id": "a", "incarnation": 1, "host": "h", "port": 1, "founders": 1, **arguments})
+        Bootstrap(**{"node_id": "a", "incarnation": 1, "host": "h", "port": 1, "founders": 1, **arguments})
 
 
 # Asking
 
 
 def test_each_address_is_asked_once_at_a_time() -> None:
-    a = birth("a", 2, "b")
+    a = bootstrap("a", 2, "b")
     assert a.next_deadline() == float("-inf")
     assert [ask.address for ask in a.tick(0.0)] == [address("b")]
     assert a.tick(1.0) == []
@@ -302,8 +304,8 @@ def test_each_address_is_asked_once_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("message", [None, 5, b"", {}, {"kind": "standing"}, [1], {"kind": "known", "record": []}])
-def test_any_object_gets_an_answer_and_changes_nothing(message: object) -> None:
-    a = birth("a", 2, "b")
+def test_a_malformed_request_gets_a_reply_and_changes_nothing(message: object) -> None:
+    a = bootstrap("a", 2, "b")
     a.tick(0.0)
     before = a.handle_request(0.0, encode(Asking("x")))
     assert isinstance(decode(a.handle_request(0.0, message)), Refused)
@@ -312,11 +314,11 @@ def test_any_object_gets_an_answer_and_changes_nothing(message: object) -> None:
     assert "no answer from: host-b:7400" in a.waiting()
 
 
-# All at once, against faults
+# Random faults
 
 
 def swarm(seed: int) -> Faults:
-    """Faults whose kind and measure are drawn too."""
+    """Faults of random kind and intensity."""
     draw = random.Random(f"faults of {seed}")
     return Faults(
         loss=draw.choice((0.0, 0.05, 0.2, 0.4)),
@@ -340,8 +342,8 @@ def surplus(seed: int) -> Network:
 
 @pytest.mark.parametrize("build", [exact, surplus])
 @pytest.mark.slow
-def test_at_most_one_cluster_is_born_and_everyone_ends_in_it(build: Callable[[int], Network]) -> None:
-    """The network asserts it after every event; here the faults must have come where they hurt."""
+def test_at_most_one_cluster_is_founded_and_all_nodes_join_it(build: Callable[[int], Network]) -> None:
+    """The network asserts this after every event. The test checks that faults hit the critical moments."""
     kills = after_choice = complete = 0
     for seed in range(100):
         cluster = build(seed)
@@ -356,7 +358,7 @@ def test_at_most_one_cluster_is_born_and_everyone_ends_in_it(build: Callable[[in
 
 
 def test_a_kill_at_every_moment() -> None:
-    """One process is killed after the n-th event, for every n until the birth is over, and starts again."""
+    """One process is restarted after the n-th event, for every n until bootstrap is over."""
     quiet = Faults(until_s=3.0, loss=0.0, slow=0.0, kills_per_s=0.0, strike=0.0, clock_back=0.0)
     for moment in range(150):
         cluster = network(4, 3, 3, quiet)
@@ -368,13 +370,13 @@ def test_a_kill_at_every_moment() -> None:
 
 
 def one_phase(self: Founding) -> None:
-    """The planted mistake: a record counts as soon as all signatures have come together here."""
+    """The planted bug: a record counts as soon as one process has all signatures."""
     lock = self._locks.get(self.me.node_id)
     if lock is not None:
         self.decided = lock.value
 
 
-def test_the_faults_find_a_birth_in_one_phase(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_faults_expose_a_one_phase_agreement(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Founding, "_decide", one_phase)
     assert any(founds_two(exact(seed)) for seed in range(200))
 

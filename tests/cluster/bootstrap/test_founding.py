@@ -1,4 +1,4 @@
-"""The agreement of the founders, rule by rule; `test_birth` runs it against loss, kills and restarts."""
+"""The founders' agreement, rule by rule. `test_core` runs it under faults."""
 
 from itertools import permutations
 
@@ -13,7 +13,7 @@ from dynacache.cluster.placement.bootstrap_record import Candidate, Incarnations
 
 
 def candidate(node_id: str, incarnation: int = 1) -> Candidate:
-    """A process with an ordinary place."""
+    """A candidate with a default address, zone and weight."""
     return Candidate(node_id, incarnation, f"host-{node_id}", 7400, "", 1)
 
 
@@ -28,14 +28,14 @@ def round_of(*names: str) -> Incarnations:
 
 
 def talk(listener: Founding, *speakers: Founding, may_promise: bool = True) -> None:
-    """Let one hear others and go on."""
+    """Let one candidate merge others' states and advance."""
     for speaker in speakers:
         listener.absorb(speaker.standing())
         listener.advance(may_promise)
 
 
 def meet(*processes: Founding) -> None:
-    """Everyone hears everyone, without going on: all know each other and that they are known."""
+    """Let all candidates learn of each other, without advancing."""
     for _ in range(2):
         for listener, speaker in permutations(processes, 2):
             listener.absorb(speaker.standing())
@@ -70,7 +70,7 @@ def test_nobody_promises_before_the_seeds_have_answered() -> None:
 
 
 def test_nobody_promises_before_every_candidate_has_answered() -> None:
-    """c, known by name only, may hold a lock of which nobody here knows."""
+    """c has not answered, and may hold a lock that the others do not know."""
     a, b, c = founding("a", 2), founding("b", 2), founding("c", 2)
     meet(b, c)
     meet(a, b)
@@ -85,7 +85,7 @@ def test_nobody_promises_before_every_candidate_has_answered() -> None:
     assert a.standing().promise is not None
 
 
-def test_more_candidates_than_founders_the_lowest_ids_found() -> None:
+def test_with_surplus_candidates_the_lowest_ids_are_the_founders() -> None:
     processes = [founding(node_id, 2) for node_id in "dbca"]
     for _ in range(6):
         for listener, speaker in permutations(processes, 2):
@@ -101,7 +101,7 @@ def test_a_restart_raises_the_round_and_the_abandoned_one_never_completes() -> N
     late = b.standing()
     again = founding("b", 2, incarnation=2)
     a.absorb(again.standing())
-    a.absorb(late)  # the promise of the process that is dead
+    a.absorb(late)  # the dead process's promise
     a.advance(may_promise=True)
     assert a.standing().lock is None
     assert a.round == round_of("a", "b2")
@@ -113,7 +113,7 @@ def test_a_restart_raises_the_round_and_the_abandoned_one_never_completes() -> N
 
 
 def test_a_lock_outlives_a_restart() -> None:
-    """b locked and may have seen a's lock too: whatever comes later keeps to the founders of that round."""
+    """b locked and may have seen a's lock too, so later rounds must keep that round's founders."""
     a, b = founding("a", 2), founding("b", 2)
     meet(a, b)
     a.advance(may_promise=True)
@@ -146,7 +146,7 @@ def test_the_latest_lock_reported_wins() -> None:
     assert a.standing().lock == Lock(now, late.value)
 
 
-def test_late_copies_change_nothing() -> None:
+def test_late_duplicates_change_nothing() -> None:
     a, b = founding("a", 2), founding("b", 2)
     words = []
     for _ in range(4):
@@ -162,7 +162,7 @@ def test_late_copies_change_nothing() -> None:
             assert process.decided == decided
 
 
-def test_a_clock_set_back_is_made_good() -> None:
+def test_a_clock_set_back_raises_the_incarnation() -> None:
     a, b = founding("a", 2, incarnation=5), founding("b", 2, incarnation=7)
     b.absorb(a.standing())
     a_again = founding("a", 2, incarnation=3)
@@ -183,7 +183,7 @@ def test_the_same_incarnation_at_another_address_is_a_rival() -> None:
     assert a.name_taken_by is None
 
 
-def test_a_rival_that_keeps_rising_has_the_name() -> None:
+def test_a_rival_that_keeps_raising_its_incarnation_wins_the_name() -> None:
     a = founding("a", 2)
     for _ in range(MAX_RENUMBERINGS):
         a.absorb(Standing("a", a.numbers, (candidate("a", a.me.incarnation + 1),), None, None))
@@ -192,7 +192,7 @@ def test_a_rival_that_keeps_rising_has_the_name() -> None:
     assert a.name_taken_by == candidate("a", a.me.incarnation + 1)
 
 
-def test_candidates_beyond_the_limit_are_the_highest_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_highest_candidates_are_dropped_at_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynacache.cluster.bootstrap.founding.MAX_CANDIDATES", 3)
     z = founding("z", 2)
     for node_id in ("d", "c", "b", "a"):
@@ -219,7 +219,7 @@ def test_rounds_only_rise_with_knowledge(before: dict[str, int], news: dict[str,
 
 
 @given(knowledge, knowledge, knowledge)
-def test_rounds_of_equal_length_stand_in_one_order(a: dict[str, int], b: dict[str, int], c: dict[str, int]) -> None:
+def test_rounds_of_equal_length_are_totally_ordered(a: dict[str, int], b: dict[str, int], c: dict[str, int]) -> None:
     one, two, three = (tuple(sorted(known.items())[:2]) for known in (a, b, c))
     assert (one == two) + is_later(one, two) + is_later(two, one) == 1
     if is_later(one, two) and is_later(two, three):

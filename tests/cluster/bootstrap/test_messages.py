@@ -1,4 +1,4 @@
-"""The messages of the birth exchange: what is sent arrives, and nothing else gets in."""
+"""Bootstrap messages round-trip, and malformed ones are rejected."""
 
 import msgpack
 import pytest
@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from dynacache.cluster.bootstrap.messages import (
     MAX_CANDIDATES,
     Asking,
-    BirthMessage,
+    BootstrapMessage,
     Known,
     Lock,
     Numbers,
@@ -18,7 +18,7 @@ from dynacache.cluster.bootstrap.messages import (
     decode,
     encode,
 )
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.placement.checks import WireValueError
 
 A = Candidate("a", 1, "10.0.0.1", 7400, "east", 1)
@@ -26,9 +26,9 @@ B = Candidate("b", 2, "10.0.0.2", 7400, "", 2)
 ROUND = (("a", 1), ("b", 2))
 LOCK = Lock(ROUND, (A, B))
 NUMBERS = Numbers(2, 1024, 3)
-RECORD = BirthRecord.of_candidates([A, B], 1024, 3)
+RECORD = BootstrapRecord.of_candidates([A, B], 1024, 3)
 
-MESSAGES: list[BirthMessage] = [
+MESSAGES: list[BootstrapMessage] = [
     Standing("a", NUMBERS, (A,), None, None),
     Standing("a", NUMBERS, (A, B), Promise(ROUND, None), None),
     Standing("a", NUMBERS, (A, B), Promise(ROUND, LOCK), LOCK),
@@ -45,12 +45,12 @@ objects = st.recursive(
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_what_is_sent_arrives(message: BirthMessage) -> None:
+def test_messages_round_trip(message: BootstrapMessage) -> None:
     assert decode(msgpack.unpackb(msgpack.packb(encode(message)))) == message
 
 
 @pytest.mark.parametrize("message", MESSAGES)
-def test_a_later_release_may_add_keys(message: BirthMessage) -> None:
+def test_a_later_release_may_add_keys(message: BootstrapMessage) -> None:
     assert decode({**encode(message), "more": 1}) == message
 
 
@@ -61,7 +61,7 @@ def test_anything_else_is_refused(wire: object) -> None:
 
 
 @given(st.sampled_from(MESSAGES), st.data())
-def test_a_message_with_one_value_exchanged_is_refused_or_valid(message: BirthMessage, data: st.DataObject) -> None:
+def test_a_message_with_one_value_replaced_is_refused_or_valid(message: BootstrapMessage, data: st.DataObject) -> None:
     wire = msgpack.unpackb(msgpack.packb(encode(message)))
     target, key = wire, data.draw(st.sampled_from(sorted(wire)))
     while isinstance(target[key], list) and target[key] and data.draw(st.booleans()):
@@ -92,12 +92,12 @@ def test_a_message_with_one_value_exchanged_is_refused_or_valid(message: BirthMe
         ({"lock": [[["a", 1]], []]}, "candidates: got"),
     ],
 )
-def test_what_is_wrong_is_named(changes: dict[str, object], named: str) -> None:
+def test_errors_name_the_bad_field(changes: dict[str, object], named: str) -> None:
     with pytest.raises(WireValueError, match=f"^{named}"):
         decode({**encode(MESSAGES[2]), **changes})
 
 
 def test_record_and_table_must_belong_together() -> None:
-    other = BirthRecord.of_candidates([A], 1024, 3)
+    other = BootstrapRecord.of_candidates([A], 1024, 3)
     with pytest.raises(WireValueError, match="member table: got cluster"):
         decode({**encode(MESSAGES[4]), "table": other.first_table([A]).to_wire()})

@@ -1,31 +1,31 @@
-"""The place that a cluster gives to a starting process."""
+"""The member entry that a starting process gets."""
 
 import attrs
 import pytest
 
-from dynacache.cluster.bootstrap.outcome import Born, Failed, Joined, outcome_of
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined, outcome_of
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.placement.checks import U64_MAX
 from dynacache.cluster.placement.table import MAX_MEMBERS, MemberEntry, MemberState, MemberTable
 from dynacache.errors import StartupError
 
 A = Candidate("a", 5, "10.0.0.1", 7400, "east", 2)
 B = Candidate("b", 5, "10.0.0.2", 7400, "west", 1)
-RECORD = BirthRecord.of_candidates([A, B], 1024, 3)
+RECORD = BootstrapRecord.of_candidates([A, B], 1024, 3)
 TABLE = RECORD.first_table([A, B])
 RESTARTED = Candidate("a", 9, "10.0.0.9", 7401, "north", 1)
 
 
 def with_state(state: MemberState) -> MemberTable:
-    """The table in which `a` has gone on to another state."""
+    """The table with `a` in another state."""
     return TABLE.with_entry(attrs.evolve(TABLE.entries["a"], version=2, state=state))
 
 
 def test_a_founder_is_complete() -> None:
-    assert outcome_of(RECORD, TABLE, A) == Born(RECORD, TABLE, TABLE.entries["a"])
+    assert outcome_of(RECORD, TABLE, A) == Founded(RECORD, TABLE, TABLE.entries["a"])
 
 
-def test_a_founder_started_again_keeps_its_place_but_is_not_complete() -> None:
+def test_a_restarted_founder_stays_in_the_ring_but_is_not_complete() -> None:
     outcome = outcome_of(RECORD, TABLE, RESTARTED)
     assert isinstance(outcome, Joined)
     assert not outcome.complete
@@ -49,7 +49,7 @@ def test_a_later_node_is_outside() -> None:
 
 @pytest.mark.parametrize("state", [MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED])
 @pytest.mark.parametrize("process", [A, RESTARTED])
-def test_who_has_no_place_any_more_is_outside(process: Candidate, state: MemberState) -> None:
+def test_a_node_that_left_the_ring_is_outside(process: Candidate, state: MemberState) -> None:
     outcome = outcome_of(RECORD, with_state(state), process)
     assert isinstance(outcome, Joined)
     assert outcome.entry.state is MemberState.OUTSIDE
@@ -60,14 +60,14 @@ def test_who_has_no_place_any_more_is_outside(process: Candidate, state: MemberS
 @pytest.mark.parametrize(
     "state", [MemberState.JOINING, MemberState.SETTLING, MemberState.LEAVING, MemberState.RETIRING]
 )
-def test_a_transition_is_resumed_by_whoever_carries_it_on(state: MemberState) -> None:
+def test_a_restart_resumes_a_ring_change(state: MemberState) -> None:
     outcome = outcome_of(RECORD, with_state(state), RESTARTED)
     assert isinstance(outcome, Joined)
     assert outcome.entry.state is state
 
 
 @pytest.mark.parametrize("level", [2, 3])
-def test_who_was_removed_takes_a_new_place(level: int) -> None:
+def test_a_removed_node_starts_a_new_membership(level: int) -> None:
     removed = TABLE.with_entry(TABLE.entries["a"].at_removal(level))
     outcome = outcome_of(RECORD, removed, RESTARTED)
     assert isinstance(outcome, Joined)
@@ -75,7 +75,7 @@ def test_who_was_removed_takes_a_new_place(level: int) -> None:
     assert outcome.table.entries["a"] == outcome.entry, "the old place is over"
 
 
-def test_who_is_outside_or_condemned_keeps_that() -> None:
+def test_an_outside_or_condemned_node_keeps_its_state() -> None:
     outside = outcome_of(RECORD, with_state(MemberState.OUTSIDE), RESTARTED)
     condemned = outcome_of(RECORD, TABLE.with_entry(TABLE.entries["a"].at_removal(1)), RESTARTED)
     assert isinstance(outside, Joined)
@@ -84,7 +84,7 @@ def test_who_is_outside_or_condemned_keeps_that() -> None:
     assert (condemned.entry.removal, condemned.entry.state, condemned.entry.place) == (1, MemberState.NORMAL, 5)
 
 
-def test_without_room_the_start_fails() -> None:
+def test_a_full_table_fails_the_start() -> None:
     for table in (
         MemberTable.of(
             RECORD.cluster_id, 1024, 3, (attrs.evolve(TABLE.entries["b"], node_id=f"n{n}") for n in range(MAX_MEMBERS))

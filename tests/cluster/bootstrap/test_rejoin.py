@@ -5,15 +5,16 @@ import random
 import attrs
 import pytest
 
-from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Birth, Born, Joined
+from dynacache.cluster.bootstrap.core import REJOIN_WAIT_S, Bootstrap
 from dynacache.cluster.bootstrap.messages import Known, encode
+from dynacache.cluster.bootstrap.outcome import Founded, Joined
 from dynacache.cluster.bootstrap.rejoin import NodeAcceptor
 from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import AddressInUse, AuthenticationFailed, ClusterMismatch
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
 from dynacache.wire.messages import BIRTH, PROOF, TABLE
-from tests.cluster.bootstrap.test_core import address, birth, exchange, failure, settle
+from tests.cluster.bootstrap.test_core import address, bootstrap, exchange, failure, settle
 
 
 def call(member, founder, message=None, proof=None):
@@ -33,14 +34,14 @@ def call(member, founder, message=None, proof=None):
 
 
 def survivor(founders=1):
-    a, b = birth("a", founders), birth("b", founders, "a")
+    a, b = bootstrap("a", founders), bootstrap("b", founders, "a")
     settle(a, b)
     return b
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_a_sole_founder_rejoins_before_it_serves_although_a_call_is_lost(seed):
-    member, founder = survivor(), birth("a", 1, incarnation=2, rejoin_wait_s=REJOIN_WAIT_S)
+    member, founder = survivor(), bootstrap("a", 1, incarnation=2, rejoin_wait_s=REJOIN_WAIT_S)
     now_s, start_s, calls = 10.0, random.Random(seed).uniform(11, 15), 0
     while founder.outcome is None:
         now_s += 0.01
@@ -54,16 +55,16 @@ def test_a_sole_founder_rejoins_before_it_serves_although_a_call_is_lost(seed):
 
 
 def test_after_a_restart_of_all_nodes_a_new_cluster_starts():
-    founder, other = birth("b", 1, rejoin_wait_s=REJOIN_WAIT_S), birth("a", 1, "b")
+    founder, other = bootstrap("b", 1, rejoin_wait_s=REJOIN_WAIT_S), bootstrap("a", 1, "b")
     exchange(0.0, founder, other)
     assert founder.outcome is other.outcome is None
     settle(founder, other)
-    assert isinstance(founder.outcome, Born)
+    assert isinstance(founder.outcome, Founded)
     assert other.cluster_id == founder.cluster_id
 
 
 def test_a_late_call_brings_the_founder_back_as_a_new_incarnation():
-    member, founder = survivor(), birth("a", 1, incarnation=2)
+    member, founder = survivor(), bootstrap("a", 1, incarnation=2)
     call(member, founder, [TABLE, 0, member.outcome.table.to_wire()])
     call(member, founder)
     founder.rejoin()
@@ -74,24 +75,24 @@ def test_a_late_call_brings_the_founder_back_as_a_new_incarnation():
 @pytest.mark.parametrize("case", ["other founders", "other name", "left", "grown", "no secret"])
 def test_unrelated_clusters_do_not_merge(case):
     member = survivor(2 if case == "other founders" else 1)
-    founder = birth("x" if case == "other name" else "a", 1, incarnation=2)
+    founder = bootstrap("x" if case == "other name" else "a", 1, incarnation=2)
     if case == "left":
         table = member.outcome.table
         member.set_table(table.with_entry(attrs.evolve(table.entries["a"], state=MemberState.LEFT, version=9)))
     if case == "grown":
-        settle(founder, joiner := birth("c", None, "a"))
+        settle(founder, joiner := bootstrap("c", None, "a"))
         founder.set_table(joiner.outcome.table)
     call(member, founder, proof=[PROOF, b""] if case == "no secret" else None)
     assert founder.next_cluster is None
 
 
 def namesake(founders):
-    return Birth(node_id="a", incarnation=9, host="elsewhere", port=1, founders=founders, seeds=(address("b"),))
+    return Bootstrap(node_id="a", incarnation=9, host="elsewhere", port=1, founders=founders, seeds=(address("b"),))
 
 
 @pytest.mark.parametrize("founders", [None, 2])
 def test_a_newcomer_with_the_name_of_a_live_node_is_refused(founders):
-    a, b, twin = birth("a", 2), birth("b", 2, "a"), namesake(founders)
+    a, b, twin = bootstrap("a", 2), bootstrap("b", 2, "a"), namesake(founders)
     settle(a, b)
     settle(a, b, twin, start_s=5.0)
     assert isinstance(failure(twin), AddressInUse)
@@ -100,6 +101,6 @@ def test_a_newcomer_with_the_name_of_a_live_node_is_refused(founders):
 
 @pytest.mark.parametrize("is_address_reused", [False, True])
 def test_a_restart_at_a_new_address_keeps_the_name(is_address_reused):
-    moved, others = namesake(None), [birth("a", 1)] if is_address_reused else []
+    moved, others = namesake(None), [bootstrap("a", 1)] if is_address_reused else []
     settle(survivor(2), moved, *others, start_s=5.0)
     assert (moved.outcome.entry.host, moved.outcome.entry.state) == ("elsewhere", MemberState.NORMAL)

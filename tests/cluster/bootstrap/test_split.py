@@ -3,16 +3,17 @@
 import attrs
 import pytest
 
-from dynacache.cluster.bootstrap.core import Birth, Joined
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.cluster.bootstrap.messages import Known
+from dynacache.cluster.bootstrap.outcome import Joined
 from dynacache.cluster.bootstrap.split import FORGET_AFTER_S
 from dynacache.cluster.placement.table import MemberState
 from dynacache.errors import AddressInUse
-from tests.cluster.bootstrap.test_core import birth, failure, settle
+from tests.cluster.bootstrap.test_core import bootstrap, failure, settle
 
 
 def founded(names, incarnation=1):
-    founders = [birth(name, len(names), *names, incarnation=incarnation) for name in names]
+    founders = [bootstrap(name, len(names), *names, incarnation=incarnation) for name in names]
     settle(*founders)
     return founders
 
@@ -21,7 +22,7 @@ def late_member(names="abc", **options):
     founders = founded(names)
     if options.pop("is_pinned", False):
         options["expected_cluster_id"] = founders[0].cluster_id
-    member = birth("m", None, names[0], **options)
+    member = bootstrap("m", None, names[0], **options)
     settle(*founders, member)
     member.set_table(
         member.outcome.table.with_entry(attrs.evolve(member.outcome.entry, state=MemberState.NORMAL, version=4))
@@ -30,7 +31,7 @@ def late_member(names="abc", **options):
 
 
 def test_founders_that_start_slowly_are_called_back_into_their_cluster():
-    member, again = late_member(), birth("b", 3, *"abc", incarnation=2)
+    member, again = late_member(), bootstrap("b", 3, *"abc", incarnation=2)
     settle(member, again, start_s=2.0)
     assert again.cluster_id == member.cluster_id
 
@@ -42,7 +43,11 @@ def test_a_member_follows_its_restarted_founders(old, new):
     assert [each.next_cluster for each in founders] == [None] * 3
     member.rejoin()
     assert member.cluster_id == founders[0].cluster_id
-    assert (member.outcome.entry.state, member.wants_place, member.why_replaced()) == (MemberState.OUTSIDE, True, None)
+    assert (member.outcome.entry.state, member.wants_to_join, member.why_replaced()) == (
+        MemberState.OUTSIDE,
+        True,
+        None,
+    )
 
 
 @pytest.mark.parametrize(("option", "remedy"), [("is_durable", "delete its data"), ("is_pinned", "cluster.cluster_id")])
@@ -79,7 +84,7 @@ def test_only_one_side_gives_way_if_the_clocks_were_set_back():
 @pytest.mark.parametrize("founders", [None, 1])
 def test_a_directory_at_a_new_address_is_used_only_if_its_node_is_gone(is_running, founders):
     a, b = founded("ab")
-    copy = Birth(node_id="a", incarnation=9, host="elsewhere", port=1, founders=founders)
+    copy = Bootstrap(node_id="a", incarnation=9, host="elsewhere", port=1, founders=founders)
     copy.resume(Known("a", a.outcome.record, a.outcome.table))
     settle(copy, b, *[a] * is_running, start_s=100.0)
     if is_running:

@@ -1,4 +1,4 @@
-"""The catalogue: a merge that does not care about order, a journal that leaves nothing out, limits that hold."""
+"""The catalogue's merge, journal and limits."""
 
 import pytest
 from hypothesis import given
@@ -41,7 +41,9 @@ def test_equal_digests_mean_equal_maps(first: list[Entry], second: list[Entry]) 
 
 
 @given(ENTRIES, ENTRIES, st.integers(0, 80))
-def test_what_changed_after_a_number_is_all_a_peer_lacks(before: list[Entry], since: list[Entry], limit: int) -> None:
+def test_changes_after_a_sequence_number_are_all_that_a_peer_lacks(
+    before: list[Entry], since: list[Entry], limit: int
+) -> None:
     source = filled(before)
     peer, reached = filled(before), source.sequence
     for entry in since:
@@ -58,7 +60,7 @@ def test_what_changed_after_a_number_is_all_a_peer_lacks(before: list[Entry], si
 
 
 @given(ENTRIES)
-def test_the_journal_tells_each_name_once_in_order_of_its_last_change(entries: list[Entry]) -> None:
+def test_the_journal_lists_each_name_once_in_order_of_last_change(entries: list[Entry]) -> None:
     catalogue = Catalogue()
     order: list[bytes] = []
     for entry in entries:
@@ -87,7 +89,7 @@ def test_the_journal_does_not_grow_with_changes_of_one_name() -> None:
     assert catalogue.after(5_000, 100) == (9_999, [(b"Na", 9_999, b"")])
 
 
-def test_listeners_hear_what_is_taken_and_judges_leave_out() -> None:
+def test_listeners_get_only_accepted_entries() -> None:
     catalogue, heard = Catalogue(), list[Entry]()
     catalogue.listeners.append(lambda name, stamp, value: heard.append((name, stamp, value)))
     catalogue.accepts.append(lambda name, stamp, value: stamp > 3)
@@ -122,6 +124,6 @@ def test_limits(monkeypatch: pytest.MonkeyPatch) -> None:
         ((b"N", 1, b"x" * (VALUE_LIMIT_BYTES + 1)), f"at most {VALUE_LIMIT_BYTES} bytes"),
     ],
 )
-def test_what_no_catalogue_may_hold(entry: tuple[object, object, object], said: str) -> None:
+def test_malformed_entries_are_refused(entry: tuple[object, object, object], said: str) -> None:
     with pytest.raises(InvalidRequest, match=said):
         check_entry(*entry)

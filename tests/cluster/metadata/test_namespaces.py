@@ -65,7 +65,7 @@ def test_an_escaped_key_of_the_largest_size_is_accepted() -> None:
     assert Namespaces(Catalogue()).of(qualify("a" * 64, b"k" * 1024)) is DEFAULTS
 
 
-def test_a_change_may_demand_the_version_it_saw() -> None:
+def test_a_change_may_require_an_expected_version() -> None:
     namespaces = Namespaces(Catalogue())
     namespaces.catalogue.merge(*namespaces.change("web", {"sliding": True}, 0, 7))
     with pytest.raises(InvalidRequest, match="version: got 0, expected 7: the settings of namespace web were changed"):
@@ -90,7 +90,7 @@ def test_the_number_of_settings_is_bounded(monkeypatch: pytest.MonkeyPatch) -> N
     assert len(namespaces._by_prefix) <= 2
 
 
-def test_records_of_other_kinds_and_names_are_left_alone() -> None:
+def test_entries_of_other_kinds_and_names_are_ignored() -> None:
     namespaces = Namespaces(Catalogue())
     heard: list[str] = []
     namespaces.changed.append(heard.append)
@@ -105,7 +105,7 @@ def test_records_of_other_kinds_and_names_are_left_alone() -> None:
     assert namespaces.keeps_newest(b"plain")
 
 
-def test_clients_are_told_of_compression_alone() -> None:
+def test_for_clients_returns_only_compression() -> None:
     namespaces = Namespaces(Catalogue())
     changed(namespaces, "web", sliding=True)
     changed(namespaces, "big", compression="zstandard")
@@ -119,7 +119,7 @@ def test_the_default_namespace_has_no_share_of_its_own() -> None:
         namespaces.change("", {"memory_share": 0.5}, None, 1)
 
 
-def test_the_number_of_groups_is_the_stores() -> None:
+def test_the_group_limit_matches_the_store() -> None:
     namespaces = Namespaces(Catalogue())
     changed(namespaces, "", eviction="lru")
     for number in range(GROUPS_LIMIT):
@@ -130,7 +130,7 @@ def test_the_number_of_groups_is_the_stores() -> None:
     changed(namespaces, "plain", sliding=True)
 
 
-def test_a_factor_is_that_of_keys_and_the_clusters_own_is_none() -> None:
+def test_keys_carry_a_factor_unless_it_is_the_cluster_default() -> None:
     namespaces = Namespaces(Catalogue(), 3)
     changed(namespaces, "wide", replication_factor=5)
     changed(namespaces, "same", replication_factor=3)
@@ -164,7 +164,7 @@ def test_a_factor_is_chosen_with_the_first_setting() -> None:
     assert namespaces.factor("wide") == 2
 
 
-def test_a_node_that_may_lack_settings_refuses_namespaces_and_nothing_else() -> None:
+def test_a_node_that_may_lack_settings_refuses_only_named_namespaces() -> None:
     namespaces = Namespaces(Catalogue(), 3)
     namespaces.is_known = False
     with pytest.raises(NotReady):
@@ -186,5 +186,5 @@ def test_a_node_that_may_lack_settings_refuses_namespaces_and_nothing_else() -> 
         (b"E", ""),
     ],
 )
-def test_what_an_entry_of_the_catalogue_is_about(entry: bytes, name: str) -> None:
+def test_the_namespace_of_a_catalogue_entry(entry: bytes, name: str) -> None:
     assert namespace_concerned(entry) == name

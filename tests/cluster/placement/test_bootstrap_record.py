@@ -1,4 +1,4 @@
-"""The birth record: a pure function of its founders, told apart from every other, refused when it does not add up."""
+"""The bootstrap record is a pure function of its founders, and is verified when parsed."""
 
 import random
 
@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate, incarnations_from_wire
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate, incarnations_from_wire
 from dynacache.cluster.placement.checks import WireValueError
 from dynacache.cluster.placement.table import MemberState
 
@@ -27,42 +27,40 @@ candidates = st.lists(
 
 
 @given(candidates, st.randoms(use_true_random=False))
-def test_whoever_sees_the_same_candidates_writes_the_same_record(
-    founders: list[Candidate], draw: random.Random
-) -> None:
+def test_the_same_candidates_give_the_same_record(founders: list[Candidate], draw: random.Random) -> None:
     shuffled = draw.sample(founders, len(founders))
-    assert BirthRecord.of_candidates(founders, 1024, 3) == BirthRecord.of_candidates(shuffled, 1024, 3)
+    assert BootstrapRecord.of_candidates(founders, 1024, 3) == BootstrapRecord.of_candidates(shuffled, 1024, 3)
 
 
 def test_the_cluster_id_never_changes() -> None:
-    """A node that came back with another release must find its cluster again."""
-    record = BirthRecord.derive((("a", 1), ("b", 2**63)), 1024, 3)
+    """A node that restarts with another release must find its cluster again."""
+    record = BootstrapRecord.derive((("a", 1), ("b", 2**63)), 1024, 3)
     assert record.cluster_id.hex() == "6c3fb6bf7f52604e1752198caecd0dfa"
 
 
-def test_each_part_counts() -> None:
+def test_every_field_changes_the_cluster_id() -> None:
     records = [
-        BirthRecord.derive((("a", 1), ("b", 1)), 1024, 3),
-        BirthRecord.derive((("a", 1), ("b", 2)), 1024, 3),
-        BirthRecord.derive((("a", 1), ("c", 1)), 1024, 3),
-        BirthRecord.derive((("a", 1),), 1024, 3),
-        BirthRecord.derive((("a", 1), ("b", 1)), 2048, 3),
-        BirthRecord.derive((("a", 1), ("b", 1)), 1024, 2),
+        BootstrapRecord.derive((("a", 1), ("b", 1)), 1024, 3),
+        BootstrapRecord.derive((("a", 1), ("b", 2)), 1024, 3),
+        BootstrapRecord.derive((("a", 1), ("c", 1)), 1024, 3),
+        BootstrapRecord.derive((("a", 1),), 1024, 3),
+        BootstrapRecord.derive((("a", 1), ("b", 1)), 2048, 3),
+        BootstrapRecord.derive((("a", 1), ("b", 1)), 1024, 2),
     ]
     assert len({record.cluster_id for record in records}) == len(records)
 
 
 @given(candidates)
-def test_the_wire_keeps_records_and_candidates(founders: list[Candidate]) -> None:
-    record = BirthRecord.of_candidates(founders, 256, 2)
-    assert BirthRecord.from_wire(msgpack.unpackb(msgpack.packb(record.to_wire()))) == record
+def test_records_and_candidates_round_trip(founders: list[Candidate]) -> None:
+    record = BootstrapRecord.of_candidates(founders, 256, 2)
+    assert BootstrapRecord.from_wire(msgpack.unpackb(msgpack.packb(record.to_wire()))) == record
     for founder in founders:
         assert Candidate.from_wire(msgpack.unpackb(msgpack.packb(founder.to_wire()))) == founder
 
 
 @given(candidates)
 def test_the_first_table_holds_the_founders(founders: list[Candidate]) -> None:
-    record = BirthRecord.of_candidates(founders, 256, 2)
+    record = BootstrapRecord.of_candidates(founders, 256, 2)
     table = record.first_table(founders)
     assert (table.cluster_id, table.partition_count, table.replication_factor) == (record.cluster_id, 256, 2)
     assert [(entry.node_id, entry.generation) for entry in table.entries.values()] == list(record.founders)
@@ -70,19 +68,19 @@ def test_the_first_table_holds_the_founders(founders: list[Candidate]) -> None:
     assert [entry.port for entry in table.entries.values()] == [item.port for item in sorted(founders)]
 
 
-def test_only_the_very_process_is_a_founder() -> None:
-    record = BirthRecord.derive((("a", 1), ("b", 2)), 1024, 3)
+def test_only_the_original_process_is_a_founder() -> None:
+    record = BootstrapRecord.derive((("a", 1), ("b", 2)), 1024, 3)
     assert record.is_founded_by("b", 2)
     assert not record.is_founded_by("b", 3)
     assert not record.is_founded_by("c", 2)
 
 
-def test_a_record_that_does_not_add_up_is_refused() -> None:
-    wire = BirthRecord.derive((("a", 1), ("b", 2)), 1024, 3).to_wire()
+def test_a_record_with_a_wrong_cluster_id_is_refused() -> None:
+    wire = BootstrapRecord.derive((("a", 1), ("b", 2)), 1024, 3).to_wire()
     with pytest.raises(WireValueError, match=r"cluster id: got 0{32}, expected .* follows from the founders"):
-        BirthRecord.from_wire([bytes(16), *wire[1:]])
+        BootstrapRecord.from_wire([bytes(16), *wire[1:]])
     with pytest.raises(WireValueError, match="cluster id"):
-        BirthRecord.from_wire([*wire[:3], [["a", 1], ["b", 3]]])
+        BootstrapRecord.from_wire([*wire[:3], [["a", 1], ["b", 3]]])
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Values from elsewhere: exactly the expected type, within bounds, or an error that names them."""
+"""Validation of values from the wire."""
 
 from collections.abc import Callable
 
@@ -10,7 +10,7 @@ from dynacache.cluster.placement.checks import WireValueError, integer, octets, 
 from dynacache.errors import ProtocolError
 
 
-def test_what_fits_is_returned_as_it_is() -> None:
+def test_valid_values_are_returned_unchanged() -> None:
     assert integer(5, "port", 1, 5) == 5
     assert text("né", "name", 1, 2) == "né"
     assert octets(b"ab", "id", 2) == b"ab"
@@ -33,7 +33,7 @@ def test_what_fits_is_returned_as_it_is() -> None:
         lambda: sequence([], "port", 1, 5),
     ],
 )
-def test_what_does_not_fit_is_named(check: Callable[[], object]) -> None:
+def test_errors_name_the_invalid_value(check: Callable[[], object]) -> None:
     with pytest.raises(WireValueError, match=r"^port: got .*, expected ") as caught:
         check()
     assert isinstance(caught.value, ProtocolError)
@@ -41,10 +41,10 @@ def test_what_does_not_fit_is_named(check: Callable[[], object]) -> None:
 
 
 @given(st.one_of(st.binary(), st.text(), st.integers(), st.lists(st.integers(), max_size=200)))
-def test_what_is_shown_fits_a_message(value: object) -> None:
+def test_shown_values_are_truncated(value: object) -> None:
     assert len(shown(value)) <= 330
     assert shown(value).isprintable()
 
 
-def test_a_long_number_is_cut() -> None:
+def test_a_long_number_is_truncated() -> None:
     assert len(shown(10**500)) < 90

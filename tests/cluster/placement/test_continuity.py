@@ -1,4 +1,4 @@
-"""What is gained by a new table: nothing that was held without a break, everything else."""
+"""Which partitions a node gains with a new table."""
 
 from random import Random
 
@@ -26,7 +26,7 @@ def moved(table: MemberTable, node_id: str, state: MemberState, steps: int = 1) 
 
 
 def removed(table: MemberTable, node_id: str, level: int) -> MemberTable:
-    """The table after others went on with a removal."""
+    """The table after a removal has advanced."""
     return table.with_entry(table.entries[node_id].at_removal(level))
 
 
@@ -41,7 +41,7 @@ def displaced(table: MemberTable, node_id: str) -> BitMap:
     return Placement.from_table(table).owned_by(node_id) - with_x.owned_by(node_id)
 
 
-def test_a_join_seen_step_by_step_gains_the_joiner_its_share_once() -> None:
+def test_a_joiner_gains_its_share_once() -> None:
     outside = FOUR.with_entry(entry("x", S.OUTSIDE))
     joining = moved(outside, "x", S.JOINING)
     settling = moved(joining, "x", S.SETTLING)
@@ -54,7 +54,7 @@ def test_a_join_seen_step_by_step_gains_the_joiner_its_share_once() -> None:
             assert not gain(before, after, node_id)
 
 
-def test_a_leave_gains_the_others_its_share_once() -> None:
+def test_the_others_gain_the_share_of_a_leaver_once() -> None:
     leaving = moved(FOUR, "node-0", S.LEAVING)
     retiring = moved(leaving, "node-0", S.RETIRING)
     left = moved(retiring, "node-0", S.LEFT)
@@ -65,7 +65,7 @@ def test_a_leave_gains_the_others_its_share_once() -> None:
         assert not gain(retiring, left, node_id)
 
 
-def test_a_removal_gains_the_others_its_share_once() -> None:
+def test_the_others_gain_the_share_of_a_removed_member_once() -> None:
     condemned, removing, gone = (removed(FOUR, "node-0", level) for level in (1, 2, 3))
     for node_id in ("node-1", "node-2", "node-3"):
         assert not gain(FOUR, condemned, node_id)
@@ -74,7 +74,7 @@ def test_a_removal_gains_the_others_its_share_once() -> None:
         assert not gain(removing, gone, node_id)
 
 
-def test_a_joiner_that_is_removed_while_joining_costs_nobody_anything() -> None:
+def test_removing_a_joining_member_changes_no_other_replica() -> None:
     joining = FOUR.with_entry(entry("x", S.JOINING))
     removing = removed(joining, "x", 2)
     for node_id in FOUR.entries:
@@ -82,20 +82,20 @@ def test_a_joiner_that_is_removed_while_joining_costs_nobody_anything() -> None:
         assert not gain(removing, removed(joining, "x", 3), node_id)
 
 
-def test_a_joiner_that_may_have_become_a_member_costs_the_displaced_their_share() -> None:
+def test_displaced_owners_regain_the_share_of_a_joiner_that_may_have_finished() -> None:
     settling = FOUR.with_entry(entry("x", S.SETTLING))
     assert gain(settling, removed(settling, "x", 2), "node-0") == displaced(FOUR, "node-0")
 
 
 @pytest.mark.parametrize("state", [S.LEFT, S.REMOVED])
-def test_who_missed_a_member_that_came_and_went_distrusts_what_it_would_have_lost(state: MemberState) -> None:
+def test_a_node_that_missed_a_join_and_removal_distrusts_the_affected_partitions(state: MemberState) -> None:
     came_and_went = entry("x", state) if state is S.LEFT else entry("x").at_removal(3)
     after = FOUR.with_entry(attrs.evolve(came_and_went, version=6))
     before = FOUR.with_entry(entry("x", S.JOINING))
     assert gain(before, after, "node-0") == gain(FOUR, after, "node-0") == displaced(FOUR, "node-0")
 
 
-def test_two_changes_at_once_are_in_no_known_order() -> None:
+def test_the_order_of_two_simultaneous_changes_is_unknown() -> None:
     before = FOUR.with_entry(entry("x", S.SETTLING))
     after = removed(moved(before, "x", S.NORMAL), "node-1", 2)
     lost_meanwhile = displaced(FOUR, "node-0") & Placement.from_table(after).owned_by("node-0")
@@ -103,7 +103,7 @@ def test_two_changes_at_once_are_in_no_known_order() -> None:
     assert lost_meanwhile <= gain(before, after, "node-0")
 
 
-def test_who_became_a_member_before_we_heard_of_it_may_have_done_so_before_another_change() -> None:
+def test_an_unseen_join_may_have_preceded_another_change() -> None:
     before = moved(FOUR.with_entry(entry("x", S.SETTLING)), "node-1", S.LEAVING)
     after = moved(before, "x", S.NORMAL)
     lost_meanwhile = displaced(FOUR, "node-0") & Placement.from_table(after).owned_by("node-0")
@@ -111,7 +111,7 @@ def test_who_became_a_member_before_we_heard_of_it_may_have_done_so_before_anoth
     assert lost_meanwhile <= gain(before, after, "node-0")
 
 
-def test_a_copy_made_to_take_one_place_does_not_count_in_another() -> None:
+def test_a_replica_transferred_to_replace_one_owner_cannot_replace_another() -> None:
     before = FOUR.with_entry(entry("x", S.JOINING))
     after = removed(before, "node-0", 3)
     again = gain(before, after, "x")
@@ -142,7 +142,7 @@ MODELLED = next(
 
 
 @given(st.integers(0, 2**32))
-def test_it_is_the_rule_of_the_model(seed: int) -> None:
+def test_gained_matches_the_model(seed: int) -> None:
     draw = Random(seed)
     views = [model.first_view()]
     for _ in range(draw.randint(1, 8)):
@@ -158,7 +158,7 @@ def test_it_is_the_rule_of_the_model(seed: int) -> None:
 
 
 def _later(draw: Random, view: model.View) -> model.View:
-    """A table one step on, and a chance to merge."""
+    """A table one step later, possibly merged."""
     name = draw.choice(model.NODES)
     known = view[model.NODES.index(name)]
     following = {S.OUTSIDE: [S.JOINING], S.JOINING: [S.SETTLING, S.OUTSIDE], S.SETTLING: [S.NORMAL]}
@@ -179,18 +179,18 @@ def factored(table: MemberTable, factor: int = 2, born_ms: int = 100) -> MemberT
 
 
 def of_factor(partitions: BitMap, factor: int = 2) -> BitMap:
-    """Those of the partitions that are of a factor."""
+    """The partitions that belong to a factor."""
     return partitions & BitMap(range(factor * 1024, (factor + 1) * 1024))
 
 
-def test_who_was_a_member_all_the_way_gains_nothing_by_a_new_factor() -> None:
+def test_a_continuous_member_gains_nothing_by_a_new_factor() -> None:
     assert not gain(FOUR, factored(FOUR), "node-1")
     joined = FOUR.with_entry(entry("x"))
     assert not gained(Placement.from_table(joined), Placement.from_table(factored(joined)), "x")
 
 
 @pytest.mark.parametrize("state", [S.OUTSIDE, S.JOINING, S.SETTLING])
-def test_who_was_about_to_be_one_gains_all_of_a_factor_that_comes_then(state: MemberState) -> None:
+def test_a_joining_member_gains_all_partitions_of_a_new_factor(state: MemberState) -> None:
     before = FOUR.with_entry(entry("x", state))
     after = factored(moved(before, "x", S.JOINING) if state is S.OUTSIDE else before)
     owned = Placement.from_table(after).owned_by("x")
@@ -199,7 +199,7 @@ def test_who_was_about_to_be_one_gains_all_of_a_factor_that_comes_then(state: Me
     assert not gain(before, after, "node-1") - gain(before, attrs.evolve(after, factors=()), "node-1")
 
 
-def test_who_has_begun_without_memory_since_a_factor_was_born_gains_all_of_it() -> None:
+def test_a_node_that_started_empty_after_a_factor_was_created_gains_all_of_it() -> None:
     before, after = Placement.from_table(FOUR), Placement.from_table(factored(FOUR, born_ms=100))
     assert gained(before, after, "node-1", memory_ms=101) == of_factor(after.owned_by("node-1"))
     assert not gained(before, after, "node-1", memory_ms=100)
@@ -210,7 +210,7 @@ def test_who_has_begun_without_memory_since_a_factor_was_born_gains_all_of_it() 
     )
 
 
-def test_a_join_that_was_slept_through_counts_for_every_factor() -> None:
+def test_a_missed_join_counts_for_every_factor() -> None:
     away = factored(FOUR)
     later = removed(away.with_entry(entry("x", S.NORMAL)), "x", 3)
     lost = Placement.from_table(away).owned_by("node-1") - Placement.from_table(away.with_entry(entry("x"))).owned_by(

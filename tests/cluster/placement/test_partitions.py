@@ -1,4 +1,4 @@
-"""Keys to partitions and leaves: stable for ever, even, and the same unit for everyone."""
+"""Keys map to partitions and leaves evenly, and in the same way in every release."""
 
 import pytest
 from hypothesis import given
@@ -25,7 +25,7 @@ hashes = st.integers(0, 2**32 - 1)
 
 
 def test_the_hash_never_changes() -> None:
-    """Data on disk and in other releases lies where these numbers say."""
+    """Stored data and other releases depend on these numbers."""
     assert [key_hash(key) for key in (b"a", b"user:1", b"\x00" * 100)] == [1009084850, 3416794175, 202623366]
     assert fingerprint(b"user:1") == 6120565781388772718
 
@@ -39,7 +39,7 @@ def test_a_partition_is_the_top_of_the_hash(hashed: int, count: int) -> None:
 
 
 @given(hashes, counts, st.integers(0, 12))
-def test_a_leaf_lies_in_its_partition_and_folds(hashed: int, count: int, power: int) -> None:
+def test_a_leaf_lies_in_its_partition_and_halving_merges_neighbours(hashed: int, count: int, power: int) -> None:
     leaf = leaf_of(hashed, count, 2**power)
     assert 0 <= leaf < 2**power
     if power:
@@ -70,12 +70,12 @@ def test_namespaces_place_a_key_independently() -> None:
 
 
 @pytest.mark.parametrize("count", [0, 1, 8, 15, 1000, 131_072, -16, True, "16", None])
-def test_other_counts_are_refused_by_name(count: int) -> None:
+def test_invalid_partition_counts_are_refused(count: int) -> None:
     with pytest.raises(WireValueError, match=r"partition count: got .* power of two"):
         partition_shift(count)
 
 
-def test_names_and_partitions_take_the_same_bytes_for_factors() -> None:
+def test_names_and_partitions_agree_on_the_factor_bytes() -> None:
     assert MAX_FACTOR == FACTOR_LIMIT
 
 
@@ -98,7 +98,7 @@ def test_a_factor_in_a_key_numbers_its_partition(key: bytes, count: int) -> None
 
 
 @pytest.mark.parametrize("key", [b"\x00", b"\x00\x05web"])
-def test_what_is_no_qualified_key_has_no_partition(key: bytes) -> None:
+def test_a_malformed_key_has_no_partition(key: bytes) -> None:
     with pytest.raises(IndexError):
         partition_of_key(key, 22)
     with pytest.raises(IndexError):

@@ -1,4 +1,4 @@
-"""Placement: a pure function of the table; three sets of owners while somebody joins or leaves."""
+"""Placement, including the three owner sets of a ring change."""
 
 import attrs
 import pytest
@@ -25,7 +25,7 @@ FIVE = [f"node-{index}" for index in range(5)]
 
 
 @given(tables)
-def test_it_follows_from_the_table(table: MemberTable) -> None:
+def test_placement_is_a_function_of_the_table(table: MemberTable) -> None:
     table = attrs.evolve(table, partition_count=16)
     one, two = Placement.from_table(table), Placement.from_table(MemberTable.from_wire(table.to_wire()))
     assert one.digest == two.digest == table.digest
@@ -33,7 +33,7 @@ def test_it_follows_from_the_table(table: MemberTable) -> None:
     assert [one.preference(p) for p in range(16)] == [two.preference(p) for p in range(16)]
 
 
-def test_at_rest_the_three_sets_are_one() -> None:
+def test_the_three_sets_are_equal_in_a_stable_ring() -> None:
     placement = Placement.from_table(cluster(5))
     assert not placement.in_transition
     assert placement.write_owners_by_partition is placement.owners_by_partition
@@ -46,7 +46,7 @@ def test_at_rest_the_three_sets_are_one() -> None:
 
 
 @pytest.mark.parametrize("state", [MemberState.OUTSIDE, MemberState.LEFT, MemberState.REMOVED])
-def test_who_has_no_place_owns_nothing(state: MemberState) -> None:
+def test_a_node_outside_the_ring_owns_nothing(state: MemberState) -> None:
     placement = with_state(state)
     assert placement.owners_by_partition == read_owners(FIVE)
     assert not placement.owned_by("x")
@@ -81,7 +81,7 @@ def test_the_sets_of_each_state(state: MemberState, in_read: bool, in_new: bool,
     assert (placement.write_owners_by_partition is placement.owners_by_partition) == (not placement.in_transition)
 
 
-def test_whose_place_a_joiner_takes() -> None:
+def test_the_owner_that_a_joiner_displaces() -> None:
     placement = with_state(MemberState.JOINING)
     without_x = read_owners(FIVE)
     for partition in placement.owned_by("x"):
@@ -92,7 +92,7 @@ def test_whose_place_a_joiner_takes() -> None:
 
 
 @pytest.mark.parametrize("state", HOLDING)
-def test_the_preference_holds_everyone_who_may_hold_the_data_once(state: MemberState) -> None:
+def test_the_preference_list_has_every_possible_holder_once(state: MemberState) -> None:
     placement = with_state(state)
     for partition in range(0, 1024, 7):
         preference = placement.preference(partition)
@@ -126,7 +126,7 @@ def test_balance_is_measured_by_weight() -> None:
     assert Placement.from_table(table_of([])).balance().max_over_mean == 1.0
 
 
-def test_zone_violations_are_told() -> None:
+def test_zone_violations_are_reported() -> None:
     lopsided = [entry("a", zone="a"), *(entry(f"b{index}", zone="b") for index in range(4))]
     assert Placement.from_table(table_of(lopsided, replication_factor=4)).zone_violation
     assert not Placement.from_table(table_of(lopsided, replication_factor=3)).zone_violation
@@ -137,7 +137,7 @@ def test_an_empty_table_has_no_owners() -> None:
     assert placement.owners(5) == placement.preference(5) == ()
 
 
-def test_a_new_version_of_an_entry_costs_no_new_owners() -> None:
+def test_a_new_entry_version_does_not_recompute_owners() -> None:
     table = cluster(20)
     before = Placement.from_table(table)
     after = Placement.from_table(table.with_entry(attrs.evolve(table.entries["node-3"], version=2, port=9)))
@@ -146,7 +146,7 @@ def test_a_new_version_of_an_entry_costs_no_new_owners() -> None:
 
 
 def with_factors(table: MemberTable, *factors: int) -> MemberTable:
-    """The table with replication factors beside its own."""
+    """The table with extra replication factors."""
     for factor in factors:
         table = table.with_factor(factor, 1)
     return table
@@ -175,14 +175,14 @@ def test_partitions_of_a_factor_are_placed_as_a_cluster_of_that_factor_would(sta
     assert not placement.has(384)
 
 
-def test_one_that_comes_or_goes_changes_one_owner_of_each_partition_of_each_factor() -> None:
+def test_a_join_or_leave_changes_one_owner_per_partition_of_each_factor() -> None:
     table = with_factors(attrs.evolve(cluster(5), partition_count=16), 1, 2, 5)
     before, after = Placement.from_table(table), Placement.from_table(table.with_entry(entry("x")))
     pairs = zip(before.owners_by_partition, after.owners_by_partition, strict=True)
     assert max(len(set(old) - set(new)) for old, new in pairs) <= 1
 
 
-def test_more_copies_than_members_are_as_many_as_there_are() -> None:
+def test_replicas_are_capped_at_the_number_of_members() -> None:
     placement = Placement.from_table(with_factors(attrs.evolve(cluster(3), partition_count=16), 5))
     assert all(len(placement.owners(number)) == 3 for number in placement.partitions[1])
     assert placement.factor_of(81) == 5, "quorums of the past are counted by it"

@@ -27,7 +27,7 @@ def test_a_join_moves_its_share_to_the_joiner_and_nothing_else() -> None:
 
 
 @pytest.mark.parametrize("kind", [ChangeKind.LEAVE, ChangeKind.REMOVE])
-def test_who_goes_loses_all_and_the_others_gain_it(kind: ChangeKind) -> None:
+def test_a_departing_member_loses_all_and_the_others_gain_it(kind: ChangeKind) -> None:
     planned = plan(FIVE, [Change(kind, "node-2")])
     shares = {share.node_id: share for share in planned.shares}
     held = len(Placement.from_table(FIVE).owned_by("node-2"))
@@ -37,7 +37,7 @@ def test_who_goes_loses_all_and_the_others_gain_it(kind: ChangeKind) -> None:
     assert planned.most_owners_changed == 1
 
 
-def test_with_fewer_members_than_copies_nothing_has_to_move() -> None:
+def test_with_fewer_members_than_replicas_nothing_has_to_move() -> None:
     planned = plan(cluster(3), [Change(ChangeKind.LEAVE, "node-0")])
     assert (planned.moved_copies, planned.ideal_moved_copies, planned.moved_over_ideal) == (0, 0.0, 0.0)
     assert planned.all_copies == 2 * 1024
@@ -61,7 +61,7 @@ def test_weight_and_zone_of_a_newcomer_count() -> None:
     assert plan(lopsided, []).zone_violations_before == 1024
 
 
-def test_balance_is_told_before_and_after() -> None:
+def test_balance_is_reported_before_and_after() -> None:
     planned = plan(FIVE, [Change(ChangeKind.LEAVE, "node-0")])
     assert planned.balance_before == Placement.from_table(FIVE).balance()
     assert "node-0" not in planned.balance_after.copies_by_node
@@ -76,7 +76,7 @@ def test_changes_under_way_count_as_done() -> None:
     assert [share.node_id for share in planned.shares] == ["node-2", "node-3", "node-4", "x"]
 
 
-def test_who_was_outside_or_gone_joins_with_its_own_zone() -> None:
+def test_a_known_node_joins_with_its_own_zone() -> None:
     table = table_of([entry("a", zone="a"), entry("x", MemberState.OUTSIDE, zone="z"), entry("y").at_removal(3)])
     planned = plan(table, [Change(ChangeKind.JOIN, "x", zone="ignored"), Change(ChangeKind.JOIN, "y")])
     assert {share.node_id: share.after for share in planned.shares} == {"a": 1024, "x": 1024, "y": 1024}
@@ -91,6 +91,6 @@ def test_who_was_outside_or_gone_joins_with_its_own_zone() -> None:
         (Change(ChangeKind.REMOVE, "x"), "remove: got 'x', expected one of node-0, node-1"),
     ],
 )
-def test_what_cannot_be_is_refused(change: Change, named: str) -> None:
+def test_impossible_changes_are_refused(change: Change, named: str) -> None:
     with pytest.raises(InvalidRequest, match=named):
         plan(FIVE, [change])

@@ -24,7 +24,7 @@ def holders(count: int, zones: tuple[str, ...] = ("",), weights: tuple[int, ...]
 
 
 def copies(assignment: Assignment) -> Counter[str]:
-    """Copies by node."""
+    """Replica counts by node."""
     return Counter(node_id for owners in assignment.owners for node_id in owners)
 
 
@@ -101,7 +101,7 @@ def test_random_changes_move_one_owner_at_most() -> None:
         assert max(moved(before, after)) <= 1
 
 
-def test_a_first_other_weight_moves_only_its_share() -> None:
+def test_the_first_different_weight_moves_only_its_share() -> None:
     before = assign(holders(5), Q, 3)
     after = assign((*holders(5), Holder("node-5", "", 2)), Q, 3)
     assert max(moved(before, after)) == 1
@@ -109,7 +109,7 @@ def test_a_first_other_weight_moves_only_its_share() -> None:
     assert 0.9 <= sum(moved(before, after)) / (Q * chance) <= 1.1
 
 
-def test_weights_draw_their_share() -> None:
+def test_shares_are_proportional_to_weights() -> None:
     """Exact for the nearest owner: a chance proportional to the weight."""
     first = Counter(owners[0] for owners in assign(holders(6, weights=(1, 2, 4)), 4096, 3).owners)
     for index in range(6):
@@ -118,13 +118,13 @@ def test_weights_draw_their_share() -> None:
 
 
 @pytest.mark.parametrize(("count", "copies_wanted"), [(0, 3), (1, 3), (2, 3), (3, 3), (9, 3), (9, 5), (9, 1)])
-def test_as_many_different_owners_as_there_can_be(count: int, copies_wanted: int) -> None:
+def test_owners_are_as_many_distinct_nodes_as_possible(count: int, copies_wanted: int) -> None:
     for owners in assign(holders(count, ("a", "b")), 64, copies_wanted).owners:
         assert len(owners) == len(set(owners)) == min(count, copies_wanted)
 
 
 @pytest.mark.parametrize(("zones", "cap"), [(("a", "b", "c"), 1), (("a", "b"), 2), (("a", "a", "a", "b"), 2)])
-def test_zones_share_the_copies(zones: tuple[str, ...], cap: int) -> None:
+def test_replicas_are_spread_over_zones(zones: tuple[str, ...], cap: int) -> None:
     members = holders(12, zones)
     zone_of = {holder.node_id: holder.zone for holder in members}
     assignment = assign(members, Q, 3)
@@ -132,7 +132,7 @@ def test_zones_share_the_copies(zones: tuple[str, ...], cap: int) -> None:
     assert max(max(Counter(map(zone_of.__getitem__, owners)).values()) for owners in assignment.owners) == cap
 
 
-def test_zones_that_cannot_hold_the_copies_are_overruled_and_counted() -> None:
+def test_zone_caps_that_cannot_be_met_are_dropped_and_counted() -> None:
     members = (Holder("a1", "a", 1), *(Holder(f"b{index}", "b", 1) for index in range(4)))
     assignment = assign(members, 64, 4)
     assert assignment.zone_violations == 64
@@ -142,7 +142,7 @@ def test_zones_that_cannot_hold_the_copies_are_overruled_and_counted() -> None:
     assert assign(members[1:3], 64, 4).zone_violations == 0, "one zone is no zone"
 
 
-def test_the_preference_goes_on_through_everyone_with_the_emptiest_zones_first() -> None:
+def test_the_preference_lists_all_holders_with_the_emptiest_zones_first() -> None:
     members = holders(9, ("a", "b", "c"))
     zone_of = {holder.node_id: holder.zone for holder in members}
     assignment = assign(members, 64, 3)
@@ -161,7 +161,7 @@ def test_without_zones_the_preference_is_the_order_of_distance() -> None:
         assert all(nearer <= farther for nearer, farther in pairwise(far))
 
 
-def test_all_carry_the_load_of_one_that_dies() -> None:
+def test_the_load_of_a_dead_node_spreads_over_all_others() -> None:
     assignment = assign(holders(6), Q, 3)
     heirs = Counter(
         assignment.preference(partition)[3] for partition in range(Q) if "node-0" in assignment.owners[partition]

@@ -31,18 +31,18 @@ def having(*states: MemberState, removal: int = 0) -> MemberTable:
 
 
 @pytest.mark.parametrize("state", [S.JOINING, S.SETTLING, S.LEAVING, S.RETIRING])
-def test_whoever_changes_stands_in_the_way_of_others_not_of_itself(state: MemberState) -> None:
+def test_a_changing_member_blocks_others_but_not_itself(state: MemberState) -> None:
     table = having(state)
     assert [each.node_id for each in blocking(table, "node-0")] == ["x0"]
     assert blocking(table, "x0") == []
 
 
 @pytest.mark.parametrize("state", [S.OUTSIDE, S.NORMAL, S.LEFT])
-def test_who_stays_as_it_is_stands_in_nobodys_way(state: MemberState) -> None:
+def test_a_stable_member_blocks_no_change(state: MemberState) -> None:
     assert blocking(having(state), "node-0") == []
 
 
-def test_a_removal_stands_in_the_way_until_it_is_over() -> None:
+def test_a_removal_blocks_until_it_is_finished() -> None:
     assert [len(blocking(having(S.NORMAL, removal=level), "node-0")) for level in (0, 1, 2, 3)] == [0, 1, 1, 0]
 
 
@@ -67,7 +67,7 @@ def test_a_removal_goes_before_a_join_or_leave() -> None:
     assert yields_to(table, table.entries["x0"]) == table.entries["node-3"]
 
 
-def test_who_votes() -> None:
+def test_voters() -> None:
     assert voters(having(S.JOINING, S.SETTLING, S.LEAVING, S.RETIRING, S.OUTSIDE)) == [
         *(f"node-{index}" for index in range(4)),
         *("x1", "x2"),
@@ -95,7 +95,7 @@ def test_witnesses_meet_every_write_quorum(copies: int, owners: int, expected: i
 
 
 @pytest.mark.parametrize("owners", [1, 2, 3, 4, 5])
-def test_enough_know_when_the_rest_is_no_quorum(owners: int) -> None:
+def test_enough_know_when_the_rest_cannot_form_a_quorum(owners: int) -> None:
     names = tuple(f"n{index}" for index in range(owners))
     for count in range(owners + 1):
         rest_is_quorum = owners - count >= owners // 2 + 1
@@ -132,7 +132,7 @@ def test_of_two_condemned_the_one_that_was_joining_goes_first() -> None:
     assert not removal_may_count(table, condemned)
 
 
-def test_nobody_is_left_to_decide_only_where_all_who_could_vote_are_condemned() -> None:
+def test_a_stalemate_needs_all_voters_to_be_condemned() -> None:
     table = cluster(2).with_entry(entry("x", S.JOINING))
     one = table.with_entry(table.entries["node-0"].at_removal(1))
     both = one.with_entry(table.entries["node-1"].at_removal(2))
@@ -152,7 +152,7 @@ def test_nobody_is_left_to_decide_only_where_all_who_could_vote_are_condemned() 
         (((S.JOINING, 1), (S.LEAVING, 2), (S.JOINING, 0)), "x1"),
     ],
 )
-def test_who_stays_is_the_least_removed_and_wants_to_stay(
+def test_the_least_removed_member_that_is_not_leaving_is_reinstated(
     members: tuple[tuple[MemberState, int], ...], expected: str
 ) -> None:
     entries = [entry(f"x{index}", state).at_removal(level) for index, (state, level) in enumerate(members)]

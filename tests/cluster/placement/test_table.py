@@ -1,4 +1,4 @@
-"""The member table: a join-semilattice of self-written entries, strict at its borders."""
+"""The member table is a join-semilattice, and is parsed strictly."""
 
 import attrs
 import msgpack
@@ -21,7 +21,7 @@ def test_merge_is_associative_commutative_idempotent(one: MemberTable, two: Memb
 
 
 @given(tables, tables)
-def test_merge_only_moves_up(one: MemberTable, two: MemberTable) -> None:
+def test_merge_is_monotonic(one: MemberTable, two: MemberTable) -> None:
     merged = one.merge(two)
     for node_id, known in one.entries.items():
         assert known.joined(merged.entries[node_id]) == merged.entries[node_id]
@@ -29,14 +29,14 @@ def test_merge_only_moves_up(one: MemberTable, two: MemberTable) -> None:
 
 
 @given(tables, tables)
-def test_merge_that_teaches_nothing_returns_the_same_table(one: MemberTable, two: MemberTable) -> None:
+def test_a_merge_that_adds_nothing_returns_the_same_table(one: MemberTable, two: MemberTable) -> None:
     merged = one.merge(two)
     assert merged.merge(two) is merged
     assert one.merge(merged) is (one if merged == one else merged)
 
 
 @given(entries, entries)
-def test_two_entries_are_joined_part_by_part(one: MemberEntry, two: MemberEntry) -> None:
+def test_entries_are_merged_field_by_field(one: MemberEntry, two: MemberEntry) -> None:
     two = attrs.evolve(two, node_id=one.node_id)
     joined = one.joined(two)
     assert joined == two.joined(one)
@@ -49,7 +49,7 @@ def test_two_entries_are_joined_part_by_part(one: MemberEntry, two: MemberEntry)
         assert joined == max(one, two, key=lambda each: each.place)
 
 
-def test_a_removal_holds_for_the_place_however_often_the_process_restarts() -> None:
+def test_a_removal_survives_restarts() -> None:
     removed = attrs.evolve(entry("a"), version=3).at_removal(3)
     restarted = attrs.evolve(entry("a"), generation=7, version=4)
     assert removed.joined(restarted).state is MemberState.REMOVED
@@ -65,7 +65,7 @@ def test_a_restart_with_an_older_table_undoes_no_step() -> None:
     assert normal.joined(restarted) == attrs.evolve(normal, generation=9, port=9)
 
 
-def test_a_removal_tells_how_far_the_member_had_come() -> None:
+def test_a_removal_keeps_the_last_state_of_the_member() -> None:
     joining = entry("a", MemberState.JOINING)
     settled = attrs.evolve(joining, version=2, state=MemberState.SETTLING)
     condemned, removing = joining.at_removal(1), joining.at_removal(2)
@@ -82,7 +82,7 @@ def test_with_entry_is_a_merge(table: MemberTable, added: MemberEntry) -> None:
 
 
 @given(tables)
-def test_the_wire_keeps_a_table(table: MemberTable) -> None:
+def test_tables_round_trip(table: MemberTable) -> None:
     carried = MemberTable.from_wire(msgpack.unpackb(msgpack.packb(table.to_wire())))
     assert carried == table
     assert carried.digest == table.digest
@@ -90,7 +90,7 @@ def test_the_wire_keeps_a_table(table: MemberTable) -> None:
 
 
 @given(tables, tables)
-def test_digests_tell_tables_apart(one: MemberTable, two: MemberTable) -> None:
+def test_different_tables_have_different_digests(one: MemberTable, two: MemberTable) -> None:
     assert (one.digest == two.digest) == (one == two)
     assert 0 <= one.digest < 2**64
 
@@ -149,7 +149,7 @@ def test_a_bad_field_is_named(position: int, value: object, named: str) -> None:
         MemberEntry.from_wire(wire)
 
 
-def test_a_member_may_stand_once() -> None:
+def test_duplicate_members_are_refused() -> None:
     wire = cluster(1).to_wire()
     with pytest.raises(WireValueError, match="node-0 is listed twice"):
         MemberTable.from_wire([*wire[:3], [entry("node-0").to_wire()] * 2])
@@ -169,7 +169,7 @@ def test_anything_else_is_refused(wire: object) -> None:
 
 
 @given(tables, st.data())
-def test_a_table_with_one_value_exchanged_is_refused_or_valid(table: MemberTable, data: st.DataObject) -> None:
+def test_a_table_with_one_value_replaced_is_refused_or_valid(table: MemberTable, data: st.DataObject) -> None:
     wire = msgpack.unpackb(msgpack.packb(table.to_wire()))
     target = wire
     while True:
@@ -196,7 +196,7 @@ def _with(table: MemberTable, factors: list[tuple[int, int]]) -> MemberTable:
 
 
 @given(tables, _FACTORS, _FACTORS, _FACTORS)
-def test_factors_merge_by_union_and_the_earliest_birth(
+def test_factors_merge_by_union_and_the_earliest_time(
     table: MemberTable, first: list[tuple[int, int]], second: list[tuple[int, int]], third: list[tuple[int, int]]
 ) -> None:
     one, two, three = (_with(table, factors) for factors in (first, second, third))
@@ -209,7 +209,7 @@ def test_factors_merge_by_union_and_the_earliest_birth(
     assert (one.digest == table.digest) == (not one.factors)
 
 
-def test_a_table_without_factors_travels_as_it_always_did() -> None:
+def test_a_table_without_factors_keeps_the_old_wire_format() -> None:
     table = cluster(3)
     assert len(table.to_wire()) == 4
     assert table.with_factor(3, 7) is table
@@ -227,7 +227,7 @@ def test_malformed_factors_are_refused(factors: object) -> None:
         MemberTable.from_wire(wire)
 
 
-def test_factors_need_a_number_of_partitions_that_they_fit() -> None:
+def test_factors_need_a_small_enough_partition_count() -> None:
     wire = [*cluster(3, partition_count=16_384).to_wire(), [[5, 1]]]
     with pytest.raises(WireValueError, match="expected at most 4096"):
         MemberTable.from_wire(wire)

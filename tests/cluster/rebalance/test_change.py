@@ -18,12 +18,12 @@ SOON = ClusterConfig(change_interval_s=10.0)
 
 
 def outside(settings: ClusterConfig = SOON) -> RingWorld:
-    """`node-0` without a place among three members."""
+    """`node-0` outside a ring of three members."""
     return world(4, S.OUTSIDE, settings)
 
 
 def joining() -> RingWorld:
-    """`node-0` about to join, its partitions not filled yet."""
+    """`node-0` about to join, before its state transfer."""
     under_test = outside()
     under_test.core.request_join()
     under_test.tick()
@@ -31,7 +31,7 @@ def joining() -> RingWorld:
     return under_test
 
 
-def test_nothing_happens_unasked() -> None:
+def test_nothing_happens_without_a_request() -> None:
     for state in (S.OUTSIDE, S.NORMAL):
         under_test = world(4, state)
         under_test.tick(1000.0)
@@ -82,14 +82,14 @@ def test_a_join_needs_more_than_half_of_the_voters() -> None:
     assert under_test.state() is S.SETTLING
 
 
-def test_what_is_not_owned_need_not_be_filled() -> None:
+def test_unowned_partitions_need_no_transfer() -> None:
     under_test = joining()
     under_test.warming = BitMap(range(1024)) - under_test.fake.placement.owned_by("node-0")
     under_test.confirm()
     assert under_test.state() is S.SETTLING
 
 
-def test_who_lost_its_memory_while_settling_fills_it_first() -> None:
+def test_a_node_that_restarts_empty_while_settling_transfers_its_data_first() -> None:
     under_test = world(4, S.SETTLING)
     under_test.warming = BitMap(under_test.fake.placement.owned_by("node-0"))
     under_test.tick()
@@ -125,7 +125,7 @@ def test_a_leave_from_the_request_to_the_end() -> None:
     assert under_test.left == 1
 
 
-def test_the_handing_over_has_an_end() -> None:
+def test_the_handover_has_a_time_limit() -> None:
     under_test = world(4, S.LEFT)
     under_test.departing.add(5)
     under_test.tick()
@@ -134,7 +134,7 @@ def test_the_handing_over_has_an_end() -> None:
     assert "ring.not_handed_over" in under_test.fake.notes
 
 
-def test_a_gainer_that_did_not_answer_has_filled_nothing() -> None:
+def test_a_new_owner_that_did_not_answer_counts_as_incomplete() -> None:
     under_test = world(4, S.LEAVING)
     under_test.tick()
     under_test.confirm(["node-1", "node-2"])
@@ -155,7 +155,7 @@ def test_one_change_at_a_time() -> None:
 
 
 @pytest.mark.parametrize("state", [S.JOINING, S.LEAVING])
-def test_the_later_of_two_goes_back_and_tries_again_after_a_rest(state: MemberState) -> None:
+def test_the_later_of_two_changes_backs_off_and_retries(state: MemberState) -> None:
     under_test = world(4, state, SOON)
     under_test.fake.write_entry(attrs.evolve(entry("x", S.JOINING), generation=0, place=0))
     under_test.tick()
@@ -168,7 +168,7 @@ def test_the_later_of_two_goes_back_and_tries_again_after_a_rest(state: MemberSt
     assert under_test.state() is state
 
 
-def test_the_earlier_of_two_stays_but_waits_for_the_other() -> None:
+def test_the_earlier_of_two_changes_waits_for_the_other_to_back_off() -> None:
     under_test = joining()
     under_test.warming.clear()
     under_test.put("x", S.JOINING)
@@ -180,7 +180,7 @@ def test_the_earlier_of_two_stays_but_waits_for_the_other() -> None:
 
 
 @pytest.mark.parametrize("state", [S.SETTLING, S.RETIRING])
-def test_a_change_in_effect_makes_way_for_nobody(state: MemberState) -> None:
+def test_a_change_in_effect_never_backs_off(state: MemberState) -> None:
     under_test = world(4, state)
     under_test.fake.write_entry(under_test.fake.table.entries["node-3"].at_removal(1))
     under_test.tick()
@@ -202,7 +202,7 @@ def test_two_changes_of_one_node_are_an_interval_apart() -> None:
     assert under_test.state() is S.LEAVING
 
 
-def test_who_was_removed_hands_over_and_comes_back_in_a_new_place() -> None:
+def test_a_removed_node_hands_over_and_rejoins() -> None:
     under_test = world(4, settings=SOON)
     own = under_test.fake.table.entries["node-0"]
     under_test.fake.write_entry(own.at_removal(3))
@@ -217,7 +217,7 @@ def test_who_was_removed_hands_over_and_comes_back_in_a_new_place() -> None:
     assert under_test.state() is S.JOINING
 
 
-def test_who_is_condemned_does_nothing_by_itself() -> None:
+def test_a_condemned_node_takes_no_step() -> None:
     under_test = world(4, S.LEAVING)
     under_test.fake.write_entry(under_test.fake.table.entries["node-0"].at_removal(1))
     under_test.tick()
@@ -226,7 +226,7 @@ def test_who_is_condemned_does_nothing_by_itself() -> None:
     assert under_test.core.progress()["waiting_for"] == "other members to remove it"
 
 
-def test_who_is_configured_to_join_does_so_unless_it_has_a_place() -> None:
+def test_a_node_configured_to_join_does_so_unless_it_is_in_the_ring() -> None:
     settings = ClusterConfig(join=True)
     for state, expected in ((S.OUTSIDE, S.JOINING), (S.NORMAL, S.NORMAL)):
         under_test = world(4, state, settings)
@@ -234,7 +234,7 @@ def test_who_is_configured_to_join_does_so_unless_it_has_a_place() -> None:
         assert under_test.state() is expected
 
 
-def test_requests_that_make_no_sense_are_refused_with_a_reason() -> None:
+def test_invalid_requests_are_refused_with_a_reason() -> None:
     with pytest.raises(InvalidRequest, match="node-0 is not in the ring"):
         outside().core.request_leave()
     with pytest.raises(InvalidRequest, match="this is the last member"):
@@ -265,7 +265,7 @@ def test_requests_may_be_repeated() -> None:
     assert leaving.state() is S.LEAVING
 
 
-def test_it_answers_fences_and_is_due_sooner_while_it_changes() -> None:
+def test_fences_are_answered_and_ticks_are_faster_during_a_change() -> None:
     under_test = joining()
     assert list(under_test.core.handlers) == [FENCE]
     under_test.core.handlers[FENCE](3, "node-1", [FENCE, 4, 0, under_test.fake.digest])
@@ -275,7 +275,7 @@ def test_it_answers_fences_and_is_due_sooner_while_it_changes() -> None:
     assert under_test.core.progress()["state"] == "joining"
 
 
-def test_another_table_makes_it_ask_again_at_once() -> None:
+def test_a_new_table_triggers_fences_at_once() -> None:
     under_test = joining()
     under_test.fake.asked.clear()
     placement = under_test.fake.placement

@@ -14,7 +14,7 @@ S = MemberState
 
 
 def begun(state: MemberState = S.LEAVING) -> tuple[Confirmations, FakeRing]:
-    """A member that changes its place and has asked the others."""
+    """A member in a ring change that has asked the others to confirm."""
     fake = world(4, state).fake
     confirmations = Confirmations(fake, fake.table.entries["node-0"])
     confirmations.follow(fake.table)
@@ -38,7 +38,7 @@ def test_every_other_member_is_asked_once_an_interval() -> None:
     assert len(fake.asked) == 3
 
 
-def test_who_is_away_or_outside_is_not_asked() -> None:
+def test_down_and_outside_members_are_not_asked() -> None:
     fake = world(4, S.LEAVING).fake
     fake.down["node-2"] = "dead"
     fake.write_entry(entry("x", S.OUTSIDE))
@@ -48,7 +48,7 @@ def test_who_is_away_or_outside_is_not_asked() -> None:
     assert [name for name, _ in fake.asked] == ["node-1", "node-3"]
 
 
-def test_a_failed_question_may_be_asked_again_at_once() -> None:
+def test_a_failed_fence_is_retried_at_once() -> None:
     confirmations, fake = begun()
     fake.asked.pop(0)[1].failed()
     fake.asked.clear()
@@ -56,14 +56,14 @@ def test_a_failed_question_may_be_asked_again_at_once() -> None:
     assert [name for name, _ in fake.asked] == ["node-1"]
 
 
-def test_an_answer_counts_and_tells_what_is_not_whole() -> None:
+def test_an_answer_confirms_and_lists_incomplete_partitions() -> None:
     confirmations, fake = begun()
     fake.asked[0][1].answered(answer(BitMap([3])))
     assert confirmations.confirmed == confirmations.claims == {"node-0", "node-1"}
     assert confirmations.incomplete == {"node-1": BitMap([3])}
 
 
-def test_an_answer_to_what_was_asked_before_our_entry_changed_counts_for_nothing() -> None:
+def test_an_answer_for_an_outdated_entry_is_ignored() -> None:
     confirmations, fake = begun()
     own = fake.table.entries["node-0"]
     fake.write_entry(attrs.evolve(own, state=S.RETIRING, version=own.version + 1))
@@ -73,7 +73,7 @@ def test_an_answer_to_what_was_asked_before_our_entry_changed_counts_for_nothing
     assert not confirmations.incomplete
 
 
-def test_a_table_with_another_change_proves_that_ours_is_known_but_not_that_it_is_alone() -> None:
+def test_a_table_with_another_change_confirms_but_does_not_claim() -> None:
     fake = world(4, S.LEAVING).fake
     fake.write_entry(entry("x", S.JOINING))
     confirmations = Confirmations(fake, fake.table.entries["node-0"])
@@ -102,14 +102,14 @@ def test_a_removal_is_confirmed_by_entry() -> None:
     assert not confirmations.removals
 
 
-def test_malformed_answers_count_for_nothing() -> None:
+def test_malformed_answers_are_ignored() -> None:
     confirmations, fake = begun()
     for message in ([FENCED, 1, 7], [FENCED, 1, 7, [b"junk", b""]], [FENCED, 1, 7, None]):
         fake.asked[0][1].answered(message)
     assert confirmations.confirmed == {"node-0"}
 
 
-def test_a_fence_is_answered_with_what_is_not_whole_here() -> None:
+def test_a_fence_is_answered_with_the_incomplete_partitions() -> None:
     confirmations, fake = begun()
     confirmations.serve(5, [FENCE, 9, 0, fake.digest], RingWorld(fake, warming=BitMap([1, 2]), stale=BitMap([7])))
     kind, request_id, clock, state = fake.replies[0]

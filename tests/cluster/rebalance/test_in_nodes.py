@@ -40,11 +40,11 @@ class Load:
             self.read(name, b"k%d" % (self.count * 31 % 97))
 
     def serves(self, name: str) -> bool:
-        """Tell whether a client would ask a node: one that is about to end has told its clients so."""
+        """Whether a client would use a node. One that is stopping has notified its clients."""
         return name not in self.cluster.stopped and not self.cluster.nodes[name].cluster.is_stopping
 
     def read(self, name: str, key: bytes) -> None:
-        """Read a key; whatever was acknowledged must come."""
+        """Read a key, and expect the acknowledged value."""
         expected = self.written.get(key)
         reply = self.cluster.ask(name, [GET, key, Level.STRICT_QUORUM], 0.02)
         if expected is None:
@@ -65,7 +65,7 @@ class Load:
 
 
 def state_of(cluster: FakeCluster, name: str) -> set[MemberState]:
-    """The place of a member in the tables of all nodes."""
+    """A member's ring state in every node's table."""
     return {node.members.table.entries[name].state for node in cluster.nodes.values()}
 
 
@@ -110,7 +110,7 @@ def test_a_node_that_is_configured_to_join_asks_by_itself() -> None:
     assert state_of(cluster, "n4") == {S.NORMAL}
 
 
-def test_a_node_leaves_under_load_and_ends() -> None:
+def test_a_node_leaves_under_load_and_exits() -> None:
     cluster, load = cluster_of(4)
     cluster.nodes["n2"].ring.request_leave()
     load.run(10.0)
@@ -122,7 +122,7 @@ def test_a_node_leaves_under_load_and_ends() -> None:
     load.check_all()
 
 
-def test_a_join_ends_although_a_node_is_dead() -> None:
+def test_a_join_finishes_although_a_node_is_dead() -> None:
     cluster, load = cluster_of(4)
     cluster.kill("n3")
     cluster.run(5.0)
@@ -151,7 +151,7 @@ def test_a_joiner_that_dies_is_undone_and_the_next_may_join() -> None:
     load.check_all()
 
 
-def test_a_joiner_restarted_empty_goes_on() -> None:
+def test_a_joiner_that_restarts_empty_continues() -> None:
     cluster, load = cluster_of(3)
     join(cluster, "n4")
     cluster.run(3.0)
@@ -169,15 +169,15 @@ def test_only_a_dead_member_can_be_removed() -> None:
     ring = cluster.nodes["n1"].ring
     for name, sentence in (("n3", "n3 is alive, only a dead"), ("n1", "n1 is alive"), ("n9", "got 'n9'")):
         with pytest.raises(InvalidRequest, match=sentence):
-            ring.request_remove(name)
+            ring.removals.request(name)
     assert state_of(cluster, "n3") == {S.NORMAL}
 
 
-def test_a_dead_member_is_removed_and_its_copies_are_made_elsewhere() -> None:
+def test_a_dead_member_is_removed_and_its_replicas_are_rebuilt() -> None:
     cluster, load = cluster_of(5)
     cluster.kill("n5")
     cluster.run(35.0)
-    cluster.nodes["n2"].ring.request_remove("n5")
+    cluster.nodes["n2"].ring.removals.request("n5")
     load.run(15.0)
     assert state_of(cluster, "n5") == {S.REMOVED}
     assert all(not node.engine.warming for node in cluster.nodes.values())
@@ -186,7 +186,7 @@ def test_a_dead_member_is_removed_and_its_copies_are_made_elsewhere() -> None:
     assert all(node.transfer.statistics()["memory_lost"] == 0 for node in cluster.nodes.values())
 
 
-def test_a_member_that_stays_away_is_removed_by_itself() -> None:
+def test_a_member_that_stays_down_is_removed_automatically() -> None:
     cluster, load = cluster_of(4, attrs.evolve(SOON, auto_remove_after_s=10.0))
     cluster.kill("n4")
     load.run(60.0)
@@ -203,7 +203,7 @@ def test_a_minority_removes_nobody() -> None:
     assert cluster.nodes["n1"].members.liveness("n5") == "dead"
 
 
-def test_of_two_that_join_at_once_one_makes_way_and_both_come_in() -> None:
+def test_of_two_concurrent_joins_one_backs_off_and_both_finish() -> None:
     cluster, load = cluster_of(3)
     join(cluster, "n4", "n5")
     for name in ("n4", "n5"):
@@ -219,14 +219,14 @@ def test_of_two_that_join_at_once_one_makes_way_and_both_come_in() -> None:
     load.check_all()
 
 
-def test_a_node_that_was_cut_off_and_removed_comes_back_in_a_new_place() -> None:
+def test_a_node_that_was_partitioned_and_removed_rejoins() -> None:
     cluster, load = cluster_of(4)
     for name in ("n1", "n2", "n3"):
         cluster.cut_link("n4", name)
     only_there = cluster.ask("n4", [SET, b"only-there", 1, b"x", Level.ONE], 0.5)
     assert only_there[0] == DONE
     cluster.run(40.0)
-    cluster.nodes["n1"].ring.request_remove("n4")
+    cluster.nodes["n1"].ring.removals.request("n4")
     load.run(10.0, by=("n1", "n2", "n3"))
     assert entry_of(cluster, "n4").state is S.REMOVED
     cluster.heal()
@@ -238,7 +238,7 @@ def test_a_node_that_was_cut_off_and_removed_comes_back_in_a_new_place() -> None
     load.check_all()
 
 
-def test_who_is_restarted_with_an_older_table_fills_everything_once_it_hears_of_its_place() -> None:
+def test_a_node_restarted_with_an_older_table_transfers_everything_again() -> None:
     cluster, load = cluster_of(3)
     join(cluster, "n4")
     cluster.run(2.0)

@@ -1,4 +1,4 @@
-"""Removals: whom, by whom, and how far."""
+"""Who is removed, by whom, and in which steps."""
 
 import pytest
 
@@ -12,7 +12,7 @@ S = MemberState
 
 
 def with_dead(size: int = 4, name: str = "node-3", settings: ClusterConfig | None = None) -> RingWorld:
-    """Members of whom one is held dead."""
+    """A ring with one dead member."""
     found = world(size, settings=settings)
     found.fake.down[name] = "dead"
     found.tick()
@@ -21,7 +21,7 @@ def with_dead(size: int = 4, name: str = "node-3", settings: ClusterConfig | Non
 
 def test_a_removal_goes_step_by_step_as_enough_confirm() -> None:
     under_test = with_dead()
-    under_test.core.request_remove("node-3")
+    under_test.core.removals.request("node-3")
     assert under_test.fake.table.entries["node-3"].removal == 1
     assert under_test.state_of("node-3") is S.NORMAL
     under_test.tick()
@@ -41,7 +41,7 @@ def test_a_removal_goes_step_by_step_as_enough_confirm() -> None:
 
 def test_of_two_members_the_dead_one_can_be_removed() -> None:
     under_test = with_dead(2, "node-1")
-    under_test.core.request_remove("node-1")
+    under_test.core.removals.request("node-1")
     for _ in range(3):
         under_test.tick(1.0)
     assert under_test.state_of("node-1") is S.REMOVED
@@ -56,46 +56,46 @@ def test_of_two_members_the_dead_one_can_be_removed() -> None:
         ("nobody", "got 'nobody', expected one of node-0, node-1"),
     ],
 )
-def test_what_cannot_be_removed_is_told(name: str, sentence: str) -> None:
+def test_impossible_removals_are_refused_with_a_reason(name: str, sentence: str) -> None:
     under_test = with_dead()
     under_test.fake.write_entry(entry("x", S.OUTSIDE))
     with pytest.raises(InvalidRequest, match=sentence):
-        under_test.core.request_remove(name)
+        under_test.core.removals.request(name)
     assert not under_test.core.confirmations.removals
 
 
-def test_the_last_member_with_a_place_is_not_removed() -> None:
-    """All others waited for a removal that nobody was left to agree to."""
+def test_the_last_ring_member_is_not_removed() -> None:
+    """Otherwise all others would wait for a removal that no voter is left to confirm."""
     under_test = world(2, S.JOINING)
     under_test.fake.down["node-1"] = "dead"
     under_test.tick()
     with pytest.raises(InvalidRequest, match="node-1 is the last member of the ring"):
-        under_test.core.request_remove("node-1")
+        under_test.core.removals.request("node-1")
     assert not under_test.core.confirmations.removals
 
 
-def test_to_ask_again_changes_nothing() -> None:
+def test_a_repeated_request_changes_nothing() -> None:
     under_test = with_dead()
-    under_test.core.request_remove("node-3")
+    under_test.core.removals.request("node-3")
     table = under_test.fake.table
-    under_test.core.request_remove("node-3")
+    under_test.core.removals.request("node-3")
     assert under_test.fake.table is table
 
 
 def test_a_stopped_member_can_be_removed() -> None:
     under_test = with_dead()
     under_test.fake.down["node-3"] = "stopped"
-    under_test.core.request_remove("node-3")
+    under_test.core.removals.request("node-3")
     assert under_test.fake.table.entries["node-3"].removal == 1
 
 
-def test_nobody_is_removed_by_itself_unless_that_was_configured() -> None:
+def test_automatic_removal_is_off_by_default() -> None:
     under_test = with_dead()
     under_test.live(1e4)
     assert under_test.fake.table.entries["node-3"].removal == 0
 
 
-def test_who_stays_away_is_removed_by_the_first_live_member() -> None:
+def test_a_member_that_stays_down_is_removed_by_the_first_live_member() -> None:
     settings = ClusterConfig(auto_remove_after_s=60.0)
     under_test = with_dead(settings=settings)
     under_test.live(59.0)
@@ -109,7 +109,7 @@ def test_who_stays_away_is_removed_by_the_first_live_member() -> None:
     assert later.fake.table.entries["node-3"].removal == 0, "node-0 is alive and does it"
 
 
-def test_who_comes_back_in_time_is_not_removed() -> None:
+def test_a_member_that_returns_in_time_is_not_removed() -> None:
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
     under_test.live(50.0)
     del under_test.fake.down["node-3"]
@@ -119,8 +119,8 @@ def test_who_comes_back_in_time_is_not_removed() -> None:
     assert under_test.fake.table.entries["node-3"].removal == 0
 
 
-def test_while_this_node_stood_still_nobody_was_down() -> None:
-    """All nodes stood still together, and the first to wake removed the owner of the last copies."""
+def test_a_pause_of_this_node_does_not_count_as_downtime() -> None:
+    """If all nodes were paused together, the first to wake must not remove the owner of the last replicas."""
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
     under_test.live(30.0)
     under_test.tick(1000.0)
@@ -131,7 +131,7 @@ def test_while_this_node_stood_still_nobody_was_down() -> None:
     assert under_test.fake.table.entries["node-3"].removal == 1, "what was seen before counts"
 
 
-def test_with_half_of_the_members_away_nobody_is_removed_by_itself() -> None:
+def test_automatic_removal_needs_a_live_majority() -> None:
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
     under_test.fake.down["node-2"] = "dead"
     under_test.live(100.0)
@@ -140,7 +140,7 @@ def test_with_half_of_the_members_away_nobody_is_removed_by_itself() -> None:
 
 
 @pytest.mark.parametrize("state", [S.JOINING, S.SETTLING, S.LEAVING, S.RETIRING])
-def test_who_goes_down_in_the_middle_of_its_change_is_removed_soon(state: MemberState) -> None:
+def test_a_member_that_dies_during_its_change_is_removed_soon(state: MemberState) -> None:
     under_test = world(4, settings=ClusterConfig(join_undo_after_s=5.0))
     under_test.put("x", state)
     under_test.fake.down["x"] = "dead"
@@ -152,7 +152,7 @@ def test_who_goes_down_in_the_middle_of_its_change_is_removed_soon(state: Member
     assert under_test.state_of("x") is state
 
 
-def test_a_removal_by_itself_waits_while_another_member_changes() -> None:
+def test_automatic_removal_waits_for_other_ring_changes() -> None:
     under_test = with_dead(settings=ClusterConfig(auto_remove_after_s=60.0))
     under_test.put("x", S.JOINING)
     under_test.live(61.0)
@@ -162,7 +162,7 @@ def test_a_removal_by_itself_waits_while_another_member_changes() -> None:
     assert under_test.fake.table.entries["node-3"].removal == 1
 
 
-def test_a_removal_that_lies_about_is_carried_on_by_any_voter() -> None:
+def test_any_voter_advances_a_stalled_removal() -> None:
     under_test = with_dead()
     under_test.fake.node_id = "node-1"
     under_test.core.confirmations.own = under_test.fake.table.entries["node-1"]
@@ -175,7 +175,7 @@ def test_a_removal_that_lies_about_is_carried_on_by_any_voter() -> None:
     assert under_test.state_of("node-3") is S.REMOVING
 
 
-def test_for_how_long_a_member_is_held_dead_is_told() -> None:
+def test_downtime_is_reported() -> None:
     under_test = with_dead()
     before_s = under_test.core.removals.down_for_s("node-3")
     under_test.live(5.0)
@@ -187,7 +187,7 @@ def test_for_how_long_a_member_is_held_dead_is_told() -> None:
 
 
 def all_condemned(*levels: int) -> RingWorld:
-    """Members whose removals have come so far, all of them alive."""
+    """Live members at these removal levels."""
     found = world(len(levels))
     for number, level in enumerate(levels):
         known = found.fake.table.entries[f"node-{number}"]
@@ -196,8 +196,8 @@ def all_condemned(*levels: int) -> RingWorld:
     return found
 
 
-def test_where_all_are_condemned_the_least_removed_takes_its_place_back_once_all_know() -> None:
-    """Two sides of a cut condemned each other; nobody was left to vote, and no change ever began again."""
+def test_in_a_stalemate_the_least_removed_member_is_reinstated_once_all_confirm() -> None:
+    """If two sides of a network partition condemn each other, no voter is left and no change could begin."""
     under_test = all_condemned(1, 2, 2)
     place = under_test.fake.table.entries["node-0"].place
     under_test.confirm(["node-1"])
@@ -213,7 +213,7 @@ def test_where_all_are_condemned_the_least_removed_takes_its_place_back_once_all
     assert [under_test.state_of(name) for name in ("node-1", "node-2")] == [S.REMOVED, S.REMOVED]
 
 
-def test_who_confirmed_before_another_was_condemned_is_asked_again() -> None:
+def test_earlier_confirmations_do_not_count_for_a_stalemate() -> None:
     under_test = all_condemned(1, 2, 2)
     under_test.confirm(["node-1"])
     under_test.fake.write_entry(under_test.fake.table.entries["node-1"].at_removal(3))
@@ -223,7 +223,7 @@ def test_who_confirmed_before_another_was_condemned_is_asked_again() -> None:
     assert under_test.fake.table.entries["node-0"].removal == 0
 
 
-def test_it_falls_to_the_first_of_the_least_removed_alone() -> None:
+def test_only_the_first_of_the_least_removed_reinstates_itself() -> None:
     under_test = all_condemned(2, 1, 1)
     for _ in range(3):
         under_test.tick(1.0)
@@ -231,7 +231,7 @@ def test_it_falls_to_the_first_of_the_least_removed_alone() -> None:
     assert [under_test.fake.table.entries[f"node-{number}"].removal for number in range(3)] == [2, 1, 1]
 
 
-def test_a_member_that_is_condemned_and_has_nobody_beside_it_stays() -> None:
+def test_a_condemned_sole_member_stays() -> None:
     under_test = all_condemned(1, 3)
     under_test.tick(1.0)
     assert under_test.fake.table.entries["node-0"].removal == 0

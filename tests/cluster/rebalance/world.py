@@ -1,4 +1,4 @@
-"""One ring core on a fake port: the test says which table it has, who is alive and who confirms what."""
+"""`RingChange` on a fake port. The test controls the table, liveness and confirmations."""
 
 from collections.abc import Sequence
 from random import Random
@@ -21,7 +21,7 @@ from tests.cluster.placement.strategies import cluster, entry
 
 @attrs.define(eq=False)
 class FakeRing:
-    """A table, liveness, and a port that keeps what is asked until the test answers it."""
+    """A table, liveness, and a port that holds requests until the test answers them."""
 
     table: MemberTable
     node_id: NodeId = "node-0"
@@ -30,7 +30,7 @@ class FakeRing:
     now_ms: int = 0
     hybrid: int = 7
     load: float = 0.0
-    wants_place: bool = False
+    wants_to_join: bool = False
     down: dict[NodeId, str] = attrs.field(factory=dict)
     asked: list[tuple[NodeId, Waiter]] = attrs.field(factory=list)
     replies: list[Message] = attrs.field(factory=list)
@@ -47,28 +47,22 @@ class FakeRing:
         return self.table.digest
 
     def is_up(self, node_id: NodeId) -> bool:
-        """Whoever is not down can be asked."""
         return node_id not in self.down
 
     def ask(self, node_id: NodeId, kind: int, fields: tuple[object, ...], waiter: Waiter, timeout_ms: int) -> None:
-        """Keep the question."""
         assert fields == (self.digest,)
         self.asked.append((node_id, waiter))
 
     def reply(self, connection: ConnectionId, message: Message) -> None:
-        """Keep the reply."""
         self.replies.append(message)
 
     def note(self, event: str, level: str = "info", **fields: object) -> None:
-        """Keep the event."""
         self.notes.append(event)
 
     def write_entry(self, written: MemberEntry) -> None:
-        """Merge it."""
         self.table = self.table.with_entry(written)
 
     def liveness(self, node_id: NodeId) -> str:
-        """As the test says."""
         return self.down.get(node_id, "alive")
 
 
@@ -88,11 +82,11 @@ class RingWorld:
         self.core = RingChange(self.fake, self.fake, self.settings, self, lambda: self.departing, self._ended)
 
     def state(self) -> MemberState:
-        """Our own place."""
+        """Our own ring state."""
         return self.fake.table.entries[self.fake.node_id].state
 
     def state_of(self, node_id: NodeId) -> MemberState:
-        """Another's place."""
+        """Another member's ring state."""
         return self.fake.table.entries[node_id].state
 
     def tick(self, seconds: float = 0.0) -> None:
@@ -101,14 +95,14 @@ class RingWorld:
         self.core.tick()
 
     def live(self, seconds: float) -> None:
-        """Let time pass while the core looks about every second, as in a node that does not stand still."""
+        """Let time pass with a tick about every second, as in a node that is not paused."""
         while seconds > 1.0:
             self.tick(1.0)
             seconds -= 1.0
         self.tick(seconds)
 
     def confirm(self, names: Sequence[NodeId] = (), warming: Sequence[int] = ()) -> None:
-        """Answer what was asked of these (of all by default), and let the core act; the other questions fail."""
+        """Answer the requests to these members (default: all), fail the others, and tick."""
         asked, self.fake.asked = self.fake.asked, []
         for node_id, waiter in asked:
             if not names or node_id in names:
@@ -128,7 +122,7 @@ class RingWorld:
 
 
 def world(size: int = 4, state: MemberState | None = None, settings: ClusterConfig | None = None) -> RingWorld:
-    """`node-0` among `size` members, its own place as given."""
+    """`node-0` in the given state among `size` members."""
     table = cluster(size)
     if state is not None:
         table = table.with_entry(attrs.evolve(table.entries["node-0"], state=state, version=2))

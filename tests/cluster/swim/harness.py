@@ -1,8 +1,7 @@
-"""A network of membership cores under virtual time: one heap of events, everything drawn from one seed.
+"""A seeded network of `Swim` cores in virtual time.
 
-Datagrams may be lost and delayed, streams are only delayed; a partition cuts both. A node can be killed, started
-again with a higher generation, and paused: a paused node handles nothing, and what arrives meanwhile waits in its
-socket, as in a process held up by its collector.
+Datagrams may be lost or delayed, and TCP messages only delayed. A network partition blocks both. A node can be killed,
+restarted with a higher generation, or paused, in which case its input waits in its socket.
 """
 
 from __future__ import annotations
@@ -34,8 +33,7 @@ def node_name(number: int) -> str:
 
 @attrs.define(eq=False)
 class Bench:
-    """One core alone on the bench: its peers are codecs in the hands of the test, which writes and reads every
-    packet."""
+    """One `Swim` core whose peers are played by the test."""
 
     config: MembershipConfig = attrs.field(factory=MembershipConfig)
     keyring: tuple[bytes, ...] = (b"a secret of the cluster",)
@@ -59,21 +57,21 @@ class Bench:
         return self._codecs[name]
 
     def hear(self, sender: str, *messages: list[object] | bytes, at: Address = ("10.9.9.9", 7000)) -> list[Effect]:
-        """What the core does about a packet of `sender` with these messages."""
+        """The effects of a packet from `sender` with these messages."""
         encoded = [message if isinstance(message, bytes) else msgpack.packb(message) for message in messages]
         payload = self.codec(sender).encode(encoded, self.wall_ms)
         return self.swim.handle_datagram(self.now_s, self.wall_ms, payload, at)
 
     def hear_of(self, *members: Member, source: str = "peer") -> list[Effect]:
-        """What the core does about these claims in one packet."""
+        """The effects of these claims in one packet."""
         return self.hear("peer", *(encode_claim(member, source) for member in members))
 
     def stream(self, sender: str, payload: object) -> list[Effect]:
-        """What the core does about a peer message."""
+        """The effects of a TCP message."""
         return self.swim.handle_stream(self.now_s, self.wall_ms, sender, payload)
 
     def tick(self, seconds: float = 0.0) -> list[Effect]:
-        """What the core does until so many seconds have passed, woken whenever it asks to be."""
+        """The effects of all ticks in the next seconds."""
         effects: list[Effect] = []
         end_s = self.now_s + seconds
         while self.swim.next_deadline() <= end_s:
@@ -83,8 +81,7 @@ class Bench:
         return effects
 
     def sent(self, effects: Sequence[Effect], to: Address | None = None) -> list[Message]:
-        """All messages in the datagrams among these effects (to that address), read by a stranger with the right
-        key."""
+        """Decode the messages in these effects' datagrams, optionally only those to one address."""
         reader = DatagramCodec(self.config, "reader", b"cluster")
         reader.set_keyring(self.keyring)
         messages: list[Message] = []
@@ -150,10 +147,9 @@ class Network:
     def start(
         self, number: int, seeds: Iterable[int] = (), *, generation: int | None = None, place: int | None = None
     ) -> Node:
-        """Start node `number` with a generation from the clock, at the address of number `place`, joining through
-        these.
+        """Start node `number` at the address of number `place`, with these seeds.
 
-        A process that runs under the same name somewhere else goes on, but is no longer in `nodes`.
+        A process with the same name at another address keeps running, but is no longer in `nodes`.
         """
         name = node_name(number)
         place = number if place is None else place
@@ -167,8 +163,7 @@ class Network:
         return node
 
     def cluster(self, size: int) -> list[str]:
-        """Start `size` nodes that join through the first, give them a few seconds and check that they agree; their
-        ids."""
+        """Start `size` nodes that join through the first, check that they converge, and return their ids."""
         for number in range(size):
             self.start(number, [0] if number else [])
         names = list(self.nodes)
@@ -180,15 +175,15 @@ class Network:
         return names
 
     def kill(self, name: str) -> None:
-        """The process is gone, without a word."""
+        """Kill a process without notice."""
         self.nodes[name].is_running = False
 
     def pause(self, name: str, seconds: float) -> None:
-        """The process handles nothing for so long."""
+        """Pause a process."""
         self.nodes[name].paused_until_s = self.now_s + seconds
 
     def split(self, *sides: Sequence[str]) -> None:
-        """Only nodes of one side reach each other; without sides, all do."""
+        """Partition the network into these sides, or heal it if there are none."""
         self._sides = {name: number for number, side in enumerate(sides) for name in side}
 
     def at(self, time_s: float, action: Callable[[], None]) -> None:
@@ -204,7 +199,7 @@ class Network:
         self.now_s = end_s
 
     def run_until(self, condition: Callable[[], bool], limit_s: float, step_s: float = 0.05) -> float:
-        """Let time pass until `condition` holds; the seconds that took. Fails after `limit_s`."""
+        """Run until `condition` holds, and return the seconds taken. Fails after `limit_s`."""
         began_s = self.now_s
         while not condition():
             assert self.now_s - began_s < limit_s, f"not within {limit_s} s: {self.views()}"
@@ -215,7 +210,7 @@ class Network:
         return [node for node in self.nodes.values() if node.is_running]
 
     def all_alive(self) -> bool:
-        """Every running node holds exactly the running ones ALIVE, at their present generation."""
+        """Whether every running node sees exactly the running nodes ALIVE, at their current generation."""
         wanted = {node.swim.own.node_id: node.swim.own.generation for node in self.running()}
         return all(self.alive_in(node) == wanted for node in self.running())
 
@@ -223,7 +218,7 @@ class Network:
         return {m.node_id: m.generation for m in node.swim.members() if m.state is NodeState.ALIVE}
 
     def states_of(self, name: str) -> list[NodeState | None]:
-        """How all other running nodes hold that one."""
+        """That node's state in the view of each other running node."""
         held = [node.swim.member(name) for node in self.running() if node.swim.own.node_id != name]
         return [None if member is None else member.state for member in held]
 
@@ -237,7 +232,7 @@ class Network:
         return [change for change in self.changes if change.member.state is NodeState.DEAD]
 
     def perform(self, node: Node, effects: list[Effect]) -> None:
-        """Carry out what a core asked for, and wake it when it wants."""
+        """Perform a core's effects and schedule its next tick."""
         for effect in effects:
             if isinstance(effect, SendDatagram):
                 self._send_datagram(node, effect)

@@ -1,4 +1,4 @@
-"""Member records and claims, mostly about few nodes and few lives, so that they collide."""
+"""Member records and claims, mostly about few nodes and incarnations, so that they collide."""
 
 from hypothesis import strategies as st
 

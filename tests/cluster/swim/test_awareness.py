@@ -1,4 +1,4 @@
-"""Local health stays within its bounds and takes note of lag."""
+"""Local health is bounded and reacts to lag."""
 
 import pytest
 from hypothesis import given

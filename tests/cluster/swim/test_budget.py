@@ -1,4 +1,4 @@
-"""A budget is full again after its interval, and what was not spent lapses."""
+"""A budget refills after its interval, and does not carry over."""
 
 from dynacache.cluster.swim.budget import Budget
 
@@ -9,7 +9,7 @@ def test_no_more_than_the_limit_in_an_interval() -> None:
     assert [budget.spend(10.5) for _ in range(3)] == [True, True, False]
 
 
-def test_what_was_not_spent_lapses() -> None:
+def test_unused_budget_does_not_carry_over() -> None:
     budget = Budget(2, 0.5)
     assert budget.spend(0.0)
     assert [budget.spend(100.0) for _ in range(3)] == [True, True, False]

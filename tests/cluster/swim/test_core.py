@@ -88,7 +88,7 @@ def test_a_long_pause_ends_with_everybody_alive(pause_s: float) -> None:
     assert {change.member.node_id for change in network.deaths()} <= {names[2]}
 
 
-def test_the_machine_stops_as_a_whole_and_nobody_is_declared_dead() -> None:
+def test_a_pause_of_the_whole_machine_kills_no_member() -> None:
     network = Network(4)
     names = network.cluster(5)
     for name in names:
@@ -132,7 +132,7 @@ def test_a_split_of_ten_minutes_heals_in_two(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_node_cut_off_from_one_other_only_stays_alive(seed: int) -> None:
+def test_one_broken_link_kills_no_member(seed: int) -> None:
     network = Network(seed)
     names = network.cluster(5)
     network.cut = {(names[0], names[1]), (names[1], names[0])}
@@ -140,7 +140,7 @@ def test_a_node_cut_off_from_one_other_only_stays_alive(seed: int) -> None:
     assert network.deaths() == []
 
 
-def test_a_network_without_datagrams_is_carried_by_streams() -> None:
+def test_tcp_keeps_members_alive_without_udp() -> None:
     network = Network(2)
     network.cluster(3)
     network.loss = 1.0
@@ -162,7 +162,7 @@ def test_everybody_restarts_at_once(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_one_after_the_other_restarts_while_packets_are_lost(seed: int) -> None:
+def test_a_rolling_restart_with_packet_loss(seed: int) -> None:
     network = Network(seed)
     names = network.cluster(5)
     network.loss = 0.1
@@ -176,7 +176,7 @@ def test_one_after_the_other_restarts_while_packets_are_lost(seed: int) -> None:
 
 @pytest.mark.parametrize("way", ["stop", "leave"])
 @pytest.mark.parametrize("size", [5, 20])
-def test_an_announced_end_is_known_at_once_and_without_suspicion(way: str, size: int) -> None:
+def test_an_announced_stop_is_known_at_once_and_without_suspicion(way: str, size: int) -> None:
     network = Network(3)
     names = network.cluster(size)
     leaver = network.nodes[names[2]]
@@ -195,7 +195,7 @@ def test_an_announced_end_is_known_at_once_and_without_suspicion(way: str, size:
 
 
 @pytest.mark.parametrize("way", ["stop", "leave"])
-def test_an_end_is_announced_to_everybody_in_the_same_call(way: str) -> None:
+def test_a_stop_is_sent_to_all_members_in_the_same_call(way: str) -> None:
     bench = Bench()
     others = [Member(f"n{number}", f"10.1.0.{number}", 7000, 1) for number in range(12)]
     bench.hear_of(*others)
@@ -205,7 +205,7 @@ def test_an_end_is_announced_to_everybody_in_the_same_call(way: str) -> None:
         assert Claim(last, "self") in bench.sent(effects, other.address)
 
 
-def test_an_end_that_nobody_can_hear_is_announced_at_once() -> None:
+def test_a_stop_without_an_audience_is_announced_at_once() -> None:
     alone, heard = Bench(), Bench()
     heard.hear_of(Member("n1", "10.1.0.1", 7000, 1))
     for bench in (alone, heard):
@@ -222,7 +222,7 @@ def test_news_after_a_long_silence_is_not_taken_for_a_pause() -> None:
     assert bench.swim.statistics().counters.pauses == 0
 
 
-def test_a_stopped_node_cannot_be_talked_back_to_life() -> None:
+def test_stale_claims_cannot_revive_a_stopped_node() -> None:
     network = Network(3)
     names = network.cluster(3)
     leaver = network.nodes[names[2]]
@@ -250,7 +250,7 @@ def test_of_two_processes_with_one_name_the_later_stays() -> None:
     assert network.all_alive()
 
 
-def test_views_never_go_back_through_all_kinds_of_trouble() -> None:
+def test_views_are_monotonic_under_faults() -> None:
     network = Network(9)
     names = network.cluster(5)
     network.loss = 0.2
@@ -300,7 +300,7 @@ def test_the_rate_of_packets_does_not_depend_on_the_size() -> None:
     assert 1.5 < large < 3.0
 
 
-def test_the_rate_of_packets_stays_bounded_in_trouble() -> None:
+def test_the_packet_rate_stays_bounded_under_faults() -> None:
     network = Network(6)
     names = network.cluster(20)
     before = network.datagrams
@@ -323,7 +323,7 @@ def test_packets_are_never_longer_than_the_limit() -> None:
 
 
 def captured() -> list[bytes]:
-    """Packets of a cluster in trouble."""
+    """Packets from a cluster under faults."""
     network = Network(12)
     names = network.cluster(5)
     network.kill(names[4])
@@ -358,7 +358,7 @@ def test_changed_packets_neither_raise_nor_change_a_view(
 
 @settings(max_examples=50)
 @given(st.lists(st.binary(max_size=1_500), max_size=20))
-def test_any_bytes_leave_a_core_that_works(payloads: list[bytes]) -> None:
+def test_arbitrary_bytes_leave_the_core_working(payloads: list[bytes]) -> None:
     bench = Bench()
     for payload in payloads:
         bench.swim.handle_datagram(bench.now_s, bench.wall_ms, payload, ("10.9.9.9", 1))

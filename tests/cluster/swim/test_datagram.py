@@ -1,4 +1,4 @@
-"""Packets prove their origin and their freshness; anything else is refused by name and never raises."""
+"""Datagrams are authenticated and fresh. Anything else is rejected with a reason, and nothing raises."""
 
 import itertools
 
@@ -28,7 +28,7 @@ def accepted(outcome: Packet | Rejection) -> Packet:
     return outcome
 
 
-def test_a_packet_reads_back() -> None:
+def test_a_packet_round_trips() -> None:
     payload = codec().encode([PING_PACKED, msgpack.packb([ACK, 9])], NOW_MS)
     assert codec("b").decode(payload, NOW_MS) == Packet("a", NOW_MS, [Ping(7, "b"), Ack(9)], 0)
 
@@ -68,7 +68,7 @@ def test_keys_rotate_without_a_gap() -> None:
     assert codec("b", (NEW,)).decode(codec("a", (OLD,)).encode([], NOW_MS), NOW_MS) is Rejection.CODE
 
 
-def test_without_keys_only_the_cluster_counts() -> None:
+def test_without_keys_only_the_cluster_id_is_checked() -> None:
     payload = codec("a", ()).encode([], NOW_MS)
     accepted(codec("b", ()).decode(payload, NOW_MS))
     assert codec("b").decode(payload, NOW_MS) is Rejection.CODE
@@ -83,12 +83,12 @@ def test_bad_keyrings_are_refused_and_change_nothing(keys: tuple[bytes, ...], na
     accepted(receiver.decode(codec().encode([], NOW_MS), NOW_MS))
 
 
-def test_another_cluster_is_refused_before_its_code_is_looked_at() -> None:
+def test_another_cluster_is_refused_before_the_mac_is_checked() -> None:
     assert codec("b").decode(codec(cluster=b"other", keys=(NEW,)).encode([], NOW_MS), NOW_MS) is Rejection.CLUSTER
 
 
 @pytest.mark.parametrize(("low", "high", "is_met"), [(1, 1, False), (1, 2, True), (3, 4, True), (5, 5, False)])
-def test_version_ranges_must_meet(low: int, high: int, is_met: bool) -> None:
+def test_version_ranges_must_overlap(low: int, high: int, is_met: bool) -> None:
     payload = codec(protocol_minimum=low, protocol_maximum=high).encode([], NOW_MS)
     outcome = codec("b", protocol_minimum=2, protocol_maximum=3).decode(payload, NOW_MS)
     assert isinstance(outcome, Packet) if is_met else outcome is Rejection.VERSION
@@ -130,18 +130,18 @@ def test_signed_nonsense_is_malformed(body: object) -> None:
 
 
 def signed(body: bytes) -> bytes:
-    """A packet with a right header around any body: what only a broken member could send."""
+    """A packet with a valid header around any body, as only a broken member could send."""
     sender = codec()
     return sender._prefix + datagram._code(sender._hashes[0], body) + body
 
 
 @given(st.binary(max_size=1_500))
-def test_no_bytes_raise(payload: bytes) -> None:
+def test_arbitrary_bytes_never_raise(payload: bytes) -> None:
     assert isinstance(codec("b").decode(payload, NOW_MS), Rejection)
 
 
 @given(st.binary(max_size=200))
-def test_no_signed_bytes_raise(body: bytes) -> None:
+def test_arbitrary_signed_bytes_never_raise(body: bytes) -> None:
     codec("b").decode(signed(body), NOW_MS)
 
 

@@ -1,4 +1,4 @@
-"""Effects are values: equal by content and not to be changed."""
+"""Effects are immutable values."""
 
 import attrs
 import pytest

@@ -1,4 +1,4 @@
-"""What a claim does to a view: monotone lives, refutation, stale claims, strangers, namesakes; independent of order."""
+"""How claims change a view: refutations, stale claims, unknown members and name conflicts, in any order."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -40,7 +40,7 @@ def claimed(under_test: Bench, effects: Sequence[Effect], to: tuple[str, int]) -
 
 
 @pytest.mark.parametrize("state", [NodeState.SUSPECT, NodeState.DEAD, NodeState.LEFT])
-def test_each_worse_state_is_taken_and_told_on(state: NodeState) -> None:
+def test_each_worse_state_is_adopted_and_gossiped(state: NodeState) -> None:
     under_test = bench()
     assert changed([*under_test.hear_of(A)]) == [(NodeState.ALIVE, None)]
     assert changed([*under_test.hear_of(A.in_state(state))]) == [(state, NodeState.ALIVE)]
@@ -49,7 +49,7 @@ def test_each_worse_state_is_taken_and_told_on(state: NodeState) -> None:
     assert A.in_state(state) in rumours
 
 
-def test_evidence_that_changes_no_state_still_raises_the_life() -> None:
+def test_a_claim_with_the_same_state_still_raises_the_incarnation() -> None:
     under_test = bench()
     under_test.hear_of(A)
     under_test.hear_of(A.in_state(NodeState.DEAD))
@@ -71,7 +71,7 @@ def test_a_stale_alive_is_answered_to_its_sender_and_to_the_node(state: NodeStat
 
 
 @pytest.mark.parametrize("life", [(5, 2), (4, 9)])
-def test_a_stale_dead_is_answered_with_the_contradiction(life: tuple[int, int]) -> None:
+def test_a_stale_dead_is_answered_with_the_refutation(life: tuple[int, int]) -> None:
     under_test = bench()
     under_test.hear_of(A)
     stale = attrs.evolve(A, generation=life[0], incarnation=life[1], state=NodeState.DEAD)
@@ -82,14 +82,14 @@ def test_a_stale_dead_is_answered_with_the_contradiction(life: tuple[int, int]) 
 
 
 @pytest.mark.parametrize("state", [NodeState.SUSPECT, NodeState.DEAD])
-def test_an_old_accusation_is_not_answered_by_who_believes_a_later_one(state: NodeState) -> None:
+def test_an_old_accusation_is_not_answered_while_a_newer_one_is_held(state: NodeState) -> None:
     under_test = bench()
     under_test.hear_of(A)
     under_test.hear_of(A.in_state(state))
     assert under_test.hear_of(attrs.evolve(A, incarnation=1, state=NodeState.DEAD)) == []
 
 
-def test_a_stale_suspicion_alone_is_not_worth_a_packet_but_rides_on_the_ack() -> None:
+def test_a_stale_suspicion_is_refuted_only_in_the_ack() -> None:
     under_test = bench()
     under_test.hear_of(A)
     stale = encode_claim(attrs.evolve(A, incarnation=2, state=NodeState.SUSPECT), "x")
@@ -132,7 +132,7 @@ def test_answers_have_a_budget() -> None:
 
 @pytest.mark.parametrize("state", [NodeState.SUSPECT, NodeState.DEAD, NodeState.LEFT])
 @pytest.mark.parametrize("accused", [(10, 0), (10, 7), (12, 3)])
-def test_an_accusation_against_us_is_contradicted_at_once(state: NodeState, accused: tuple[int, int]) -> None:
+def test_an_accusation_against_us_is_refuted_at_once(state: NodeState, accused: tuple[int, int]) -> None:
     under_test = bench()
     generation, incarnation = accused
     accusation = attrs.evolve(under_test.own, generation=generation, incarnation=incarnation, state=state)
@@ -146,7 +146,7 @@ def test_an_accusation_against_us_is_contradicted_at_once(state: NodeState, accu
     assert changed([*effects]) == ([(NodeState.ALIVE, NodeState.ALIVE)] if generation > 10 else [])
 
 
-def test_the_same_accusation_twice_is_contradicted_once_and_then_answered() -> None:
+def test_a_repeated_accusation_is_refuted_once_and_then_answered() -> None:
     under_test = bench()
     under_test.hear_of(under_test.own.in_state(NodeState.DEAD))
     effects = under_test.hear_of(under_test.own.in_state(NodeState.DEAD))
@@ -155,13 +155,13 @@ def test_the_same_accusation_twice_is_contradicted_once_and_then_answered() -> N
     assert under_test.swim.statistics().counters.refutations == 1
 
 
-def test_an_incarnation_at_its_end_continues_in_the_next_generation() -> None:
+def test_the_last_incarnation_rolls_over_to_the_next_generation() -> None:
     under_test = bench()
     under_test.hear_of(attrs.evolve(under_test.own, incarnation=2**32 - 1, state=NodeState.DEAD))
     assert under_test.swim.own.life == (11, 0)
 
 
-def test_a_life_at_the_very_end_cannot_be_contradicted_but_does_no_harm() -> None:
+def test_the_last_generation_cannot_be_refuted_but_does_no_harm() -> None:
     under_test = bench()
     last = attrs.evolve(under_test.own, generation=2**64 - 1, incarnation=2**32 - 1, state=NodeState.DEAD)
     under_test.hear_of(last)
@@ -169,7 +169,7 @@ def test_a_life_at_the_very_end_cannot_be_contradicted_but_does_no_harm() -> Non
     assert under_test.swim.own.state is NodeState.ALIVE
 
 
-def test_an_accusation_about_a_stranger_waits_for_it_and_is_told_on_once() -> None:
+def test_an_accusation_against_an_unknown_member_is_kept_and_gossiped_once() -> None:
     under_test = bench()
     accused = A.in_state(NodeState.DEAD)
     assert changed([*under_test.hear_of(accused)]) == []
@@ -184,7 +184,7 @@ def test_an_accusation_about_a_stranger_waits_for_it_and_is_told_on_once() -> No
     assert claimed(under_test, [*effects], A.address)[0] == accused
 
 
-def test_a_stranger_with_a_later_life_is_taken_as_it_is() -> None:
+def test_an_unknown_member_with_a_later_incarnation_ignores_the_accusation() -> None:
     under_test = bench()
     under_test.hear_of(A.in_state(NodeState.DEAD))
     under_test.hear_of(attrs.evolve(A, incarnation=4))
@@ -200,7 +200,7 @@ def test_pending_accusations_are_bounded() -> None:
     assert (statistics.accusations_pending, statistics.counters.accusations_pending_dropped) == (3, 2)
 
 
-def test_the_table_is_bounded_and_says_so() -> None:
+def test_the_member_limit_is_enforced_and_reported() -> None:
     under_test = bench(members_limit=2)
     under_test.hear_of(A)
     assert under_test.hear_of(B) == [Note(NoteKind.MEMBERS_LIMIT_REACHED, "b")]
@@ -209,7 +209,7 @@ def test_the_table_is_bounded_and_says_so() -> None:
     assert held(under_test, "a").state is NodeState.DEAD
 
 
-def test_independent_accusers_shorten_a_suspicion_and_are_told_on() -> None:
+def test_independent_accusers_shorten_a_suspicion_and_are_gossiped() -> None:
     under_test = bench()
     under_test.hear_of(A, B, attrs.evolve(B, node_id="c"), attrs.evolve(B, node_id="d"))
     for source in ("x", "x", "y", "z"):
@@ -220,7 +220,7 @@ def test_independent_accusers_shorten_a_suspicion_and_are_told_on() -> None:
 
 
 @pytest.mark.parametrize("is_contradicted", [True, False])
-def test_verdicts_wait_for_what_may_lie_unread_after_a_pause(is_contradicted: bool) -> None:
+def test_deaths_are_postponed_after_a_pause(is_contradicted: bool) -> None:
     under_test = bench()
     under_test.hear_of(A)
     under_test.hear_of(A.in_state(NodeState.SUSPECT))
@@ -245,7 +245,7 @@ def test_a_dead_member_of_a_table_is_only_suspected() -> None:
     assert held(under_test, "b").state is NodeState.SUSPECT
 
 
-def test_a_table_does_not_soften_a_death_that_is_known() -> None:
+def test_a_table_does_not_undo_a_known_death() -> None:
     under_test = bench()
     under_test.hear_of(A)
     under_test.hear_of(A.in_state(NodeState.DEAD))
@@ -254,7 +254,7 @@ def test_a_table_does_not_soften_a_death_that_is_known() -> None:
     assert held(under_test, "a") == later
 
 
-def test_a_ping_from_a_member_held_dead_is_answered_with_the_accusation() -> None:
+def test_a_ping_from_a_dead_member_is_answered_with_the_accusation() -> None:
     under_test = bench()
     under_test.hear_of(A)
     under_test.hear_of(A.in_state(NodeState.DEAD))
@@ -262,13 +262,13 @@ def test_a_ping_from_a_member_held_dead_is_answered_with_the_accusation() -> Non
     assert messages[:2] == [Ack(4), Claim(A.in_state(NodeState.DEAD), "self")]
 
 
-def test_a_namesake_with_a_later_life_wins() -> None:
+def test_a_namesake_with_a_later_generation_wins() -> None:
     under_test = bench()
     namesake = attrs.evolve(under_test.own, host="10.0.0.2", generation=11)
     assert NameConflict(namesake) in under_test.hear_of(namesake)
 
 
-def test_a_namesake_with_an_earlier_life_is_told_of_us() -> None:
+def test_a_namesake_with_an_earlier_generation_is_sent_our_record() -> None:
     under_test = bench()
     namesake = attrs.evolve(under_test.own, host="10.0.0.2", generation=9, incarnation=50)
     effects = under_test.hear_of(namesake)
@@ -286,7 +286,7 @@ def test_at_equal_generations_the_address_decides_on_both_sides(host: str, loses
         assert under_test.swim.own.order_key > namesake.order_key
 
 
-def test_who_moves_is_followed_and_the_old_place_is_told() -> None:
+def test_a_move_is_adopted_and_sent_to_the_old_address() -> None:
     under_test = bench()
     under_test.hear_of(A)
     moved = attrs.evolve(A, host="10.0.0.77", generation=6, incarnation=0)
@@ -306,7 +306,7 @@ def outcome(heard: list[Claim]) -> dict[str, Member]:
 
 
 @given(st.lists(claims(), max_size=8).flatmap(lambda heard: st.tuples(st.just(heard), st.permutations(heard))))
-def test_the_view_does_not_depend_on_the_order_and_lives_never_go_down(case: tuple[list[Claim], list[Claim]]) -> None:
+def test_the_view_is_order_independent_and_monotonic(case: tuple[list[Claim], list[Claim]]) -> None:
     heard, shuffled = case
     for node_id in {claim.member.node_id for claim in heard}:
         introduction = [Claim(Member(node_id, "10.0.0.8", 7000, 0), "x")]

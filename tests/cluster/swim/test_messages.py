@@ -1,4 +1,4 @@
-"""Every message reads back as it was written; anything else reads as None."""
+"""Messages round-trip, and anything malformed parses as None."""
 
 import msgpack
 import pytest
@@ -43,7 +43,7 @@ ANYTHING = st.recursive(
 
 
 @given(members(wide=True))
-def test_claims_read_back(member: Member) -> None:
+def test_claims_round_trip(member: Member) -> None:
     assert read_message(msgpack.unpackb(encode_claim(member, "source"))) == Claim(member, "source")
 
 
@@ -87,7 +87,7 @@ def test_fields_appended_to_a_claim_are_ignored() -> None:
         "text",
     ],
 )
-def test_what_is_out_of_limits_reads_as_none(fields: object) -> None:
+def test_values_out_of_range_parse_as_none(fields: object) -> None:
     assert read_message(fields) is None
 
 
@@ -100,7 +100,7 @@ def test_a_claim_with_one_bad_field_reads_as_none(position: int, value: object) 
 
 
 @pytest.mark.parametrize("position", [0, 2, 3, 5, 7, 9, 10, 11])
-def test_what_equals_a_known_claim_in_other_types_reads_as_none(position: int) -> None:
+def test_a_cached_claim_with_other_field_types_parses_as_none(position: int) -> None:
     ones = Member("a", "10.0.0.1", 1, generation=1, incarnation=1, state=NodeState.LEFT, stopped=True)
     fields = claim_fields(ones, "x")
     assert read_claim(fields) == Claim(ones, "x")
@@ -108,7 +108,7 @@ def test_what_equals_a_known_claim_in_other_types_reads_as_none(position: int) -
     assert read_claim(fields) == Claim(ones, "x")
 
 
-def test_a_record_is_the_same_object_whoever_says_it() -> None:
+def test_records_are_interned() -> None:
     claims = [read_claim(claim_fields(MEMBER, source)) for source in ("x", "y")]
     assert all(claims)
     assert len({id(claim.member) for claim in claims if claim is not None}) == 1
@@ -135,7 +135,7 @@ def test_nothing_raises_behind_a_known_kind(kind: int, fields: list[object]) -> 
 
 
 @pytest.mark.parametrize("is_answer", [False, True])
-def test_tables_read_back_and_count_what_is_refused(is_answer: bool) -> None:
+def test_tables_round_trip_and_count_refused_claims(is_answer: bool) -> None:
     payload = exchange_payload(b"cluster", [(MEMBER, "x")], is_answer=is_answer)
     assert read_stream(payload, 1) == Exchange(b"cluster", [Claim(MEMBER, "x")], is_answer)
     table = payload[2]

@@ -1,4 +1,4 @@
-"""Rumours ride on every packet, packets fit, and a silenced core says nothing."""
+"""Rumours are piggybacked, packets fit, and a silenced core sends nothing."""
 
 from dynacache.cluster.swim.effects import NameConflict, SendDatagram
 from dynacache.cluster.swim.messages import PING, Ack, encode_claim
@@ -17,7 +17,7 @@ def test_an_answer_carries_rumours_with_our_own_first() -> None:
     assert claims == ["self", "a"]
 
 
-def test_no_packet_exceeds_the_limit_however_much_there_is_to_tell() -> None:
+def test_no_packet_exceeds_the_limit_however_many_rumours_wait() -> None:
     bench = Bench()
     for number in range(200):
         bench.hear_of(Member(f"{number:064d}", "h" * 255, 7000, 2**63, zone="z" * 64))
@@ -43,7 +43,7 @@ def test_bytes_of_rumours_are_counted_apart() -> None:
     assert counters.rumour_bytes_sent > counters.bytes_sent - before_bytes > 0
 
 
-def test_the_loser_of_a_name_says_it_once_and_is_silent() -> None:
+def test_the_loser_of_a_name_conflict_reports_it_once_and_falls_silent() -> None:
     bench = Bench()
     winner = Member("self", "10.0.0.2", 7000, generation=11)
     assert bench.hear_of(winner) == [NameConflict(winner)]

@@ -1,4 +1,4 @@
-"""One probe at a time: direct, then with help and over TCP, then an accusation; and our part in probes of others."""
+"""Direct, indirect, TCP and relayed probes."""
 
 from typing import Any
 
@@ -17,14 +17,14 @@ ASKER = ("10.8.8.8", 7000)
 
 
 def bench(*members: Member, **changes: Any) -> Bench:
-    """A bench that knows these members and has told all its rumours."""
+    """A bench that knows these members and has sent all its rumours."""
     under_test = Bench(MembershipConfig(**changes))
     under_test.hear_of(*members)
     return under_test
 
 
 def until_probe(under_test: Bench) -> tuple[Ping, Member]:
-    """Let time pass until a probe begins: its ping and whom it is for."""
+    """Run until a probe begins, and return its ping and target."""
     for _ in range(200):
         effects = under_test.tick(0.01)
         for message in under_test.sent(effects):
@@ -55,7 +55,7 @@ def test_an_answered_probe_leaves_everything_as_it_is() -> None:
 
 
 @pytest.mark.parametrize(("sender", "offset"), [("b", 0), ("a", 1)])
-def test_an_answer_of_another_or_to_another_probe_does_not_count(sender: str, offset: int) -> None:
+def test_an_ack_from_another_member_or_for_another_probe_is_ignored(sender: str, offset: int) -> None:
     under_test = bench(A)
     ping, _ = until_probe(under_test)
     under_test.hear(sender, [ACK, ping.sequence + offset])
@@ -84,7 +84,7 @@ def helpers_of(under_test: Bench, effects: list[Effect]) -> list[Member]:
 
 
 @pytest.mark.parametrize("way", ["relayed", "stream"])
-def test_an_answer_by_another_way_counts(way: str) -> None:
+def test_an_indirect_or_tcp_answer_counts(way: str) -> None:
     under_test = bench(A, *OTHERS)
     ping, target = until_probe(under_test)
     helper = helpers_of(under_test, under_test.tick(0.5))[0]
@@ -99,7 +99,7 @@ def test_an_answer_by_another_way_counts(way: str) -> None:
 
 
 @pytest.mark.parametrize("nacks", [0, 1, 3])
-def test_missing_nacks_speak_against_ourselves(nacks: int) -> None:
+def test_missing_nacks_worsen_local_health(nacks: int) -> None:
     under_test = bench(A, *OTHERS)
     ping, _ = until_probe(under_test)
     helpers = helpers_of(under_test, under_test.tick(0.5))
@@ -135,7 +135,7 @@ def test_a_suspect_is_pinged_with_the_suspicion_against_it() -> None:
 
 
 def last_call(under_test: Bench, limit_s: float = 30.0) -> list[Effect]:
-    """The effects of the moment of the next last call."""
+    """The effects of the next last call."""
     before = under_test.swim.statistics().counters.last_calls
     for _ in range(int(limit_s / 0.01)):
         effects = under_test.tick(0.01)
@@ -144,7 +144,7 @@ def last_call(under_test: Bench, limit_s: float = 30.0) -> list[Effect]:
     raise AssertionError("no last call")
 
 
-def test_before_a_member_is_held_dead_it_and_three_others_are_asked_once_more() -> None:
+def test_the_last_call_pings_the_suspect_and_three_others() -> None:
     others = [Member(f"m{number}", f"10.0.2.{number}", 7000, 1) for number in range(9)]
     under_test = bench(A, *others)
     suspect = A.in_state(NodeState.SUSPECT)
@@ -164,7 +164,7 @@ def test_before_a_member_is_held_dead_it_and_three_others_are_asked_once_more() 
 
 
 @pytest.mark.parametrize("teller", ["a", "b"])
-def test_what_anybody_answers_to_the_last_call_saves_the_accused(teller: str) -> None:
+def test_any_refutation_after_the_last_call_saves_the_suspect(teller: str) -> None:
     under_test = bench(A, *OTHERS)
     for source in "xyz":
         under_test.hear_of(A.in_state(NodeState.SUSPECT), source=source)
@@ -174,7 +174,7 @@ def test_what_anybody_answers_to_the_last_call_saves_the_accused(teller: str) ->
     assert state_of(under_test, "a") is NodeState.ALIVE
 
 
-def test_without_an_answer_to_the_last_call_the_verdict_falls_when_it_would_have() -> None:
+def test_an_unanswered_last_call_does_not_delay_the_death() -> None:
     under_test = bench(A, *OTHERS)
     for source in "xyz":
         under_test.hear_of(A.in_state(NodeState.SUSPECT), source=source)
@@ -184,7 +184,7 @@ def test_without_an_answer_to_the_last_call_the_verdict_falls_when_it_would_have
     assert state_of(under_test, "a") is NodeState.DEAD
 
 
-def test_last_calls_have_a_budget_and_the_rest_are_held_dead_without() -> None:
+def test_last_calls_are_rate_limited_without_delaying_deaths() -> None:
     under_test = bench(A, *OTHERS, last_calls_limit=2)
     for source in "xyz":
         under_test.hear_of(*(m.in_state(NodeState.SUSPECT) for m in (A, *OTHERS)), source=source)
@@ -193,7 +193,7 @@ def test_last_calls_have_a_budget_and_the_rest_are_held_dead_without() -> None:
     assert (counters.last_calls, counters.last_calls_omitted, counters.deaths_declared) == (2, 3, 5)
 
 
-def test_those_held_down_are_pinged_in_turn_with_what_speaks_against_them() -> None:
+def test_down_members_are_pinged_in_turn_with_their_accusation() -> None:
     under_test = bench(A, OTHERS[0], gossip_to_dead_s=0.0)
     dead = [member.in_state(NodeState.DEAD) for member in (A, OTHERS[0])]
     under_test.hear_of(*dead)
@@ -210,7 +210,7 @@ def test_those_held_down_are_pinged_in_turn_with_what_speaks_against_them() -> N
     assert under_test.swim.statistics().counters.reminders >= 4
 
 
-def test_nobody_down_nobody_reminded() -> None:
+def test_no_reminders_are_sent_while_all_are_up() -> None:
     under_test = bench(A)
     under_test.tick(0.1)
     under_test.hear_of(A.in_state(NodeState.LEFT))
@@ -218,7 +218,7 @@ def test_nobody_down_nobody_reminded() -> None:
     assert under_test.swim.statistics().counters.reminders == 0
 
 
-def test_a_contradiction_during_the_probe_makes_its_accusation_stale() -> None:
+def test_a_refutation_during_the_probe_makes_its_accusation_stale() -> None:
     under_test = bench(A)
     until_probe(under_test)
     under_test.hear_of(Member("a", "10.0.0.2", 7000, 1, incarnation=1))
@@ -234,7 +234,7 @@ def test_pings_for_another_name_are_left_unanswered() -> None:
     assert under_test.stream("peer", [PING, 3, "self"]) == [SendStream("peer", None, [ACK, 3])]
 
 
-def test_a_probe_for_another_ends_in_its_ack() -> None:
+def test_a_relayed_probe_forwards_the_ack() -> None:
     under_test = bench()
     effects = under_test.hear("asker", [PING_REQUEST, 9, "a", *A.address], at=ASKER)
     ping = next(message for message in under_test.sent(effects, A.address) if isinstance(message, Ping))
@@ -243,14 +243,14 @@ def test_a_probe_for_another_ends_in_its_ack() -> None:
     assert Nack(9) not in under_test.sent(under_test.tick(2.0))
 
 
-def test_a_probe_for_another_without_answer_ends_in_a_nack() -> None:
+def test_an_unanswered_relayed_probe_sends_a_nack() -> None:
     under_test = bench()
     under_test.hear("asker", [PING_REQUEST, 9, "a", *A.address], at=ASKER)
     assert under_test.sent(under_test.tick(0.39), ASKER) == []
     assert Nack(9) in under_test.sent(under_test.tick(0.02), ASKER)
 
 
-def test_probes_for_others_are_bounded() -> None:
+def test_relayed_probes_are_bounded() -> None:
     under_test = bench(relay_limit=2)
     for sequence in range(3):
         effects = under_test.hear("asker", [PING_REQUEST, sequence, "a", *A.address], at=ASKER)

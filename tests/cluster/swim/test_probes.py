@@ -1,4 +1,4 @@
-"""Everybody is probed once a round, newcomers too; the timeout follows the network."""
+"""Every member is probed once a round, and the timeout follows the round-trip time."""
 
 import itertools
 import random
@@ -38,7 +38,7 @@ def test_the_longest_gap_is_two_rounds() -> None:
     assert max(b - a for a, b in itertools.pairwise(places)) <= 19
 
 
-def test_the_unwanted_drop_out_and_may_come_back() -> None:
+def test_unwanted_members_drop_out_and_may_return() -> None:
     order = ProbeOrder(random.Random(1))
     for name in "abc":
         order.add(name)

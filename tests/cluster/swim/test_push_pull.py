@@ -1,4 +1,4 @@
-"""Whole tables: joining, regular exchange, reconnecting; never with another cluster."""
+"""Push-pull: joining, periodic exchange and reconnecting."""
 
 import itertools
 
@@ -32,7 +32,7 @@ def test_joining_sends_our_table_to_every_seed_but_ourselves() -> None:
     assert first.payload == [PUSH, b"cluster", [claim_fields(under_test.own, "self")]]
 
 
-def test_seeds_are_asked_again_ever_more_rarely_until_one_answers() -> None:
+def test_seeds_are_retried_with_backoff_until_one_answers() -> None:
     under_test = Bench()
     join(under_test, SEEDS[:1])
     counts = [len(pushes(under_test.tick(10.0))) for _ in range(6)]
@@ -56,7 +56,7 @@ def test_too_many_seeds_are_refused_and_change_nothing() -> None:
     assert pushes(under_test.tick(20.0)) == []
 
 
-def test_a_table_is_taken_and_answered_with_ours() -> None:
+def test_a_push_is_merged_and_answered_with_our_table() -> None:
     under_test = Bench()
     effects = under_test.stream("a", exchange_payload(b"cluster", [(A, "a")], is_answer=False))
     answer = effects[-1]
@@ -65,7 +65,7 @@ def test_a_table_is_taken_and_answered_with_ours() -> None:
     assert answer.payload[2] == [claim_fields(under_test.own, "self"), claim_fields(A, "a")]
 
 
-def test_an_answer_is_not_answered() -> None:
+def test_a_pull_is_not_answered() -> None:
     under_test = Bench()
     effects = under_test.stream("a", exchange_payload(b"cluster", [(A, "a")], is_answer=True))
     assert not any(isinstance(effect, SendStream) for effect in effects)
@@ -79,7 +79,7 @@ def test_a_table_of_another_cluster_is_refused() -> None:
 
 
 @pytest.mark.parametrize("payload", [None, [], "x", [99], [PUSH, b"c"], {"a": 1}, [[1]], [2, 1, "a", "h", 1]])
-def test_nonsense_is_refused_by_name(payload: object) -> None:
+def test_malformed_messages_are_refused_with_a_note(payload: object) -> None:
     under_test = Bench()
     assert under_test.stream("a", payload) == [Note(NoteKind.STREAM_REJECTED, "a", "no membership message")]
     assert under_test.swim.statistics().counters.streams_rejected == 1
@@ -90,7 +90,7 @@ def test_a_newcomer_exchanges_often_and_then_every_interval() -> None:
     under_test.hear_of(A)
     times: list[float] = []
     for _ in range(2_000):
-        # A claim with a later life each time keeps the silent member from being held dead.
+        # A higher incarnation each time keeps the silent member from being declared dead.
         under_test.hear_of(Member("a", "10.0.0.2", 7000, 2, incarnation=int(under_test.now_s * 10)))
         times += [under_test.now_s] * len(pushes(under_test.tick(0.1)))
     gaps = [b - a for a, b in itertools.pairwise(times)]
@@ -99,7 +99,7 @@ def test_a_newcomer_exchanges_often_and_then_every_interval() -> None:
     assert len(gaps) >= 8
 
 
-def test_the_dead_of_the_ring_and_lost_seeds_are_contacted_for_ever() -> None:
+def test_dead_ring_members_and_lost_seeds_are_contacted_indefinitely() -> None:
     under_test = Bench(MembershipConfig(forget_after_s=100.0))
     under_test.swim.set_ring_members(["a", "self"])
     under_test.hear_of(A)
@@ -110,7 +110,7 @@ def test_the_dead_of_the_ring_and_lost_seeds_are_contacted_for_ever() -> None:
     assert set(pushes(effects)) == {("a", A.address)}
 
 
-def test_who_left_for_good_is_left_alone_and_who_stopped_is_not() -> None:
+def test_stopped_members_are_contacted_and_departed_ones_are_not() -> None:
     under_test = Bench()
     under_test.hear_of(A, Member("b", "10.0.0.3", 7000, 1))
     under_test.hear_of(A.in_state(NodeState.LEFT), Member("b", "10.0.0.3", 7000, 1, 0, NodeState.LEFT, stopped=True))

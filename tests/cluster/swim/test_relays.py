@@ -1,4 +1,4 @@
-"""Relays answer with an ACK or a NACK, end in any case, and are bounded."""
+"""Relayed probes end in an ACK or a NACK, and are bounded."""
 
 import math
 
@@ -28,7 +28,7 @@ def test_a_nack_is_due_once_and_a_late_answer_still_counts() -> None:
     assert relays.answered(5, "target") == RELAY
 
 
-def test_every_entry_ends() -> None:
+def test_every_entry_expires() -> None:
     relays = RelayTable(MembershipConfig())
     relays.add(5, RELAY, 0.0)
     assert relays.due(1.0) == [RELAY]

@@ -20,7 +20,7 @@ def test_reordered_packets_within_the_window_pass() -> None:
     assert [window.accept("a", stamp, 0) for stamp in (5, 3, 4, 3, 6)] == [True, True, True, False, True]
 
 
-def test_what_was_forgotten_stays_refused() -> None:
+def test_forgotten_stamps_stay_refused() -> None:
     window = ReplayWindow(2, 8)
     for stamp in (1, 2, 3, 4):
         assert window.accept("a", stamp, 0)
@@ -28,7 +28,7 @@ def test_what_was_forgotten_stays_refused() -> None:
     assert not window.accept("a", 2, 0)
 
 
-def test_the_sender_heard_least_recently_goes_at_the_limit() -> None:
+def test_the_least_recently_heard_sender_is_dropped_at_the_limit() -> None:
     window = ReplayWindow(4, 2)
     for sender in ("a", "b", "a", "c"):
         window.accept(sender, 1, 0)

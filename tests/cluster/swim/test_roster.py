@@ -42,14 +42,14 @@ def test_indexes_agree_with_the_records(records: list[Member]) -> None:
         assert {held.node_id for held in table.down()} == expected
 
 
-def test_a_smaller_record_is_a_fault_of_the_caller() -> None:
+def test_storing_a_smaller_record_fails_an_assertion() -> None:
     table = roster()
     table.put(member("a", incarnation=2), 0.0)
     with pytest.raises(AssertionError):
         table.put(member("a", NodeState.DEAD, incarnation=1), 0.0)
 
 
-def test_gossip_goes_to_the_recently_dead_only() -> None:
+def test_gossip_reaches_the_dead_only_for_a_while() -> None:
     table = roster()
     table.put(member("a", NodeState.DEAD), 0.0)
     assert [held.node_id for held in table.draw(SOURCE, 3, 30.0)] == ["a"]
@@ -58,7 +58,7 @@ def test_gossip_goes_to_the_recently_dead_only() -> None:
     assert [held.node_id for held in table.draw(SOURCE, 3, 40.0)] == ["a"]
 
 
-def test_only_the_live_help() -> None:
+def test_only_alive_members_relay_probes() -> None:
     table = roster()
     for name, state in (
         ("a", NodeState.ALIVE),
@@ -85,7 +85,7 @@ def test_the_ring_is_never_forgotten_and_others_are() -> None:
     assert table.at(("host-b", 7000)) is None
 
 
-def test_who_died_again_is_kept_for_the_whole_time() -> None:
+def test_a_second_death_restarts_the_forget_timer() -> None:
     table = roster(forget_after_s=100.0)
     table.put(member("a", NodeState.DEAD), 0.0)
     table.put(member("a", incarnation=1), 50.0)

@@ -16,7 +16,7 @@ def body(name: str, size: int = 30) -> bytes:
 
 
 @pytest.mark.parametrize(("members", "sends"), [(1, 8), (5, 8), (20, 8), (99, 8), (100, 12), (1_000, 16)])
-def test_sends_grow_with_the_logarithm_from_a_floor(members: int, sends: int) -> None:
+def test_sends_grow_logarithmically_from_a_minimum(members: int, sends: int) -> None:
     assert sends_limit(members, 8, 4) == sends
 
 
@@ -29,7 +29,7 @@ def test_least_sent_first_then_newest() -> None:
     assert rumours.take(60, 8, 64) == [body("first"), body("second")]
 
 
-def test_our_own_leaves_first_however_often_it_was_sent() -> None:
+def test_our_own_rumour_is_always_sent_first() -> None:
     rumours = queue()
     rumours.add("self", body("self"), sent=5)
     rumours.add("other", body("other"))
@@ -44,7 +44,7 @@ def test_a_newer_claim_replaces_the_older_and_starts_again() -> None:
     assert "a" not in rumours
 
 
-def test_at_the_limit_the_most_sent_and_oldest_goes() -> None:
+def test_the_most_sent_and_oldest_rumour_is_dropped_at_the_limit() -> None:
     rumours = queue(3)
     rumours.add("a", body("a"))
     rumours.add("b", body("b"), sent=2)

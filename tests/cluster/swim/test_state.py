@@ -1,4 +1,4 @@
-"""Records form a semilattice, and the worse state wins within one life."""
+"""Records form a semilattice, and the worse state wins within one incarnation."""
 
 import functools
 import itertools
@@ -23,7 +23,7 @@ def later(first: Member, second: Member) -> Member:
     return max(first, second, key=lambda each: each.order_key)
 
 
-def test_worse_states_win_within_one_life() -> None:
+def test_worse_states_win_within_one_incarnation() -> None:
     ranked = [
         member(),
         member(state=NodeState.SUSPECT),
@@ -37,7 +37,7 @@ def test_worse_states_win_within_one_life() -> None:
         assert later(worse, better) is worse
 
 
-def test_a_later_life_wins_over_any_state() -> None:
+def test_a_later_incarnation_wins_over_any_state() -> None:
     dead = member(state=NodeState.DEAD, incarnation=9)
     assert later(dead, member(incarnation=10)).state is NodeState.ALIVE
     assert later(dead, member(generation=6)).state is NodeState.ALIVE
@@ -83,7 +83,7 @@ def test_impossible_records_are_refused_by_name(field: str, value: object) -> No
         member(**{field: value})
 
 
-def test_without_incarnation_tells_all_changes_but_refutations() -> None:
+def test_without_incarnation_shows_all_changes_except_refutations() -> None:
     member = Member("n", "10.0.0.1", 7000, generation=5)
     assert attrs.evolve(member, incarnation=9).without_incarnation == member.without_incarnation
     changes: tuple[dict[str, Any], ...] = (

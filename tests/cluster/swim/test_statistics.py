@@ -1,4 +1,4 @@
-"""Statistics are copies: reading them neither disturbs nor follows the core."""
+"""Statistics are snapshots."""
 
 from dynacache.cluster.swim.datagram import Rejection
 from dynacache.cluster.swim.effects import Note, NoteKind
@@ -21,7 +21,7 @@ def test_gauges_count_the_states() -> None:
     assert statistics.counters.datagrams_received == 2
 
 
-def test_a_copy_does_not_follow() -> None:
+def test_a_snapshot_does_not_change() -> None:
     bench = Bench()
     before = bench.swim.statistics()
     effects = bench.swim.handle_datagram(bench.now_s, bench.wall_ms, b"?", ("10.9.9.9", 1))

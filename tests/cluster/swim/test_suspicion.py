@@ -49,7 +49,7 @@ def test_two_other_accusers_bring_it_down_to_the_minimum() -> None:
     assert "a" not in suspicions
 
 
-def test_cancelled_and_unknown_ones_never_run_out() -> None:
+def test_cancelled_and_unknown_suspicions_never_expire() -> None:
     suspicions = table()
     suspicions.start("a", "x", 0.0, 5)
     suspicions.cancel("a")
@@ -59,7 +59,7 @@ def test_cancelled_and_unknown_ones_never_run_out() -> None:
     assert suspicions.source_of("a", "x") is None
 
 
-def test_who_has_accused() -> None:
+def test_has_accused() -> None:
     suspicions = table()
     suspicions.start("a", "x", 0.0, 5)
     assert suspicions.has_accused("a", "x")
@@ -68,7 +68,7 @@ def test_who_has_accused() -> None:
     assert not suspicions.has_accused("a", "x")
 
 
-def test_our_own_word_is_preferred() -> None:
+def test_our_own_accusation_is_the_preferred_source() -> None:
     suspicions = table()
     suspicions.start("a", "x", 0.0, 5)
     assert suspicions.source_of("a", "self") == "x"
@@ -79,7 +79,7 @@ def test_our_own_word_is_preferred() -> None:
 @given(
     st.lists(st.tuples(st.sampled_from(["start", "confirm", "cancel"]), st.sampled_from("abc"), st.sampled_from("xyz")))
 )
-def test_each_running_suspicion_ends_exactly_once(steps: list[tuple[str, str, str]]) -> None:
+def test_each_suspicion_expires_exactly_once(steps: list[tuple[str, str, str]]) -> None:
     suspicions = table()
     running: set[str] = set()
     for now, (kind, node_id, source) in enumerate(steps):
@@ -101,7 +101,7 @@ def test_each_running_suspicion_ends_exactly_once(steps: list[tuple[str, str, st
     assert (called, sorted(ended)) == ([], sorted(running))
 
 
-def test_nothing_ends_sooner_than_one_notice_after_its_last_call() -> None:
+def test_no_suspicion_expires_within_a_probe_period_of_its_last_call() -> None:
     suspicions = table()
     suspicions.start("a", "x", 0.0, 5)
     assert suspicions.due(23.5) == (["a"], [])
@@ -121,7 +121,7 @@ def test_a_suspicion_that_starts_anew_has_its_last_call_again() -> None:
     assert suspicions.due(6.5) == (["a"], [])
 
 
-def test_many_short_suspicions_leave_no_pile_behind() -> None:
+def test_the_heap_stays_small_after_many_short_suspicions() -> None:
     suspicions = table()
     for _ in range(10_000):
         suspicions.start("a", "x", 0.0, 5)
@@ -129,7 +129,7 @@ def test_many_short_suspicions_leave_no_pile_behind() -> None:
     assert len(suspicions._heap) < 200
 
 
-def test_the_remembered_deadline_is_the_computed_one() -> None:
+def test_the_cached_deadline_matches_the_computed_one() -> None:
     table = SuspicionTable(MembershipConfig())
     table.start("victim", "first", 100.0, 10)
     (suspicion,) = table._by_id.values()

@@ -3,8 +3,8 @@
 from random import Random
 
 from dynacache.bench.load.resp import encode_command
-from dynacache.cluster.bootstrap.core import Birth
-from dynacache.cluster.placement.bootstrap_record import BirthRecord, Candidate
+from dynacache.cluster.bootstrap.core import Bootstrap
+from dynacache.cluster.placement.bootstrap_record import BootstrapRecord, Candidate
 from dynacache.cluster.placement.partitions import partition_of_key
 from dynacache.config import Config
 from dynacache.events import Connected, Disconnected
@@ -24,11 +24,11 @@ class Local:
 
     def __init__(self):
         self.now_s, self.sessions, self.connections = 1000.0, {}, 0
-        birth = Birth(node_id="node", incarnation=self.wall_ms() << 16, host="127.0.0.1", port=7400, founders=1)
-        birth.tick(self.now_s)
+        bootstrap = Bootstrap(node_id="node", incarnation=self.wall_ms() << 16, host="127.0.0.1", port=7400, founders=1)
+        bootstrap.tick(self.now_s)
         founders = [Candidate("node", 1, "127.0.0.1", 7400, "", 1)]
-        table = BirthRecord.of_candidates(founders, PARTITIONS, 3).first_table(founders)
-        self.node = Node(Config(), "node", self.wall_ms() << 16, birth, table, True, Random(1), self._now())
+        table = BootstrapRecord.of_candidates(founders, PARTITIONS, 3).first_table(founders)
+        self.node = Node(Config(), "node", self.wall_ms() << 16, bootstrap, table, True, Random(1), self._now())
         self.shared = Shared(self, Random(1), LIMIT_BYTES, 4 * LIMIT_BYTES)
 
     def open(self):

@@ -1,4 +1,4 @@
-"""Orders of an operator: checked as a whole, carried out once however often they come, refused with a sentence."""
+"""Admin commands are validated, idempotent, and refused with a reason."""
 
 from typing import Any
 
@@ -43,7 +43,7 @@ def place(cluster: FakeCluster, name: str, by: str) -> str:
         ([COMMAND, "handoff_limit", {"bytes_per_s": 0}], "got 0, expected a positive number of bytes per second"),
     ],
 )
-def test_what_cannot_be_done_is_told_and_changes_nothing(message: list[Any], said: str) -> None:
+def test_invalid_commands_are_refused_and_change_nothing(message: list[Any], said: str) -> None:
     before = CLUSTER.ask("n1", [REPORT, "change"])[2]
     reply = CLUSTER.ask("n1", message)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
@@ -51,7 +51,7 @@ def test_what_cannot_be_done_is_told_and_changes_nothing(message: list[Any], sai
     assert CLUSTER.ask("n1", [REPORT, "change"])[2] == before
 
 
-def test_a_node_joins_when_it_is_told_to_and_leaves_again() -> None:
+def test_a_node_joins_and_leaves_on_command() -> None:
     cluster = FakeCluster(3)
     cluster.join("n4")
     cluster.run(1.0)
@@ -85,7 +85,7 @@ def test_a_member_that_was_not_heard_of_yet_is_not_removed() -> None:
     assert "n3 is alive" in order(cluster, "n1", "remove", node="n3")[3]
 
 
-def test_repair_is_asked_of_all_or_of_some_partitions() -> None:
+def test_repair_covers_all_or_some_partitions() -> None:
     cluster = FakeCluster(3)
     assert order(cluster, "n1", "repair")[2]["requested_partitions"] == 2 * 1024
     cluster.run(60.0)
@@ -100,7 +100,7 @@ def test_the_rate_of_transfers_is_changed() -> None:
     assert cluster.ask("n1", [REPORT, "handoff"])[2]["limit_bytes_per_s"] == 1_000_000
 
 
-def test_orders_are_noted_and_a_stopping_node_takes_none() -> None:
+def test_commands_are_logged_and_a_stopping_node_refuses_them() -> None:
     cluster = FakeCluster(3)
     order(cluster, "n1", "repair", partitions=[5, 9])
     noted = [note.fields for name, note in cluster.notes if note.event == "operator.command"]

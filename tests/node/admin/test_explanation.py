@@ -1,4 +1,4 @@
-"""What a node tells of one key: true, complete, and without touching it."""
+"""What `explain` reports of a key, without changing it."""
 
 import msgpack
 
@@ -11,7 +11,7 @@ from tests.fake_cluster import FakeCluster
 RAW = 1
 
 
-def test_a_copy_is_told_with_its_clock_and_expiry() -> None:
+def test_a_record_is_reported_with_its_clock_and_expiry() -> None:
     cluster = FakeCluster(5, repair=False)
     owners = cluster.owners(b"key")
     cluster.ask(owners[0], [SET, b"key", RAW, b"value", Level.ALL, 0, 60_000])
@@ -30,7 +30,7 @@ def test_a_copy_is_told_with_its_clock_and_expiry() -> None:
     assert cluster.nodes[other].reports.explain(b"key")["copy"]["held"] is False
 
 
-def test_a_collection_is_told_by_its_type() -> None:
+def test_a_collection_is_reported_by_type() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [CALL, b"key", 16, [[b"a", b"b"]], Level.ALL])
     record = cluster.nodes["n2"].reports.explain(b"key")["copy"]["record"]
@@ -39,7 +39,7 @@ def test_a_collection_is_told_by_its_type() -> None:
     assert [each["kind"] for each in record["versions"]] == ["set"]
 
 
-def test_a_delete_an_eviction_and_a_miss_are_told() -> None:
+def test_deletes_evictions_and_misses_are_reported() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.ask("n1", [DELETE, b"key", Level.ALL])
@@ -57,7 +57,7 @@ def test_a_delete_an_eviction_and_a_miss_are_told() -> None:
     assert copy["evicted_version_ms"] > 0
 
 
-def test_siblings_and_hints_are_told() -> None:
+def test_siblings_and_hints_are_reported() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
@@ -72,7 +72,7 @@ def test_siblings_and_hints_are_told() -> None:
     assert msgpack.unpackb(msgpack.packb(told)) == told, "it can travel"
 
 
-def test_looking_changes_nothing() -> None:
+def test_explain_changes_nothing() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL, 0, 1_000])
     cluster.nodes["n1"].turn.now_ms += 5_000

@@ -50,7 +50,7 @@ def test_a_removal_that_can_be_confirmed_is_not_forced():
 def test_a_removal_that_got_stuck_names_the_remedy_and_can_be_forced():
     cluster = without(3, "n2", "n3")
     for name in ("n2", "n3"):
-        cluster.nodes["n1"].ring.request_remove(name)
+        cluster.nodes["n1"].ring.removals.request(name)
     cluster.run(10.0)
     assert "--accept-data-loss" in cluster.ask("n1", [REPORT, "change"])[2]["stuck_removals"]["n2"]
     assert order(cluster, "n1", "remove", node="n2")[2] == NotEnoughReplicas.code

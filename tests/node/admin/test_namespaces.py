@@ -1,4 +1,4 @@
-"""Namespaces in whole nodes: settings made at one act at every other; requests get what their namespace says."""
+"""Namespace settings in whole nodes: a change at one node applies to requests at all."""
 
 from typing import Any
 
@@ -49,7 +49,7 @@ def set_up(cluster: FakeCluster, name: str = "web", at: str = "n1", **options: A
 
 
 def lifetime_ms(cluster: FakeCluster, at: str, key: bytes) -> int | None:
-    """The milliseconds that a key has left, 0 for ever, None for no key."""
+    """A key's remaining TTL in milliseconds: 0 without a TTL, and None without a key."""
     reply = cluster.ask(at, [GET, key, Level.QUORUM, 0, FLAG_METADATA])
     if reply[0] != VALUE:
         return None
@@ -78,7 +78,7 @@ def test_settings_made_at_one_node_act_at_every_other() -> None:
 @pytest.mark.parametrize(
     ("asked_ms", "least_ms", "most_ms"), [(0, 4_000, 5_000), (-1, 7_000, 8_000), (60_000, 7_000, 8_000)]
 )
-def test_times_to_live_are_bounded_in_every_operation(asked_ms: int, least_ms: int, most_ms: int) -> None:
+def test_ttls_are_bounded_in_every_operation(asked_ms: int, least_ms: int, most_ms: int) -> None:
     cluster = cluster_of()
     set_up(cluster, default_ttl_ms=5_000, maximum_ttl_ms=8_000)
     conditional = [SET, KEY + b"2", RAW, b"value", 0, 0, asked_ms, 0, 1]
@@ -93,7 +93,7 @@ def test_times_to_live_are_bounded_in_every_operation(asked_ms: int, least_ms: i
         assert least_ms < left + 2_000 <= most_ms + 2_000
 
 
-def test_never_means_never_where_no_maximum_forbids_it() -> None:
+def test_no_expiry_is_allowed_unless_there_is_a_maximum_ttl() -> None:
     cluster = cluster_of()
     set_up(cluster, default_ttl_ms=5_000)
     for key in (KEY, b"plain"):
@@ -101,7 +101,7 @@ def test_never_means_never_where_no_maximum_forbids_it() -> None:
         assert lifetime_ms(cluster, "n1", key) == 0
 
 
-def test_levels_of_requests_that_name_none() -> None:
+def test_default_consistency_levels() -> None:
     cluster = cluster_of()
     set_up(cluster, default_read_level="quorum", default_write_level="all")
     set_up(cluster, name="", default_read_level="all")
@@ -110,7 +110,7 @@ def test_levels_of_requests_that_name_none() -> None:
         assert level_of(cluster.ask("n1", [SET, key, RAW, b"value", 0, 0, 0, flags])) == write
         assert level_of(cluster.ask("n1", [GET, key, 0, 0, flags])) == read
         assert level_of(cluster.ask("n1", [GET, key, Level.ONE, 0, flags])) == Level.ONE
-    # The plain way takes them too: with a node down, a write at `all` is refused.
+    # The fast path applies them too: with a node down, a write at `all` is refused.
     cluster.kill("n3")
     cluster.run(10.0)
     assert cluster.ask("n1", [SET, KEY, RAW, b"value"], 3.0)[0] == ERROR
@@ -138,7 +138,7 @@ def test_last_write_wins_keeps_one_value_and_counts_the_others() -> None:
     assert cluster.ask("n3", [GET, KEY, Level.ALL])[3] == b"second"
 
 
-def test_a_read_that_repairs_owners_where_the_last_write_wins_counts_what_that_ends() -> None:
+def test_read_repair_counts_the_siblings_that_last_write_wins_discards() -> None:
     cluster = cluster_of()
     set_up(cluster, name="", mode="last_write_wins")
     cluster.cut_link("n1", "n2")
@@ -160,7 +160,7 @@ def test_a_changed_version_is_a_conflict_with_nothing_changed() -> None:
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert f"expected {version}" in reply[3]
     again = order(cluster, "n2", "namespace_set", name="web", options={"sliding": True}, version=version - 1)
-    assert again[2]["version"] == version  # the same order twice is as good as once
+    assert again[2]["version"] == version  # the command is idempotent
     done = order(cluster, "n2", "namespace_set", name="web", options={"key_events": True}, version=version)
     assert done[2]["settings"]["sliding"]
     assert done[2]["settings"]["key_events"]
@@ -180,7 +180,7 @@ def test_a_partition_ends_with_one_of_two_settings_everywhere() -> None:
         assert (namespaces.version("web"), namespaces.named("web").default_ttl_ms) == newest
 
 
-def test_an_order_that_misses_its_level_is_uncertain_and_kept() -> None:
+def test_a_command_that_misses_its_level_is_uncertain_and_kept() -> None:
     cluster = cluster_of()
     cluster.kill("n3")
     reply = order(
@@ -204,7 +204,7 @@ def test_an_order_that_misses_its_level_is_uncertain_and_kept() -> None:
         ({"name": "web", "options": {}, "write_level": 5}, "level: got 5, expected one, quorum"),
     ],
 )
-def test_what_cannot_be_set_is_told_and_changes_nothing(arguments: dict[str, Any], said: str) -> None:
+def test_invalid_settings_are_refused_and_change_nothing(arguments: dict[str, Any], said: str) -> None:
     cluster = cluster_of(1)
     reply = order(cluster, "n1", "namespace_set", **arguments)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
@@ -223,7 +223,7 @@ def test_a_dropped_namespace_has_the_defaults_again() -> None:
     assert all("web" not in node.namespaces.by_name for node in cluster.nodes.values())
 
 
-def test_the_list_shows_what_has_settings_and_what_has_entries() -> None:
+def test_the_list_shows_namespaces_with_settings_or_entries() -> None:
     cluster = cluster_of()
     set_up(cluster, "set", sliding=True)
     for key in (KEY, KEY + b"2", b"plain", b"\x00\x00\x00odd"):
@@ -243,7 +243,7 @@ def test_the_list_shows_what_has_settings_and_what_has_entries() -> None:
     assert cluster.ask("n2", [REPORT, "namespaces", 7])[0] == ERROR
 
 
-def test_clients_are_told_at_once_which_namespaces_compress() -> None:
+def test_clients_learn_at_once_which_namespaces_compress() -> None:
     cluster = cluster_of()
     cluster.pushed.clear()
     set_up(cluster, compression="zstandard")
@@ -288,7 +288,7 @@ def test_a_dropped_namespace_is_empty_everywhere_and_others_are_not() -> None:
     assert "web" not in {row["name"] for row in report["namespaces"]}
 
 
-def test_that_a_namespace_was_dropped_is_forgotten_in_time() -> None:
+def test_a_dropped_namespace_is_eventually_forgotten() -> None:
     cluster = cluster_of()
     for node in cluster.nodes.values():
         node.namespace_admin.retention_ms = node.epochs.retention_ms = 5_000

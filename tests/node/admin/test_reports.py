@@ -1,4 +1,4 @@
-"""Reports: true, bounded, and clear about what can be asked."""
+"""The reports of a node."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def test_statistics_count() -> None:
 
 
 @pytest.mark.parametrize("message", [[REPORT, "nonsense"], [REPORT, 5], [REPORT, "owners", b""], [REPORT, "owners"]])
-def test_what_cannot_be_asked_is_named(message: list[object]) -> None:
+def test_invalid_report_requests_are_refused(message: list[object]) -> None:
     reply = CLUSTER.ask("n1", message)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert "expected" in reply[3]
@@ -51,7 +51,7 @@ def test_a_restarted_node_counts_warming_partitions() -> None:
     }
 
 
-def test_hints_are_listed_by_target_and_counted_by_end() -> None:
+def test_hints_are_listed_by_target_and_counted_by_outcome() -> None:
     cluster = FakeCluster(3)
     cluster.cut_link("n1", "n3")
     cluster.cut_link("n2", "n3")
@@ -66,14 +66,14 @@ def test_hints_are_listed_by_target_and_counted_by_end() -> None:
     assert report["ended"] == {"delivered": 1, "offered": 0, "superseded": 0, "expired": 0, "lost": 0}
 
 
-def test_the_clock_is_told() -> None:
+def test_the_clock_is_reported() -> None:
     CLUSTER.run(2.0)
     clock = CLUSTER.ask("n1", [REPORT, "statistics"])[2]["clock"]
     assert clock["trust"] == "safe"
     assert clock["peers_ahead_ms"] == {"n2": 0, "n3": 0}
 
 
-def test_a_node_tells_what_only_it_knows() -> None:
+def test_the_node_report_has_local_state() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", 1, b"value", 4])
     report = cluster.ask("n1", [REPORT, "node"])[2]
@@ -97,7 +97,7 @@ def test_changes_transfers_and_repair_have_reports() -> None:
 
 
 @pytest.mark.parametrize("topic", ["explain", "owners"])
-def test_a_key_that_no_client_makes_is_refused(topic: str) -> None:
+def test_a_malformed_key_is_refused(topic: str) -> None:
     cluster = FakeCluster(1)
     for key in (with_factor(qualify("web", b"key"), 7), qualify("web", b"key")[:5], b"\x00\x00"):
         assert cluster.ask("n1", [REPORT, topic, key])[0] == ERROR

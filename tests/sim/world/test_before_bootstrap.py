@@ -1,14 +1,14 @@
-"""Before the birth: strangers are answered, clients are told to come again, other links are closed."""
+"""Before the bootstrap: strangers are answered, clients are told to come again, other links are closed."""
 
 from typing import Any
 
-from dynacache.cluster.bootstrap.core import Birth
+from dynacache.cluster.bootstrap.core import Bootstrap
 from dynacache.errors import NotReady
 from dynacache.types import Role
 from dynacache.wire.framing import FrameReader
 from dynacache.wire.messages import BIRTH, ERROR, GET, WRITE
 from sim.scenario.draws import Draws
-from sim.world.before_bootstrap import answer_before_birth
+from sim.world.before_bootstrap import answer_before_bootstrap
 from sim.world.connections import Connection, Connections
 from sim.world.heap import Heap
 from sim.world.network import End, Network
@@ -32,14 +32,14 @@ def test_each_is_answered_as_it_should_be() -> None:
     for number, role in ((1, Role.CLIENT), (2, Role.PEER), (3, Role.PEER)):
         end = End(host, Draws(1).stream("x"), open=False)
         connections.by_number[number] = Connection(number, end, None, False, None, FrameReader(), role=role)
-    birth = Birth(node_id="n1", incarnation=1, host="n1", port=1, founders=2, seeds=(("n2", 1),))
+    bootstrap = Bootstrap(node_id="n1", incarnation=1, host="n1", port=1, founders=2, seeds=(("n2", 1),))
     received: list[tuple[int, list[Any]]] = [
         (1, [[GET, 7, b"k"]]),
-        (2, [[BIRTH, birth._state()]]),
+        (2, [[BIRTH, bootstrap._state()]]),
         (3, [[WRITE, 1], [WRITE, 2]]),
         (4, [[GET, 8]]),
     ]
-    answer_before_birth(connections, network, birth, 100.0, received)
+    answer_before_bootstrap(connections, network, bootstrap, 100.0, received)
     refusal, answer = (messages[0] for messages in network.sent)
     assert refusal[:3] == [ERROR, 7, NotReady.code]
     assert answer[0] == BIRTH

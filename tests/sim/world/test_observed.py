@@ -8,9 +8,7 @@ import pytest
 
 from dynacache.cluster.metadata.catalogue import Catalogue
 from dynacache.config import HintConfig, StorageSettings
-from dynacache.coordinator.key_events import KeyEvents
 from dynacache.coordinator.local_store import LocalStore
-from dynacache.coordinator.replica import Replica
 from dynacache.coordinator.turn import Turn
 from dynacache.datatypes.counter import increment
 from dynacache.errors import OutOfMemory
@@ -44,9 +42,9 @@ def watched() -> tuple[Any, list[StoreEvent], Any]:
         turn=turn,
         local=LocalStore(turn, engine, hints, ActorIssuer(7), stale_after_ms=1_000),
         catalogue=Catalogue(),
-        observed=SimpleNamespace(key_events=KeyEvents.__new__(KeyEvents)),
+        observed=SimpleNamespace(key_events=SimpleNamespace()),
         quarantine=SimpleNamespace(watch=ClockWatch.starting(500, Instant(0.0, NOW_MS))),
-        replica=Replica.__new__(Replica),
+        peer_messages=SimpleNamespace(),
     )
     recorder = Recorder(Heap())
     observer = observe("a", cast(Any, node), recorder)
@@ -385,19 +383,16 @@ def test_what_a_stale_copy_is_believed_without_its_context_is_told() -> None:
     assert told == {packed.live_dot(young): 1}
 
 
-def test_a_batch_that_is_brought_is_told_with_what_it_brings(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_batch_that_is_brought_is_told_with_what_it_brings() -> None:
     _, sent = record(ActorIssuer(8))
-
-    def merge(self: Replica, connection: int, message: list[Any]) -> None:
-        node.engine.merge(0, KEY, sent, NOW_MS)
-
-    monkeypatch.setattr(Replica, "write", merge)
     node, events, observer = watched()
     plain = [1, 1, 0, 0, 500, None, [KEY, sent]]
-    node.replica.write(1, plain)
+    with node.peer_messages.around_write(plain):
+        node.engine.merge(0, KEY, sent, NOW_MS)
     assert observer.recorder.batches == []
     node.engine.store.remove(0, KEY)
-    node.replica.write(1, [*plain, True])
+    with node.peer_messages.around_write([*plain, True]):
+        node.engine.merge(0, KEY, sent, NOW_MS)
     (taken,) = observer.recorder.batches
     assert taken.begin_sequence < events[-1].sequence < taken.end_sequence
     assert (taken.node_id, taken.hint_for) == ("a", "")

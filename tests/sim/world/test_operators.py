@@ -5,7 +5,7 @@ import pytest
 from dynacache.errors import InvalidRequest
 from dynacache.node import Node
 from sim.options import Options
-from sim.world.operators import command, wants_place
+from sim.world.operators import command, wants_to_join
 from sim.world.world import World
 
 
@@ -45,7 +45,7 @@ def test_what_comes_of_a_command_is_sent(world: World) -> None:
 
 def test_a_machine_is_told_to_take_a_place(world: World) -> None:
     machine = world.machines["j1"]
-    wants_place(machine)
+    wants_to_join(machine)
     machine.start()
     assert world.advance_until(lambda: not world.unfinished(), 30.0)
     assert machine.node is not None

@@ -65,7 +65,7 @@ def test_a_question_has_one_answer_or_none(world: World, monkeypatch: pytest.Mon
     _, process = _process(world, "n1")
     answers: list[tuple[object, bool]] = []
     process.peering.answered = lambda address, reply: answers.append((address, reply is not None))
-    message = process.birth._state()
+    message = process.bootstrap._state()
     process.peering.ask(("n2", 7400), dict(message))
     world.advance(3.0)
     world.machines["n3"].crash(silent=True)

@@ -1,4 +1,4 @@
-"""Processes: hellos with fresh nonces that match, and a birth as the settings say."""
+"""Processes: hellos with fresh nonces that match, and a bootstrap as the settings say."""
 
 import attrs
 import pytest
@@ -6,7 +6,7 @@ import pytest
 from dynacache.types import Role
 from sim.options import Options
 from sim.scenario.draws import Draws
-from sim.world.process import Hellos, Settings, birth_of
+from sim.world.process import Hellos, Settings, bootstrap_of
 from sim.world.world import World
 
 SETTINGS = Settings("n1", 0, ("n1", 7400), "z0", 2, (("n2", 7400),), 64, 2, "secret", 1000)
@@ -14,7 +14,7 @@ SETTINGS = Settings("n1", 0, ("n1", 7400), "z0", 2, (("n2", 7400),), 64, 2, "sec
 
 def _hellos(name: str) -> Hellos:
     settings = attrs.evolve(SETTINGS, name=name, address=(name, 7400))
-    return Hellos(settings, Draws(1), birth_of(settings, 17))
+    return Hellos(settings, Draws(1), bootstrap_of(settings, 17))
 
 
 def test_two_processes_can_greet_each_other() -> None:
@@ -32,9 +32,9 @@ def test_no_nonce_is_used_twice() -> None:
 
 
 def test_a_birth_knows_its_place() -> None:
-    birth = birth_of(SETTINGS, 17)
-    assert (birth.node_id, birth.incarnation, birth.zone, birth.founders) == ("n1", 17, "z0", 2)
-    assert (birth.seeds, birth.partition_count, birth.replication_factor) == ((("n2", 7400),), 64, 2)
+    bootstrap = bootstrap_of(SETTINGS, 17)
+    assert (bootstrap.node_id, bootstrap.incarnation, bootstrap.zone, bootstrap.founders) == ("n1", 17, "z0", 2)
+    assert (bootstrap.seeds, bootstrap.partition_count, bootstrap.replication_factor) == ((("n2", 7400),), 64, 2)
 
 
 @pytest.mark.parametrize("healing", [True, False])

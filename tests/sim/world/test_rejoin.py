@@ -4,7 +4,7 @@ import pytest
 
 from sim.options import Options
 from sim.world.disks import Disk
-from sim.world.operators import wants_place
+from sim.world.operators import wants_to_join
 from sim.world.world import World
 
 
@@ -21,7 +21,7 @@ def test_a_sole_founder_rejoins(seed, is_member_paused):
     founder.crash()
     founder.start()
     assert world.advance_until(lambda: founder.node is not None, 2.0)
-    assert (founder.process.birth.cluster_id != member.process.birth.cluster_id) == is_member_paused
+    assert (founder.process.bootstrap.cluster_id != member.process.bootstrap.cluster_id) == is_member_paused
     member.resume()
     world.advance(5.0)
     assert founder.node.members.table == member.node.members.table
@@ -32,7 +32,7 @@ def test_a_later_member_ends_up_with_its_restarted_founders(fsync):
     world = World(Options(seed=1, nodes=3, joiners=1, clients=1, fsync=fsync))
     *founders, member = world.machines.values()
     world.begin()
-    wants_place(member)
+    wants_to_join(member)
     member.start()
     assert world.advance_until(lambda: member.node is not None and member.node.ring.progress()["state"] == "normal", 60)
     member.pause()
@@ -41,7 +41,7 @@ def test_a_later_member_ends_up_with_its_restarted_founders(fsync):
     for founder in founders:
         founder.start()
     assert world.advance_until(world.founders_serve, 10.0)
-    assert founders[0].process.birth.cluster_id != member.process.birth.cluster_id
+    assert founders[0].process.bootstrap.cluster_id != member.process.bootstrap.cluster_id
     member.resume()
     world.advance(3.0)
     assert (member.node.cluster.is_stopping, member.node.reports.ready()["ready"]) == (bool(fsync), not fsync)

@@ -1,13 +1,13 @@
-"""What a flush includes is forgotten in slices, and nothing that is younger with it."""
+"""Epochs that a flush includes are dropped in slices, and newer ones stay."""
 
-from dynacache.cluster.metadata.included_epochs import DROPPED_COUNT, IncludedEpochs
+from dynacache.node.epochs import DROPPED_COUNT, IncludedEpochs
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG, epoch_name
 from dynacache.wire.messages import DONE
 from tests.coordinator.test_invalidate import invalidate
 from tests.fake_cluster import FakeCluster
 
 
-def test_a_slice_takes_from_several_kinds_and_leaves_out_what_has_risen() -> None:
+def test_a_slice_covers_several_kinds_and_skips_renewed_epochs() -> None:
     tags = {b"t%d" % number: 5 for number in range(DROPPED_COUNT - 1)}
     patterns = {b"a*b": 4, b"c*d": 5, b"younger*": 9}
     held = {TAG: tags, PATTERN: patterns}
@@ -27,7 +27,7 @@ def test_a_slice_takes_from_several_kinds_and_leaves_out_what_has_risen() -> Non
     assert included.take() == []
 
 
-def test_flushes_that_come_faster_than_they_are_worked_off_name_nothing_twice() -> None:
+def test_rapid_flushes_queue_no_epoch_twice() -> None:
     tags = {b"t%d" % number: 5 for number in range(3 * DROPPED_COUNT)}
     included = IncludedEpochs(lambda kind, _, argument: tags.get(argument, 0))
     for until in (7, 8, 6):
