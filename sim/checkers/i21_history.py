@@ -49,9 +49,13 @@ def check_reads(case: Case, invariant: str, *, in_sessions: bool) -> Iterator[Vi
 
 
 def _refusals(case: Case) -> Iterator[Violation]:
-    for operation in case.evidence.history if case.evidence.options.eviction != "noeviction" else ():
+    """The workload sends only valid requests. A node that refused them all would otherwise pass every other check."""
+    evicts = case.evidence.options.eviction != "noeviction"
+    for operation in case.evidence.history:
         name, text = operation.metadata.get("error", ("", ""))
-        if name in _NO_ROOM and not exempt("I21", _why_refused(case, operation, text)):
+        if name == "InvalidRequest":
+            yield _violation("I21", operation, f"was refused as invalid: {text}")
+        elif evicts and name in _NO_ROOM and not exempt("I21", _why_refused(case, operation, text)):
             yield _violation("I21", operation, f"was refused for lack of room: {text}")
 
 

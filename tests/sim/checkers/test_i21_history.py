@@ -172,3 +172,8 @@ def test_an_evicting_cluster_refuses_nothing_for_room_even_while_a_node_is_down(
 def test_a_final_read_need_not_find_what_a_read_saw_during_a_partition():
     weak, seen = attrs.evolve(NEW, level=Level.ONE), op("get", b"new", level=Level.QUORUM)
     assert not findings(weak, seen, MISS, faults=PARTITION, final_reads=(attrs.evolve(MISS, number=30),))
+
+
+def test_no_request_of_the_workload_is_invalid():
+    refused = op("delete", None, outcome=Outcome.FAILED, metadata={"error": ["InvalidRequest", "wrong fields"]})
+    assert "refused as invalid" in findings(refused)
