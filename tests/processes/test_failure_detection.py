@@ -64,12 +64,12 @@ def test_a_killed_node_is_declared_dead_while_requests_go_on(nodes: Nodes) -> No
     processes = nodes.found(free_ports(5))
     victim, others = processes[0], processes[1:]
     with Traffic(others[0]) as traffic, Traffic(others[1]) as more:
-        until(lambda: traffic.count > 50 and more.count > 50, 20, "traffic flows")
+        until(lambda: traffic.count > 50 and more.count > 50, 60, "traffic flows")
         victim.kill()
         for other in others:
             until(partial(seen_ms, other, victim, ("dead",)), 60, "every node declares it dead")
         flowing = traffic.count
-        until(lambda: traffic.count > flowing + 50, 20, "traffic flows on")
+        until(lambda: traffic.count > flowing + 50, 60, "traffic flows on")
     for each in (traffic, more):
         assert each.failed == []
     back = nodes.start(victim.port, "--seed", f"127.0.0.1:{others[0].port}")

@@ -1,9 +1,9 @@
 """Whatever arrives on the TCP and UDP port of a real node, it answers an error or closes, and serves on."""
 
-import os
 import random
 import socket
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -16,7 +16,7 @@ from tests.processes.nodes import HOST, Caller, Process, free_ports, nodes_in, u
 
 pytestmark = [pytest.mark.processes, pytest.mark.xdist_group("hostile bytes")]  # they share a node
 
-DEADLINES = ("hello_timeout_s=0.5", "frame_timeout_s=0.5", "idle_timeout_s=1")
+DEADLINES = ("hello_timeout_s=3", "frame_timeout_s=0.5", "idle_timeout_s=3")
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +35,7 @@ def serves(node: Process) -> bool:
         return bool(caller.ask(GET, 2, b"key")[:4] == [VALUE, 2, 1, b"value"])
 
 
-def closes(stream: socket.socket, timeout_s: float) -> bytes:
+def closes(stream: socket.socket, timeout_s: float = 30) -> bytes:
     """Read until the node closes the connection. Raises TimeoutError if it does not."""
     stream.settimeout(timeout_s)
     said = b""
@@ -61,7 +61,7 @@ def test_garbage_over_tcp(node: Process) -> None:
         with socket.create_connection((HOST, node.port), 5) as stream:
             stream.sendall(piece)
             stream.shutdown(socket.SHUT_WR)
-            closes(stream, 5)
+            closes(stream)
     assert serves(node)
 
 
@@ -74,7 +74,7 @@ def test_garbage_behind_the_hello(node: Process, role: Role) -> None:
             framed = len(body).to_bytes(4, "big") + body
             caller.socket.sendall(source.choice([body, framed]))
             caller.socket.shutdown(socket.SHUT_WR)
-            closes(caller.socket, 5)
+            closes(caller.socket)
     assert serves(node)
 
 
@@ -85,7 +85,7 @@ def test_well_framed_nonsense_of_a_peer(node: Process) -> None:
         with Caller(node.port, role=Role.PEER) as caller:
             caller.send([kind, *source.choices(values, k=source.randrange(8))])
             caller.socket.shutdown(socket.SHUT_WR)
-            closes(caller.socket, 5)
+            closes(caller.socket)
     assert serves(node)
 
 
@@ -103,42 +103,23 @@ def test_an_oversized_frame_is_refused_from_its_header(node: Process) -> None:
         caller.socket.sendall(b"\x7f\xff\xff\xff")
         message = caller.reply()
         assert message[:3] == [ERROR, 0, FrameTooLarge.code]
-        assert closes(caller.socket, 5) == b""
+        assert closes(caller.socket) == b""
     assert serves(node)
 
 
-def test_a_silent_stranger_is_closed_at_its_deadline(node: Process) -> None:
-    with socket.create_connection((HOST, node.port), 5) as stream:
-        said = closes(stream, 10)
-        assert FrameReader().feed(said)[0][:2] == [ERROR, 0]
-
-
-def test_a_half_open_hello_is_closed_at_its_deadline(node: Process) -> None:
-    with socket.create_connection((HOST, node.port), 5) as stream:
-        stream.sendall(frame_of_messages([[20, "dynacache"]])[:6])
-        assert b"no handshake" in closes(stream, 10)
-
-
-def test_a_silent_client_is_closed_at_its_deadline(node: Process) -> None:
-    with node.call() as caller:
-        assert b"idle" in closes(caller.socket, 10)
-
-
-def test_half_a_frame_is_closed_at_its_deadline(node: Process) -> None:
-    with Caller(node.port, role=Role.PEER) as caller:
-        caller.socket.sendall(frame_of_messages([[GET, 1, b"key"]])[:-1])
-        assert b"incomplete frame" in closes(caller.socket, 10)
-
-
-def test_many_half_open_connections_at_once(node: Process) -> None:
-    held = [socket.create_connection((HOST, node.port), 5) for _ in range(300)]
-    try:
-        for stream in held[::2]:
-            stream.sendall(os.urandom(3))
+def test_stalled_connections_are_closed_at_their_deadlines(node: Process) -> None:
+    with ExitStack() as stack:
+        client, peer = stack.enter_context(node.call()), stack.enter_context(Caller(node.port, role=Role.PEER))
+        peer.socket.sendall(frame_of_messages([[GET, 1, b"key"]])[:-1])
+        held = []
+        for number in range(300):
+            held.append(stack.enter_context(socket.create_connection((HOST, node.port), 30)))
+            if number % 2:
+                held[-1].sendall(frame_of_messages([[20, "dynacache"]])[: 3 if number > 1 else 6])
         assert serves(node)
-        for stream in held:
-            closes(stream, 10)
-    finally:
-        for stream in held:
-            stream.close()
+        silent, half_a_hello, *_ = (closes(stream) for stream in held)
+        assert FrameReader().feed(silent)[0][:2] == [ERROR, 0]
+        assert b"no handshake" in half_a_hello
+        assert b"incomplete frame" in closes(peer.socket)
+        assert b"idle" in closes(client.socket)
     assert serves(node)

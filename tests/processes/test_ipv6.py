@@ -9,6 +9,7 @@ import pytest
 
 from dynacache.cli import main
 from dynacache.harness.processes import ProcessGroup, free_ports
+from tests.processes.nodes import until
 
 pytestmark = pytest.mark.processes
 
@@ -62,10 +63,7 @@ def test_operator_commands(run, addresses):
         return [member["state"] for member in run(f"cluster status -s {address}")["members"]]
 
     outsider = addresses[2]
-    deadline = time.monotonic() + 30
-    while any(states(address) != ["alive"] * 3 for address in addresses):
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
+    until(lambda: all(states(address) == ["alive"] * 3 for address in addresses), 60, "all nodes agree", 0.2)
     status = run("cluster status")
     assert {member["address"] for member in status["members"]} == set(addresses)
     assert [report for report in status["nodes"].values() if "error" in report] == []

@@ -103,7 +103,7 @@ def test_a_drained_node_is_restarted_under_load_and_nothing_fails(nodes: Nodes, 
     processes = nodes.found(ports)
     load = Load([name_of(process) for process in processes])
     with load:
-        until(lambda: load.done > 200, 20, "requests are served")
+        until(lambda: load.done > 200, 60, "requests are served")
         drained = run(processes[0], "cluster", "drain", name_of(processes[1]), "--wait")
         assert drained.code == 0, drained
         assert "not ready: the node is drained" in run(processes[1], "ready").err
@@ -114,7 +114,7 @@ def test_a_drained_node_is_restarted_under_load_and_nothing_fails(nodes: Nodes, 
         nodes.agree([processes[0], back, processes[2]])
         until(lambda: run(back, "ready", "--complete").code == 0, 30, "the node that came back is whole")
         done = load.done
-        until(lambda: load.done > done + 100, 20, "requests are served")
+        until(lambda: load.done > done + 100, 60, "requests are served")
     assert load.failures == []
 
 

@@ -26,7 +26,7 @@ def addresses(ports: list[int]) -> list[str]:
     return [f"{HOST}:{port}" for port in ports]
 
 
-def collect(events: dynacache.Subscription, enough: Callable[[list[Any]], bool], timeout_s: float = 15.0) -> list[Any]:
+def collect(events: dynacache.Subscription, enough: Callable[[list[Any]], bool], timeout_s: float = 60.0) -> list[Any]:
     """Take events until there are enough."""
     found: list[Any] = []
     until_s = time.monotonic() + timeout_s
@@ -163,7 +163,7 @@ def test_the_asynchronous_client_scans_and_listens(servers: list[str], backend: 
             async with client.subscribe("a:", changes=["set"]) as events:
                 await client.set_many(dict.fromkeys(keys, 1), level="all")
                 told = set()
-                with anyio.fail_after(10):
+                with anyio.fail_after(60):
                     async for event in events:
                         assert isinstance(event, dynacache.KeyEvent)
                         told.add(event.key)

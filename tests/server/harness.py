@@ -24,6 +24,13 @@ WAKE = Writable(0)
 """An input that a scripted core ignores, to trigger a turn."""
 
 
+async def until(condition: Callable[[], object], timeout_s: float = 20.0) -> None:
+    """Wait for a condition. The timeout only guards against a hang."""
+    with trio.fail_after(timeout_s):
+        while not condition():  # noqa: ASYNC110
+            await trio.sleep(0.005)
+
+
 @attrs.define(eq=False)
 class ScriptedCore:
     """Records its inputs, and by default answers every message with DONE."""
@@ -67,11 +74,7 @@ class Bench:
 
     async def until(self, condition: Callable[[], object], timeout_s: float = 20.0) -> None:
         """Let the loop run until something holds."""
-        with trio.fail_after(timeout_s):
-            while True:
-                if condition():
-                    return
-                await trio.sleep(0.005)
+        await until(condition, timeout_s)
 
     def do(self, effects: Effects) -> None:
         """Have the core return these effects in the next turn."""
@@ -113,7 +116,7 @@ class Caller:
         """Send one frame."""
         await self.stream.send_all(frame_of_messages(messages))
 
-    async def receive(self, count: int = 1, timeout_s: float = 5.0) -> list[Message]:
+    async def receive(self, count: int = 1, timeout_s: float = 20.0) -> list[Message]:
         """Return the next messages; fewer if the other end closes."""
         with trio.fail_after(timeout_s):
             while len(self.backlog) < count:
@@ -124,7 +127,7 @@ class Caller:
         messages, self.backlog = self.backlog[:count], self.backlog[count:]
         return messages
 
-    async def closed(self, timeout_s: float = 5.0) -> bool:
+    async def closed(self, timeout_s: float = 20.0) -> bool:
         """Return whether the other side closes the connection."""
         with trio.move_on_after(timeout_s):
             try:

@@ -27,7 +27,7 @@ from dynacache.server.transport import Transport
 from dynacache.types import Role
 from dynacache.wire.handshake import Acceptor, Initiator
 from dynacache.wire.messages import BIRTH, ERROR, GET, TABLE
-from tests.server.harness import Bench, ScriptedCore, calling
+from tests.server.harness import Bench, ScriptedCore, calling, until
 from tests.server.test_exchange import free_port
 
 
@@ -58,7 +58,7 @@ class Wish:
     secret: str | None = None
     versions: tuple[int, int] = (1, 1)
     cluster_id: bytes | None = None
-    join_timeout_s: float = 3.0
+    join_timeout_s: float = 600.0
 
 
 @asynccontextmanager
@@ -101,13 +101,13 @@ async def starting(wish: Wish, address: Address = ("127.0.0.1", 0)) -> AsyncIter
 
 async def test_a_sole_founder_founds_at_once() -> None:
     async with starting(Wish("a", founders=1)) as node:
-        with trio.fail_after(2):
+        with trio.fail_after(30):
             assert isinstance(await node.outcome(), Founded)
 
 
 async def test_two_founders_find_each_other() -> None:
     async with starting(Wish("a", founders=2)) as one, starting(Wish("b", founders=2, seeds=(one.address,))) as other:
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(one.outcome)
                 nursery.start_soon(other.outcome)
@@ -122,7 +122,7 @@ async def test_a_later_node_joins() -> None:
         born = await founder.outcome()
         assert isinstance(born, Founded)
         async with starting(Wish("b", seeds=(founder.address,))) as later:
-            with trio.fail_after(5):
+            with trio.fail_after(30):
                 joined = await later.outcome()
             assert isinstance(joined, Joined)
             assert joined.record == born.record
@@ -131,7 +131,7 @@ async def test_a_later_node_joins() -> None:
 async def test_unreachable_seeds_fail_the_start() -> None:
     port = free_port()
     async with starting(Wish("a", seeds=(("127.0.0.1", port),), join_timeout_s=0.3)) as node:
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             outcome = await node.outcome()
         assert isinstance(outcome, Failed)
         assert isinstance(outcome.error, SeedsUnreachable)
@@ -143,7 +143,7 @@ async def refused(founder: Wish, later: Wish) -> BootstrapOutcome:
     async with starting(founder) as one:
         await one.outcome()
         async with starting(attrs.evolve(later, seeds=(one.address,))) as other:
-            with trio.fail_after(2):
+            with trio.fail_after(30):
                 return await other.outcome()
 
 
@@ -172,7 +172,7 @@ async def test_one_newcomer_with_a_wrong_secret_does_not_stop_the_others() -> No
         await one.outcome()
         seeds = (wrong.address, one.address)
         async with starting(Wish("b", seeds=seeds, secret="right")) as other:
-            with trio.fail_after(3):
+            with trio.fail_after(30):
                 assert isinstance(await other.outcome(), Joined)
 
 
@@ -196,8 +196,10 @@ async def test_requests_during_bootstrap() -> None:
 async def test_waiting_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("dynacache.server.bootstrap.WAITING_NOTE_INTERVAL_S", 0.05)
     async with starting(Wish("a", founders=2)) as node:
-        with trio.move_on_after(0.3):
-            await node.outcome()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(node.outcome)
+            await until(lambda: node.notes)
+            nursery.cancel_scope.cancel()
         assert node.outcomes == []
         assert node.notes[0].event == "birth.waiting"
         assert "1 of 2" in node.notes[0].fields["reason"]

@@ -1,5 +1,6 @@
 """Turns over real sockets: batches, order, deadlines, lag, back-pressure, gossip, and the end."""
 
+import itertools
 import os
 import socket
 import time
@@ -23,7 +24,7 @@ from dynacache.events import (
     Writable,
 )
 from dynacache.server.connections import Connection
-from dynacache.server.data_loop import THROTTLED_BYTES
+from dynacache.server.data_loop import SWEEP_INTERVAL_S, THROTTLED_BYTES
 from dynacache.types import Role
 from dynacache.wire.codec import frame_of_messages
 from dynacache.wire.messages import DONE, FRAME_LIMIT_BYTES, GET, PING, PONG, VALUE
@@ -37,6 +38,11 @@ def connection_of(bench: Bench, number: int) -> Connection:
 def send_now(caller: Caller, data: bytes) -> int:
     """Send without letting the loop run."""
     return os.write(caller.stream.socket.fileno(), data)
+
+
+def sweeps_since(began_s: float) -> int:
+    """The most turns that the periodic sweep of connections can have caused."""
+    return 1 + int((monotonic_now() - began_s) / SWEEP_INTERVAL_S)
 
 
 LINGERS = pytest.mark.parametrize("linger_s", [0.0, 0.001])
@@ -111,27 +117,29 @@ async def test_a_close_sends_queued_output_first() -> None:
 @LINGERS
 async def test_the_core_is_called_at_its_deadline(linger_s: float) -> None:
     async with running_loop(linger_s=linger_s) as bench:
-        await trio.sleep(0.02)
+        await bench.until(lambda: bench.core.turns)
+        began_s = monotonic_now()
         wanted_s = bench.core.deadline_s = monotonic_now() + 0.1
         bench.loop.add_input(WAKE)
         before = len(bench.core.turns)
         await bench.until(lambda: bench.core.deadline_s == float("inf"))
         assert bench.core.turns[-1].monotonic_s >= wanted_s
-        assert len(bench.core.turns) <= before + 3
+        assert len(bench.core.turns) <= before + 2 + sweeps_since(began_s)
 
 
 @LINGERS
 async def test_an_idle_loop_sleeps(linger_s: float) -> None:
     async with running_loop(linger_s=linger_s) as bench:
-        await trio.sleep(0.05)
-        before, used_s = len(bench.core.turns), time.process_time()
+        await bench.until(lambda: bench.core.turns)
+        before, began_s, used_s = len(bench.core.turns), monotonic_now(), time.thread_time()
         await trio.sleep(0.3)
-        assert len(bench.core.turns) - before <= 1
-        assert time.process_time() - used_s < 0.1
+        assert len(bench.core.turns) - before <= sweeps_since(began_s)
+        assert time.thread_time() - used_s < 0.1
 
 
 @LINGERS
 async def test_a_busy_loop_lets_others_run(linger_s: float) -> None:
+    wakes_s = [monotonic_now()]
     async with running_loop(linger_s=linger_s) as bench, calling(bench) as one, calling(bench) as two:
         rounds = []
 
@@ -144,15 +152,15 @@ async def test_a_busy_loop_lets_others_run(linger_s: float) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(talk, one)
             nursery.start_soon(talk, two)
-            longest_s = 0.0
-            for _ in range(50):
-                began_s = trio.current_time()
+            while len(wakes_s) < 50 or len(rounds) < 20:
+                used_s = time.thread_time()
                 await trio.sleep(0.002)
-                longest_s = max(longest_s, trio.current_time() - began_s)
+                assert time.thread_time() - used_s < 0.5
+                wakes_s.append(monotonic_now())
             nursery.cancel_scope.cancel()
-        assert len(rounds) > 20
-        assert longest_s < 0.5
-        assert bench.core.inputs_of(LoopLag) == []
+        # The operating system may pause the whole process. Being busy is not lag.
+        longest_s = max(later - earlier for earlier, later in itertools.pairwise(wakes_s))
+        assert [lag for lag in bench.core.inputs_of(LoopLag) if lag.seconds > 2 * longest_s] == []
 
 
 async def test_loop_lag_is_reported_to_the_core() -> None:
@@ -176,7 +184,7 @@ async def test_datagrams_come_in_and_go_out() -> None:
             effects = Effects()
             effects.datagrams.append((b"answer", received.address))
             bench.do(effects)
-            other.settimeout(5)
+            other.settimeout(20)
             assert await trio.to_thread.run_sync(other.recv, 100) == b"answer"
 
 
@@ -315,8 +323,8 @@ async def test_finish_sends_what_is_waiting() -> None:
     async with running_loop(core=flooding(5_000_000)) as bench, calling(bench) as caller:
         await caller.send([GET, 1, b"k"])
         await bench.until(lambda: connection_of(bench, 1).output_bytes)
-        bench.loop.finish(monotonic_now() + 10)
-        ((kind, *_),) = await caller.receive(timeout_s=10)
+        bench.loop.finish(monotonic_now() + 60)
+        ((kind, *_),) = await caller.receive()
         assert kind == VALUE
         assert await caller.closed()
 

@@ -11,6 +11,7 @@ from dynacache.cluster.bootstrap.outcome import Failed, Founded, Joined
 from dynacache.errors import AuthenticationFailed, ConnectionLost
 from dynacache.harness.processes import free_ports
 from dynacache.server.discovery import Discovery
+from tests.server.harness import until
 from tests.server.test_bootstrap import Wish, starting
 
 HOSTS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
@@ -68,9 +69,12 @@ async def test_one_member_is_enough_to_join(service):
 async def test_a_founder_waits_for_a_silent_address(service):
     service.hosts = HOSTS[:2]
     async with service.node(0, founders=1) as node:
-        with trio.move_on_after(1):
-            await node.outcome()
-        assert "no answer from: cache.test" in node.bootstrap.waiting()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(node.outcome)
+            await trio.sleep(1)  # time to found a cluster by mistake
+            await until(lambda: "no answer from: cache.test" in node.bootstrap.waiting())
+            nursery.cancel_scope.cancel()
+        assert node.outcomes == []
 
 
 async def test_addresses_need_not_answer_at_the_same_time(service):

@@ -86,6 +86,7 @@ async def test_a_broken_link_is_reported_and_comes_back() -> None:
     async with running_loop() as peer, dialling() as here:
         here.links.connect("node", peer.address)
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Connected)) == 2)
+        await peer.until(lambda: len(peer.core.inputs_of(Connected)) == 2)
         for connection in list(peer.loop.transport.by_number.values()):
             peer.loop.transport.lose(connection)
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Connected)) == 4)
@@ -96,7 +97,7 @@ async def test_a_broken_link_is_reported_and_comes_back() -> None:
 async def test_an_unreachable_peer_is_reported_and_logged_once() -> None:
     async with dialling() as here:
         here.links.connect("node", ("127.0.0.1", free_port()))
-        await here.bench.until(lambda: len(here.bench.core.inputs_of(Disconnected)) >= 2)
+        await here.bench.until(lambda: len(here.notes) >= 2 and len(here.bench.core.inputs_of(Disconnected)) >= 3)
         assert set(here.bench.core.inputs_of(Disconnected)) == {Disconnected(0, "node")}
         assert [note.event for note in here.notes] == ["peer.unreachable"] * 2
         assert {note.fields["role"] for note in here.notes} == {"peer", "bulk"}
@@ -121,9 +122,11 @@ async def test_disconnect_closes_the_links_and_stops_reconnecting() -> None:
     async with running_loop() as peer, dialling() as here:
         here.links.connect("node", peer.address)
         await here.bench.until(lambda: len(here.bench.core.inputs_of(Connected)) == 2)
+        await peer.until(lambda: len(peer.core.inputs_of(Connected)) == 2)
         here.links.disconnect("node")
         here.links.disconnect("node")
         await peer.until(lambda: len(peer.core.inputs_of(Disconnected)) == 2)
+        await here.bench.until(lambda: len(here.bench.core.inputs_of(Disconnected)) == 2)
         await trio.sleep(2 * BACKOFF_FIRST_S)
         assert len(peer.core.inputs_of(Connected)) == 2
         assert len(here.bench.core.inputs_of(Disconnected)) == 2

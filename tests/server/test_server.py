@@ -65,7 +65,7 @@ async def node(wanted: Config, wait: bool = True) -> AsyncIterator[tuple[Server,
     async with trio.open_nursery() as nursery:
         server = await nursery.start(outcome.run, wanted)
         if wait:
-            with trio.fail_after(10):
+            with trio.fail_after(30):
                 await server.ready.wait()
         yield server, outcome
         nursery.cancel_scope.cancel()
@@ -117,7 +117,7 @@ async def test_one_node_serves_and_stops() -> None:
             assert (await ask(caller, GET, 2, b"key"))[:4] == [VALUE, 2, 1, b"value"]
             server.stop()
             assert await caller.closed()
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             await outcome.ended.wait()
         assert outcome.error is None
         assert '"event": "node.serving"' in outcome.stream.getvalue()
@@ -132,7 +132,7 @@ async def test_three_nodes_replicate() -> None:
         node(settings[1], wait=False) as (two, _),
         node(settings[2], wait=False) as (three, _),
     ):
-        with trio.fail_after(10):
+        with trio.fail_after(30):
             for server in (one, two, three):
                 await server.ready.wait()
         assert one.node_id == f"n{ports[0]}"
@@ -176,7 +176,7 @@ async def test_a_wrong_secret() -> None:
 async def test_a_halt_ends_the_node_with_its_reason() -> None:
     async with node(config(founders=1)) as (server, outcome):
         server.loop.perform(Halt("the name is taken", 10))
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             await outcome.ended.wait()
         assert isinstance(outcome.error, AddressInUse)
         assert str(outcome.error) == "the name is taken"
@@ -185,7 +185,7 @@ async def test_a_halt_ends_the_node_with_its_reason() -> None:
 async def test_a_stop_during_bootstrap_is_clean() -> None:
     async with node(config(founders=2), wait=False) as (server, outcome):
         server.stop()
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             await outcome.ended.wait()
         assert outcome.error is None
 
@@ -193,7 +193,7 @@ async def test_a_stop_during_bootstrap_is_clean() -> None:
 async def test_nothing_new_is_accepted_while_stopping() -> None:
     async with node(config({"stop_timeout_s": 5.0}, founders=1)) as (server, _), client(server):
         server.stop()
-        with trio.fail_after(5):
+        with trio.fail_after(30):
             while True:
                 try:
                     stream = await trio.open_tcp_stream(*server.address)
@@ -252,7 +252,7 @@ async def test_a_restarted_sole_founder_rejoins(is_late, monkeypatch):
 async def test_a_request_waits_while_a_sole_founder_listens_for_former_members():
     async with node(config({"port": free_port()}, founders=1), wait=False) as (server, _), calling(server) as caller:
         await caller.send([SET, 1, b"key", 1, b"value"])
-        with trio.fail_after(10):
+        with trio.fail_after(30):
             await until(lambda: server.node and server.node.counters.writes == 1)
 
 

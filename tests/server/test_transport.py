@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from dynacache.config import NetworkConfig
-from dynacache.entropy import draw_nonce
+from dynacache.entropy import draw_nonce, monotonic_now
 from dynacache.errors import (
     AuthenticationFailed,
     ClusterMismatch,
@@ -29,7 +29,22 @@ from dynacache.wire.handshake import Acceptor, Initiator
 from dynacache.wire.messages import DONE, ERROR, GET, PROOF
 from tests.server.harness import CLUSTER, Bench, Caller, calling, running_loop
 
-QUICK = NetworkConfig(port=0, hello_timeout_s=0.15, frame_timeout_s=0.15, idle_timeout_s=0.3)
+NETWORK = NetworkConfig(port=0, hello_timeout_s=100, frame_timeout_s=200, idle_timeout_s=400)
+"""Timeouts that only `sweep` reaches."""
+QUICK_HELLO = NetworkConfig(port=0, hello_timeout_s=0.05)
+
+
+def sweep(bench: Bench, *later_s: float) -> None:
+    """Check the connections' deadlines as if these many seconds had passed."""
+    for seconds in later_s:
+        bench.loop.transport.sweep(monotonic_now() + seconds)
+
+
+async def deliver(bench: Bench, caller: Caller, data: bytes) -> None:
+    """Send bytes and wait until the loop has read them."""
+    total = bench.loop.statistics().received_bytes + len(data)
+    await caller.stream.send_all(data)
+    await bench.until(lambda: bench.loop.statistics().received_bytes == total)
 
 
 async def refusal(caller: Caller) -> DynacacheError:
@@ -48,50 +63,58 @@ async def works(bench: Bench) -> bool:
 
 
 async def test_a_silent_unauthenticated_connection_is_closed() -> None:
-    async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
+    async with running_loop(QUICK_HELLO) as bench, calling(bench, greet=False) as caller:
         assert "no handshake" in str(await refusal(caller))
         assert bench.core.inputs == []
 
 
 async def test_half_a_handshake_times_out() -> None:
-    async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
-        await caller.stream.send_all(frame_of_messages([caller.hello.first()])[:20])
+    async with running_loop(NETWORK) as bench, calling(bench, greet=False) as caller:
+        await deliver(bench, caller, frame_of_messages([caller.hello.first()])[:20])
+        sweep(bench, 101)
         assert "no handshake" in str(await refusal(caller))
 
 
 async def test_a_handshake_without_proof_times_out() -> None:
-    async with running_loop(QUICK) as bench, calling(bench, greet=False) as caller:
+    async with running_loop(NETWORK) as bench, calling(bench, greet=False) as caller:
         await caller.send(caller.hello.first())
         await caller.receive()
+        sweep(bench, 101)
         assert "no handshake" in str(await refusal(caller))
 
 
 async def test_a_silent_client_is_closed() -> None:
-    async with running_loop(QUICK) as bench, calling(bench) as caller:
+    async with running_loop(NETWORK) as bench, calling(bench) as caller:
+        await bench.until(lambda: bench.core.inputs_of(Connected))
+        sweep(bench, 0, 401)
         assert "idle" in str(await refusal(caller))
         await bench.until(lambda: bench.core.inputs_of(Disconnected) == [Disconnected(1, None)])
 
 
 async def test_a_silent_peer_is_kept() -> None:
-    async with running_loop(QUICK) as bench, calling(bench, Role.PEER) as caller:
-        await trio.sleep(0.6)
+    async with running_loop(NETWORK) as bench, calling(bench, Role.PEER) as caller:
+        await bench.until(lambda: bench.core.inputs_of(Connected))
+        sweep(bench, 0, 800)
         await caller.send([GET, 1, b"k"])
         assert await caller.receive() == [[DONE, 1, True]]
 
 
 @pytest.mark.parametrize("role", [Role.CLIENT, Role.PEER])
 async def test_half_a_frame_times_out(role: Role) -> None:
-    async with running_loop(QUICK) as bench, calling(bench, role) as caller:
-        await caller.stream.send_all(frame_of_messages([[GET, 1, b"k"]])[:-1])
+    async with running_loop(NETWORK) as bench, calling(bench, role) as caller:
+        await bench.until(lambda: bench.core.inputs_of(Connected))
+        await deliver(bench, caller, frame_of_messages([[GET, 1, b"k"]])[:-1])
+        sweep(bench, 0, 201)
         assert "frame" in str(await refusal(caller))
 
 
 async def test_frames_that_arrive_slowly_but_surely_are_served() -> None:
-    async with running_loop(QUICK) as bench, calling(bench, Role.PEER) as caller:
+    async with running_loop(NETWORK) as bench, calling(bench, Role.PEER) as caller:
         stream = frame_of_messages([[GET, 1, b"k"]]) * 8
-        for start in range(0, len(stream), 10):
-            await caller.stream.send_all(stream[start : start + 10])
-            await trio.sleep(0.04)
+        await bench.until(lambda: bench.core.inputs_of(Connected))
+        for step, start in enumerate(range(0, len(stream), 10)):
+            await deliver(bench, caller, stream[start : start + 10])
+            sweep(bench, 60 * step)
         assert await caller.receive(8) == [[DONE, 1, True]] * 8
 
 
@@ -176,7 +199,7 @@ async def test_unread_input_does_not_destroy_the_error_message() -> None:
 @given(st.lists(st.binary(min_size=1, max_size=400), min_size=1, max_size=3), st.booleans())
 def test_arbitrary_bytes_are_answered_or_closed_and_the_loop_continues(pieces: list[bytes], greet: bool) -> None:
     async def main() -> None:
-        async with running_loop(QUICK) as bench:
+        async with running_loop(NETWORK) as bench:
             async with calling(bench, greet=greet) as caller:
                 try:
                     for piece in pieces:
