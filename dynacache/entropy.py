@@ -1,13 +1,6 @@
-"""The only place where clocks are read and unpredictable bytes are drawn for a node.
+"""A node's only source of time and randomness.
 
-What: the two clocks as one `Instant`, nonces for the hello, the seed of the node's `random.Random`, and the incarnation
-of a process.
-
-Invariant: two starts of the same node never have the same incarnation: it is the wall clock in milliseconds above 16
-random bits, and grows from one start to the next as long as the clock does.
-
-Why: every core takes time and randomness as arguments, so whatever is not reproducible about a node
-enters through this module and can be replaced in one place.
+The cores take both as arguments, so everything that is not reproducible enters here.
 """
 
 import os
@@ -28,32 +21,35 @@ __all__ = [
 ]
 
 monotonic_now = time.monotonic
-"""Seconds that never go back."""
+"""Monotonic time in seconds."""
 
 processor_now = time.thread_time
-"""Seconds for which a processor has worked for this thread."""
+"""CPU time of this thread in seconds."""
 
 
 def wall_ms_now() -> int:
-    """Milliseconds since 1970 on this machine's clock."""
+    """Return Unix time in milliseconds."""
     return time.time_ns() // 1_000_000
 
 
 def instant_now() -> Instant:
-    """Both clocks, read now."""
+    """Read both clocks."""
     return Instant(time.monotonic(), time.time_ns() // 1_000_000)
 
 
 def draw_nonce() -> bytes:
-    """Unpredictable bytes for one hello."""
+    """Return unpredictable bytes for one handshake."""
     return os.urandom(NONCE_BYTES)
 
 
 def draw_random() -> random.Random:
-    """The node's own generator, seeded from the operating system."""
+    """Return a random number generator seeded by the operating system."""
     return random.Random(os.urandom(32))
 
 
 def draw_incarnation() -> int:
-    """An unsigned 64-bit number for this start of the process: 48 bits of wall milliseconds, 16 random bits."""
+    """Return a 64-bit id for this start of the process: 48 bits of Unix milliseconds, then 16 random bits.
+
+    It grows from one start to the next as long as the clock does.
+    """
     return (wall_ms_now() & (1 << 48) - 1) << 16 | int.from_bytes(os.urandom(2), "big")

@@ -1,14 +1,10 @@
-"""What a node is told and what it asks for: the whole boundary between the cores and the world.
+"""The inputs and effects of a node: the boundary between the cores and I/O.
 
-What: inputs (a connection came or went, a datagram arrived, the loop was late) and effects (send these messages, keep a
-link to that node, write this note). The hot path does not pass one object per message: received messages come as
-``(connection, [message, ...])`` pairs and leave in one ``Effects`` of plain lists and dicts, filled over one turn.
+A core acts only through the ``Effects`` that it returns. The server and the simulator perform them without making
+decisions, so both run the same code. Messages for one connection are sent in list order.
 
-Invariant: a core's only way to act is the ``Effects`` it returns; messages for one connection leave in the order of
-their list. Whoever performs the effects (Trio, or the simulator) decides nothing.
-
-Why: the simulator and the server then run exactly the same code, and one turn costs one encode and one send for each
-destination however many requests it answered.
+Messages arrive as ``(connection, [message, ...])`` pairs and leave in plain lists, so a turn costs one encode and
+one send per destination, and no object per message.
 """
 
 from collections.abc import Callable
@@ -51,19 +47,19 @@ Received = tuple[ConnectionId, list[Message]]
 
 @attrs.frozen
 class Connected:
-    """A connection finished its hello. ``node_id`` is the proven peer, None for a client."""
+    """A connection finished its handshake. ``node_id`` is the authenticated peer, or None for a client."""
 
     connection: ConnectionId
     role: Role
     node_id: NodeId | None
     outbound: bool
     covers: Callable[[bytes], bool] | None = None
-    """Says which keys the client may know of, if its token has limits."""
+    """Returns whether the client may see a key, if its token is restricted."""
 
 
 @attrs.frozen
 class Disconnected:
-    """A connection ended, or could not be made (then ``connection`` is 0 and ``node_id`` names the peer)."""
+    """A connection closed. If it could not be opened, ``connection`` is 0 and ``node_id`` names the peer."""
 
     connection: ConnectionId
     node_id: NodeId | None = None
@@ -93,14 +89,14 @@ class DatagramReceived:
 
 @attrs.frozen
 class LoopLag:
-    """The runtime's loop woke ``seconds`` later than it asked to."""
+    """The event loop woke ``seconds`` late."""
 
     seconds: float
 
 
 @attrs.frozen
 class MemoryMeasured:
-    """What the operating system counts for the process, and how much of it is messages waiting to be sent."""
+    """The process's memory use, and how much of it is unsent output."""
 
     resident_bytes: int
     buffer_bytes: int = 0
@@ -108,7 +104,7 @@ class MemoryMeasured:
 
 @attrs.frozen
 class StopRequested:
-    """The operator asks the node to stop without giving up its place, by ``deadline_s`` (monotonic seconds)."""
+    """The node must stop by ``deadline_s`` (monotonic seconds), without leaving the ring."""
 
     deadline_s: float
 
@@ -128,7 +124,7 @@ Input = (
 
 @attrs.frozen
 class Connect:
-    """Keep outbound links (one for requests, one for bulk) to this peer until told otherwise; reconnect for ever."""
+    """Keep two outbound links to this peer, for requests and for bulk data, and reconnect until `Disconnect`."""
 
     node_id: NodeId
     address: Address
@@ -143,7 +139,7 @@ class Disconnect:
 
 @attrs.frozen
 class Close:
-    """Close one connection once what was sent on it has left."""
+    """Close a connection after sending its pending output."""
 
     connection: ConnectionId
     reason: str
@@ -151,7 +147,7 @@ class Close:
 
 @attrs.frozen
 class Note:
-    """Something worth a log line or a counter; ``fields`` are plain values."""
+    """An event to log or count. ``fields`` are plain values."""
 
     event: str
     fields: dict[str, Any]
@@ -160,17 +156,17 @@ class Note:
 
 @attrs.frozen
 class Stopped:
-    """A requested stop is complete: nothing is in flight and peers were told."""
+    """A requested stop is complete: nothing is in flight, and peers were notified."""
 
 
 @attrs.frozen
 class TrimMemory:
-    """The allocator should give back what it holds for nothing, if it has not just done so."""
+    """Return the allocator's free memory to the operating system, unless that was just done."""
 
 
 @attrs.frozen
 class Halt:
-    """The node must not go on (its name is taken, its table was refused); the process ends with this reason."""
+    """The process must exit with this reason, for example because its node id is taken."""
 
     reason: str
     exit_code: int
@@ -178,10 +174,10 @@ class Halt:
 
 @attrs.define
 class Effects:
-    """All that one turn asks for.
+    """The effects of one turn.
 
-    ``sends``: messages per connection, encoded together as one frame. ``shared``: a message to encode once and put into
-    the frame of every connection named. ``datagrams``: (payload, address). ``others``: everything rare, in order.
+    ``sends`` holds each connection's messages, which are encoded as one frame. A message in ``shared`` is encoded
+    once for several connections. ``datagrams`` holds (payload, address), and ``others`` the rare effects, in order.
     """
 
     sends: dict[ConnectionId, list[Message]] = attrs.field(factory=dict)

@@ -1,6 +1,7 @@
-"""The switch for fast paths that stand inside a function.
+"""The switch for inline fast paths.
 
-A fast path handles the usual case of the code after it, with the same result. Tests turn them off to compare the two.
+A fast path handles the usual case of the code after it, with the same result. Tests turn them off to compare the
+two.
 """
 
 enabled = True

@@ -1,12 +1,4 @@
-"""Names of the domain that every layer shares.
-
-What: identifiers, consistency levels, the reasons of a miss, and the pair of clocks that every core is handed.
-
-Invariant: nothing here has behaviour beyond its definition, so any rank may import it. Numbers that travel on the wire
-(levels, miss reasons) are append-only.
-
-Why: a level or a reason is named once; the wire, the coordinator, the client and the documentation cannot drift apart.
-"""
+"""Types that every layer shares. Enum values that are sent on the wire are append-only."""
 
 import enum
 
@@ -28,15 +20,15 @@ NodeId = str
 """A node's stable name: 1 to 64 printable characters, unique in the cluster."""
 
 NO_EXPIRY = 0
-"""The expiry instant of an entry that never expires."""
+"""The expiry time of an entry without a TTL."""
 
 
 MEMBER_STOPPING = 16
-"""The state that a node tells its clients of itself, in a topology, while it serves them no more."""
+"""The state that a node reports for itself in a topology once it has stopped serving clients."""
 
 
 class _Named:
-    """What an application may print: the word that the docs have for it, and not its number on the wire."""
+    """An enum that prints as its documented name instead of its number."""
 
     name: str
 
@@ -45,7 +37,7 @@ class _Named:
 
 
 class Level(_Named, enum.IntEnum):
-    """How many replicas must answer before a request is answered."""
+    """The consistency level: how many replicas must answer a request."""
 
     ONE = 1
     QUORUM = 2
@@ -55,7 +47,7 @@ class Level(_Named, enum.IntEnum):
 
 
 class MissReason(_Named, enum.IntEnum):
-    """Why a read found nothing, as far as the nodes know that were asked."""
+    """Why a read missed, according to the replicas that answered."""
 
     NEVER_WRITTEN = 0
     DELETED = 1
@@ -64,13 +56,13 @@ class MissReason(_Named, enum.IntEnum):
     UNKNOWN = 4
     INVALIDATED = 5
     UNREPAIRED = 6
-    """Copies that answered are not complete yet, or not the same: a later read may find a value."""
+    """The replicas that answered are incomplete or disagree. A later read may find a value."""
     NEVER_OR_LONG_AGO = 7
-    """Never written, or gone before so many others that it is forgotten."""
+    """The key was never written, or was removed too long ago to be remembered."""
 
 
 class KeyChange(_Named, enum.IntFlag):
-    """What happened to a key, as subscribers are told."""
+    """The kind of a key event."""
 
     SET = 1
     DELETE = 2
@@ -79,7 +71,7 @@ class KeyChange(_Named, enum.IntFlag):
 
 
 class WriteCondition(enum.IntEnum):
-    """What a write demands of the value it would replace."""
+    """The condition of a conditional write."""
 
     NONE = 0
     IF_ABSENT = 1
@@ -88,7 +80,7 @@ class WriteCondition(enum.IntEnum):
 
 
 class Role(enum.IntEnum):
-    """Who is at the other end of a connection, as told and proven in the hello."""
+    """The role of a connection's other end, as authenticated in the handshake."""
 
     CLIENT = 0
     PEER = 1
@@ -97,10 +89,9 @@ class Role(enum.IntEnum):
 
 @attrs.define(unsafe_hash=True)  # not frozen, which would triple the cost of making one for every turn
 class Instant:
-    """One moment on both clocks a core may use.
+    """A reading of both clocks.
 
-    ``monotonic_s`` (seconds, never goes back) measures timeouts; ``wall_ms`` (milliseconds since 1970) feeds the hybrid
-    clock and so expiry.
+    ``monotonic_s`` measures timeouts. ``wall_ms`` (Unix time) feeds the hybrid clock, and so decides expiry.
     """
 
     monotonic_s: float

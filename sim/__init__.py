@@ -1,1 +1,1 @@
-"""The simulator: whole clusters of the real node core under virtual time, with faults, judged from outside."""
+"""The simulator: clusters of real node cores in virtual time, with fault injection and invariant checkers."""

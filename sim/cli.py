@@ -32,7 +32,7 @@ __all__ = ["Fixed", "Output", "app", "main", "many", "one"]
 Output = Literal["table", "json"]
 _EXIT = {"held": 0, "violated": 1, "unknown": 2}
 _EXIT_USAGE = 2
-"""Nothing was judged, as with an unknown verdict."""
+"""The same exit code as for an unknown verdict, because nothing was checked."""
 _SHOWN_LIMIT = 20
 
 app = cyclopts.App(
@@ -62,7 +62,7 @@ class Fixed:
     set: Annotated[tuple[str, ...], cyclopts.Parameter(help="Set any option, as name=value; repeatable.")] = ()
 
     def values(self) -> dict[str, Any]:
-        """Return what is fixed, by name; raises InvalidOption for a name or value that is none."""
+        """Return the fixed options by name. Raises InvalidOption for an invalid name or value."""
         given = {"nodes", "duration_s", "operations_per_s", "replication_factor", "write_level", "read_level"}
         values = {name: getattr(self, name) for name in sorted(given) if getattr(self, name) is not None}
         if not self.faults:
@@ -162,7 +162,7 @@ def many(
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Run the command line and end the process with its exit code; a mistake in it is one sentence and code 2."""
+    """Run the command line and exit. A usage error prints one line and exits with 2."""
     try:
         code = app(arguments, exit_on_error=False, print_error=False, result_action="return_value")
     except (cyclopts.CycloptsError, DynacacheError, ValueError) as error:
@@ -183,7 +183,7 @@ def _print_counts(counts: Mapping[str, int]) -> None:
 
 
 def _tell(result: Result) -> None:
-    """Print what a person wants to know before the last line."""
+    """Print the details that precede the last line."""
     for violation in result.violations[:_SHOWN_LIMIT]:
         key = "" if violation.key is None else f" {violation.key!r}"
         _say(f"{violation.invariant}{key}: {violation.text}")

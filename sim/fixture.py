@@ -1,14 +1,11 @@
-"""A pytest plug-in: the fixture ``simulated_cluster``, for tests of applications against whole clusters.
+"""A pytest plugin with the ``simulated_cluster`` fixture, which provides a ``SimulatedCluster``.
 
-What: a test that takes ``simulated_cluster`` gets a ``SimulatedCluster`` (see ``cluster``). Name the plug-in in
-``conftest.py`` (``pytest_plugins = ["dynacache.simulator.fixture"]``). ``@pytest.mark.simulated(nodes=5, ...)`` sets
-options of the cluster, and ``seeds=(3, 17)`` the seeds that always run. ``--sim-seed K`` runs one seed, ``--sim-seeds
-N`` the seeds 1 to N.
+Enable it in ``conftest.py`` with ``pytest_plugins = ["dynacache.simulator.fixture"]``. It does not load itself, so
+that other projects pay nothing for it and see none of its options.
 
-Invariant: the seed stands in the test's id, and a failure prints it with the command that repeats it and with the story
-of what the test did; the same seed gives the same story.
-
-Why a plug-in that is named and not found by itself: who does not simulate pays nothing and sees no options.
+``@pytest.mark.simulated(nodes=5, seeds=(3, 17))`` sets the cluster's options and the default seeds. ``--sim-seed
+K`` runs one seed, and ``--sim-seeds N`` the seeds 1 to N. The seed is part of the test's id, and a failure prints
+the story and the command that reproduces it.
 """
 
 import argparse
@@ -43,7 +40,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Make the mark known; refuse options that contradict each other."""
+    """Register the marker, and reject conflicting options."""
     if config.getoption("--sim-seed") is not None and config.getoption("--sim-seeds") is not None:
         raise pytest.UsageError("only one of --sim-seed and --sim-seeds can be given")
     line = f"{_MARK}(*, seeds=(1,), **options): options of the simulated cluster, and the seeds it runs under"
@@ -67,7 +64,7 @@ def simulated_seed(request: pytest.FixtureRequest) -> int:
 
 @pytest.fixture
 def simulated_cluster(request: pytest.FixtureRequest, simulated_seed: int) -> SimulatedCluster:
-    """A cluster under virtual time that has just been born."""
+    """A freshly bootstrapped cluster in virtual time."""
     options = _options(request.node)
     options.pop("seeds", None)
     cluster = SimulatedCluster.start(simulated_seed, **options)
@@ -94,7 +91,7 @@ def _told(item: pytest.Item, seed: int) -> Sequence[str]:
 
 
 def _seeds(metafunc: pytest.Metafunc) -> Sequence[int]:
-    """The seeds asked for: on the command line, else by the mark, else 1."""
+    """Return the seeds from the command line, else those of the marker, else 1."""
     one, many = metafunc.config.getoption("--sim-seed"), metafunc.config.getoption("--sim-seeds")
     if one is not None:
         return (one,)
@@ -107,7 +104,7 @@ def _seeds(metafunc: pytest.Metafunc) -> Sequence[int]:
 
 
 def _options(node: Any) -> dict[str, Any]:
-    """What the marks of a test say; the nearest one decides."""
+    """Return the options of a test's markers. The closest marker wins."""
     options: dict[str, Any] = {}
     for mark in reversed(list(node.iter_markers(_MARK))):
         if mark.args:

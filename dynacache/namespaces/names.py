@@ -1,24 +1,19 @@
-"""Qualified keys: the namespace as a part of the key.
+"""Qualified keys, which include their namespace. Clients qualify keys, and nodes look at the first byte.
 
-What: a key of the default namespace is its own bytes, except that one which begins with byte 0 or with ``{`` becomes
-``00 00 key``. A key of the namespace ``name`` is ``00 len(name) name key``. Clients qualify; nodes look at the first
-byte.
+- Default namespace: the key itself, or ``00 00 key`` if it begins with byte 0 or ``{``.
+- Named namespace: ``00 len(name) name key``.
+- Between nodes, with a replication factor of its own: ``00 len(name)+1 name factor key``.
 
-Invariant: `qualify` is injective, and `split` is its inverse on exactly its image: whatever else begins with byte 0 or
-``{`` is refused as malformed. All keys of a namespace, and no others, begin with its `prefix`; the default one's are
-those that do not begin with 0, or with ``00 00``.
+`qualify` is injective, and `split` rejects every key that it cannot produce. Escaping ``{`` puts keys with a
+leading hash tag among those that begin with byte 0, so placement need not search the others for a tag. Requests are
+not checked for an unescaped ``{``: it would only be a separate key that our clients cannot name.
 
-Why ``{``: a key that begins with a hash tag lives where its tag says (``cluster.placement.partitions``). Escaped, it is
-among the keys that begin with byte 0, so that whoever places all others looks for no tag. Requests are not searched for
-a ``{`` that a client failed to escape: it would be a key of its own, which no client of ours can name.
+The factor is in the key so that a node can place it before it knows the namespace's settings. The node that
+receives a request adds it (`with_factor`), and clients never see it (`without_factor`). Every byte of a name is
+larger than any factor, so the forms are unambiguous.
 
-Inside the cluster a key of a namespace with a replication factor of its own carries that factor: ``00 len(name)+1 name
-factor key``, so that the partition of a key follows from its bytes (``cluster.placement.partitions``), whatever a node
-has heard of namespaces yet. The node that a client asks puts it in (`with_factor`); what clients are shown is without
-it (`without_factor`). No name has a byte as small as a factor, so the two forms cannot be mistaken for each other.
-
-Why names of so few characters: they stand in configuration, metrics, file names and command lines, where case, spaces
-and look-alikes cost more than they give. The first character is a letter or a digit so that none looks like an option.
+Names use few characters because they appear in configuration, metrics, file names and command lines. They start
+with a letter or digit, so that none looks like an option.
 """
 
 from typing import Final
@@ -43,23 +38,23 @@ __all__ = [
 ]
 
 DEFAULT: Final = ""
-"""The name of the namespace that every key is in which names none."""
+"""The name of the default namespace."""
 NAME_LIMIT: Final = 64
-"""Characters of a name."""
+"""The most characters in a name."""
 OVERHEAD_LIMIT_BYTES: Final = NAME_LIMIT + 3
-"""Bytes that a qualified key may have more than the application's key: one of them is for a factor."""
+"""The most bytes that qualifying adds to a key, including one for the replication factor."""
 FACTOR_LIMIT: Final = 9
-"""The largest replication factor, far below the bytes of names."""
+"""The largest replication factor. It is below every byte of a name."""
 
 _FIRST: Final = frozenset(b"abcdefghijklmnopqrstuvwxyz0123456789")
 _OTHERS: Final = _FIRST | frozenset(b"._-")
 _ESCAPE: Final = b"\x00\x00"
 _ESCAPED: Final = (b"\x00", b"{")
-"""What the keys of the default namespace begin with that are escaped."""
+"""The prefix of escaped keys in the default namespace."""
 
 
 def check_name(name: object) -> str:
-    """Return a namespace's name, "" being the default one; raises ``InvalidRequest``."""
+    """Return a valid namespace name, "" for the default one. Raises ``InvalidRequest``."""
     if isinstance(name, str):
         encoded = name.encode(errors="replace")
         if not name or (len(encoded) <= NAME_LIMIT and encoded[0] in _FIRST and _OTHERS.issuperset(encoded)):
@@ -71,8 +66,10 @@ def check_name(name: object) -> str:
 
 
 def prefix(name: str, factor: int = 0) -> bytes:
-    """Return what every key of a named namespace begins with; nothing for the default one. ``factor``: the replication
-    factor that the namespace has of its own, 0 for none."""
+    """Return a namespace's key prefix, which is empty for the default one.
+
+    ``factor`` is the namespace's own replication factor, or 0.
+    """
     if not check_name(name):
         return b""
     return (
@@ -81,15 +78,14 @@ def prefix(name: str, factor: int = 0) -> bytes:
 
 
 def qualify(name: str, key: bytes) -> bytes:
-    """Return a key, or a prefix of keys, as it travels; raises ``InvalidRequest`` for a name that is none."""
+    """Qualify a key or a key prefix. Raises ``InvalidRequest`` for an invalid namespace."""
     if not name:
         return _ESCAPE + key if key[:1] in _ESCAPED else key
     return prefix(name) + key
 
 
 def prefix_of(qualified: bytes) -> bytes:
-    """Return the prefix of a qualified key that begins with byte 0 (``00 00`` for an escaped one), whatever follows;
-    raises ``InvalidRequest`` for one that `qualify` never makes."""
+    """Return the namespace prefix of a key that begins with byte 0. Raises ``InvalidRequest`` if malformed."""
     size = qualified[1] if len(qualified) > 1 else 0
     name = bare(qualified[2 : 2 + size])
     if size:
@@ -103,13 +99,13 @@ def prefix_of(qualified: bytes) -> bytes:
 
 
 def check_prefix(qualified: bytes) -> None:
-    """Raise ``InvalidRequest`` unless a client's keys of one namespace alone can begin with these bytes."""
+    """Raise ``InvalidRequest`` unless these bytes are a client's key prefix within one namespace."""
     if qualified[:1] in _ESCAPED:
         _clients(prefix_of(qualified + b"\x00"))
 
 
 def split(qualified: bytes) -> tuple[str, bytes]:
-    """Return (namespace, the application's key); raises ``InvalidRequest`` for what `qualify` never makes."""
+    """Return (namespace, the application's key). Raises ``InvalidRequest`` for a malformed key."""
     if qualified[:1] not in _ESCAPED:
         return DEFAULT, qualified
     found = _clients(prefix_of(qualified))
@@ -117,7 +113,7 @@ def split(qualified: bytes) -> tuple[str, bytes]:
 
 
 def _clients(found: bytes) -> bytes:
-    """Return a prefix; raises ``InvalidRequest`` for one with a factor in it, which no client makes."""
+    """Return a client's prefix. Raises ``InvalidRequest`` if it contains a replication factor."""
     if bare(found[2:]) != found[2:]:
         raise InvalidRequest(f"key: got {found!r:.80}, expected a namespace prefix without a replication factor")
     return found
@@ -131,18 +127,18 @@ def namespace_of(qualified: bytes) -> str:
 
 
 def bare(name: bytes) -> bytes:
-    """Return the name of a namespace as it stands in a qualified key, without a factor."""
+    """Remove the replication factor from the name in a qualified key."""
     return name[:-1] if name and 0 < name[-1] <= FACTOR_LIMIT else name
 
 
 def with_factor(qualified: bytes, factor: int) -> bytes:
-    """Return a well-formed key, or prefix of keys, of a named namespace with its factor put in."""
+    """Insert the replication factor into a well-formed key or key prefix of a named namespace."""
     end = 2 + qualified[1]
     return b"\x00%c%b%c%b" % (qualified[1] + 1, qualified[2:end], factor, qualified[end:])
 
 
 def without_factor(qualified: bytes) -> bytes:
-    """Return a well-formed qualified key, or prefix of keys, as clients know it."""
+    """Remove the replication factor from a well-formed qualified key or key prefix."""
     end = 2 + qualified[1] if len(qualified) > 2 and not qualified[0] else 0
     if not 2 < end <= len(qualified) or qualified[end - 1] > FACTOR_LIMIT:
         return qualified

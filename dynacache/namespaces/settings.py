@@ -1,16 +1,10 @@
-"""What may be set for a namespace, and the form in which it travels.
+"""Namespace settings, and their form in the catalogue: a msgpack map of what differs from the defaults.
 
-What: ``NamespaceSettings`` is one frozen value with a default for everything; `changed` makes another from options by
-name, as an operator gives them. ``to_value`` and `from_value` are the catalogue's form: a msgpack map of what differs
-from the defaults.
+An operator's changes are validated. Settings from another node are never rejected: fields of a later release are
+kept and passed on, and an invalid value is replaced by the default. An empty value means a dropped namespace.
 
-Invariant: settings that were made by `changed` are valid, and every error names the option, the value and what was
-expected. What comes from another node is never refused: fields of a later release are kept as they are and travel on,
-and a known field with a value that makes no sense here has its default. An empty value is a namespace that was dropped.
-
-Rules of lifetimes (`lifetime_ms`): a write that names no time to live gets ``default_ttl_ms``; one that says "never"
-gets none; then ``maximum_ttl_ms`` cuts what is longer, or never ends, to itself. It is not an error to ask for more,
-because a bound on age is the namespace's promise and not the caller's business.
+A write without a TTL gets ``default_ttl_ms``. ``maximum_ttl_ms`` then caps it, even if it asked for no expiry.
+Asking for more is not an error, because the cap is the namespace's guarantee and callers need not know it.
 """
 
 from collections.abc import Mapping
@@ -25,10 +19,10 @@ from dynacache.namespaces.names import FACTOR_LIMIT
 __all__ = ["DEFAULTS", "GROUPS_LIMIT", "NEVER_MS", "NamespaceSettings"]
 
 GROUPS_LIMIT: Final = 64
-"""Namespaces with a policy or a share of the memory of their own: what a store keeps apart (`storage.eviction`)."""
+"""The most namespaces with their own eviction policy or memory share (see `storage.eviction`)."""
 
 NEVER_MS: Final = -1
-"""As a write's time to live: it never ends, whatever the namespace's default is."""
+"""The TTL of a write that never expires, regardless of the namespace's default."""
 
 _MODES: Final = ("causal", "last_write_wins", "strong")
 _NOT_FOR_STRONG: Final = ("sliding", "eviction", "memory_share", "key_events", "replication_factor")
@@ -51,16 +45,19 @@ def _one_of(field: str, value: object, names: tuple[str, ...]) -> None:
 
 @attrs.frozen
 class NamespaceSettings:
-    """Settings of one namespace. Empty or 0 means: as the node is configured.
+    """The settings of one namespace. Empty or 0 means the node's configuration.
 
-    ``mode``: "causal" keeps concurrent values as siblings; "last_write_wins" keeps the newest alone and loses the
-    others, counted; "strong" makes every operation linearizable (``dynacache.strong``).
-    ``default_read_level``, ``default_write_level``: of requests that name none.
-    ``default_ttl_ms``: of writes that name none. ``maximum_ttl_ms``: cuts longer lives. ``sliding``: a read extends the
-    life. ``eviction``: the policy. ``memory_share``: at most this share of the entries' bytes (0: no cap of its own).
-    ``key_events``: subscribers may follow changes. ``compression``: what clients do to large values.
-    ``replication_factor``: copies of each entry, 0 for as many as the cluster keeps; it is chosen once.
-    ``persistent``: nodes with a data directory write its entries to disk.
+    - ``mode``: "causal" keeps concurrent values as siblings, "last_write_wins" keeps the newest and counts the
+      others, and "strong" makes every operation linearizable.
+    - ``default_read_level``, ``default_write_level``, ``default_ttl_ms``: for requests that specify none.
+    - ``maximum_ttl_ms``: caps every TTL.
+    - ``sliding``: reads renew the TTL.
+    - ``eviction``: the eviction policy.
+    - ``memory_share``: the largest share of the entries' bytes, or 0 for no cap.
+    - ``key_events``: clients may subscribe to changes.
+    - ``compression``: how clients compress large values.
+    - ``replication_factor``: 0 for the cluster's. It cannot be changed later.
+    - ``persistent``: nodes with a data directory write its entries to disk.
     """
 
     mode: str = "causal"
@@ -81,11 +78,11 @@ class NamespaceSettings:
     """``default_read_level`` as a number, 0 for the node's; `write_level` likewise."""
     write_level: int = attrs.field(init=False, eq=False, default=0)
     touches_writes: bool = attrs.field(init=False, eq=False, default=False)
-    """Whether a write's time to live depends on these settings."""
+    """Whether a write's TTL depends on these settings."""
     is_strong: bool = attrs.field(init=False, eq=False, default=False)
 
     def __attrs_post_init__(self) -> None:
-        """Check every field, and derive what requests ask for."""
+        """Validate the fields and compute the derived ones."""
         _one_of("mode", self.mode, _MODES)
         for level in ("default_read_level", "default_write_level"):
             _one_of(level, getattr(self, level), _LEVELS)
@@ -121,17 +118,16 @@ class NamespaceSettings:
 
     @property
     def is_group(self) -> bool:
-        """Whether the store keeps its entries apart from others'."""
+        """Whether the store evicts and accounts for its entries separately."""
         return bool(self.eviction or self.memory_share)
 
     @property
     def keeps_newest(self) -> bool:
-        """Whether one value alone is kept of several concurrent ones."""
+        """Whether only the newest of several concurrent values is kept."""
         return self.mode == "last_write_wins"
 
     def lifetime_ms(self, ttl_ms: int) -> int:
-        """Return the time to live of a write that asked for ``ttl_ms`` (0: named none, ``NEVER_MS``: never); 0 for
-        never."""
+        """Return a write's effective TTL, or 0 for no expiry. ``ttl_ms`` is 0 for the default, or ``NEVER_MS``."""
         if ttl_ms == 0:
             ttl_ms = self.default_ttl_ms
         elif ttl_ms == NEVER_MS:
@@ -151,14 +147,14 @@ class NamespaceSettings:
         return {name: getattr(self, name) for name in _NAMES}
 
     def to_value(self) -> bytes:
-        """Return the form that travels: a map of what differs from the defaults."""
+        """Encode the settings that differ from the defaults."""
         fields = {name: value for name, value in self.to_map().items() if value != getattr(DEFAULTS, name)}
         packed: bytes = msgpack.packb(dict(self.unknown) | fields)
         return packed
 
     @classmethod
     def from_value(cls, value: bytes) -> "NamespaceSettings":
-        """Read what travels, leniently: see the module."""
+        """Decode settings from another node, keeping unknown fields and ignoring invalid values."""
         try:
             fields = msgpack.unpackb(value, strict_map_key=False) if value else {}
         except (ValueError, TypeError, RecursionError, msgpack.UnpackException):
@@ -168,7 +164,7 @@ class NamespaceSettings:
         known = {name: field for name, field in fields.items() if isinstance(name, str) and name in _NAMES}
         later = [(name, field) for name, field in fields.items() if isinstance(name, str) and name not in _NAMES]
         settings = attrs.evolve(DEFAULTS, unknown=tuple(sorted(later, key=lambda each: each[0])[:_UNKNOWN_LIMIT]))
-        for name in sorted(known, reverse=True):  # the maximum of the lifetimes before their default
+        for name in sorted(known, reverse=True):  # the maximum TTL before the default TTL
             try:
                 settings = attrs.evolve(settings, **{name: known[name]})
             except InvalidRequest:
@@ -177,6 +173,6 @@ class NamespaceSettings:
 
 
 DEFAULTS: Final = NamespaceSettings()
-"""What a namespace has that nobody has set anything for."""
+"""The settings of an unconfigured namespace."""
 
 _NAMES: Final = tuple(field.name for field in attrs.fields(NamespaceSettings) if field.init and field.name != "unknown")

@@ -1,1 +1,1 @@
-"""Wire: the messages between nodes and clients, their codec, framing and the hello."""
+"""The wire protocol: messages, codec, framing and handshake."""

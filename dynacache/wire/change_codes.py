@@ -1,8 +1,8 @@
-"""The 64-bit codes with which nodes tell near caches what has changed.
+"""The 64-bit codes with which nodes invalidate near caches.
 
 The low 48 bits are a hash of a key, a tag or a key prefix. The high 16 bits are 0, or the length of the prefix plus
-one. Codes are short and name no key, so a node sends the same ones to every near cache and remembers nothing about
-what each one holds. A collision only drops an entry too many.
+one. Codes are short and reveal no key, so a node sends the same ones to every near cache without tracking their
+contents. A collision only drops an extra entry.
 """
 
 import struct
@@ -24,7 +24,7 @@ def key_code(key: bytes) -> int:
 
 
 def tag_code(namespace: bytes, tag: bytes) -> int:
-    """Return the code of a tag. No key begins as these bytes do."""
+    """Return the code of a tag. The hashed bytes cannot be a valid key."""
     return key_code(b"\x00\xff%b\x00%b" % (namespace, tag))
 
 
@@ -39,7 +39,7 @@ def prefix_length(code: int) -> int:
 
 
 def epoch_code(kind: int, namespace: bytes, argument: bytes) -> int:
-    """Return a code that covers an invalidation. That of a pattern covers all keys with its literal prefix."""
+    """Return a code that covers an invalidation. For a pattern, it covers all keys with the literal prefix."""
     if kind == TAG:
         return tag_code(namespace, argument)
     return prefix_code(qualify(namespace.decode(), literal_prefix(argument) if kind == PATTERN else b""))

@@ -1,16 +1,12 @@
-"""Messages to bytes and back: one msgpack array per frame behind a 4-byte big-endian length.
+"""Encodes and decodes frames: a 4-byte big-endian length and one msgpack array of messages.
 
-What: `frame_of_messages` encodes a whole batch with one call into C; `pack_message` and `frame_of_packed` let a message
-that several destinations share be encoded once and stand in every one of their frames. `messages_of_body` decodes the
-body of a frame and checks the little that every receiver relies on: each message is an array that starts with its kind.
+A batch is encoded with one call into C, and split into several frames if it exceeds the limits of one. A message
+for several destinations can be packed once: an array header depends only on the count, so packed messages can be
+joined without decoding them.
 
-Invariant: what is encoded here is accepted by `messages_of_body` at the other end, whatever its size: a batch over the
-limits of one frame leaves as several frames, in order. Arbitrary bytes end in a list of messages or in a
-`ProtocolError`, never in another exception, and allocate in proportion to their own length.
-
-Why: the array header of msgpack has three forms that depend only on the count, so packed messages can be joined under
-a header without decoding them. Extension types are refused and timestamps become integers, so that a decoded message
-holds plain values only.
+Decoding arbitrary bytes returns messages (arrays that start with their kind) or raises `ProtocolError`, and
+allocates in proportion to the input. Extension types are rejected and timestamps become integers, so messages hold
+only plain values.
 """
 
 import struct
@@ -43,7 +39,7 @@ LENGTH_BYTES: Final = 4
 KEPT_BYTES: Final = MESSAGE_LIMIT_COUNT
 """The size up to which an `Encoder` keeps its buffer. A body of this size cannot have too many messages."""
 SKIPPED: Final = -1
-"""The kind of ``[SKIPPED, request id, size]``, which stands for a request too large to be kept. It is never sent."""
+"""The kind of ``[SKIPPED, request id, size]``, the placeholder for an oversized request. It is never sent."""
 
 Message = list[Any] | tuple[Any, ...]
 """A message as it is encoded: its kind, then its fields by position."""
@@ -66,7 +62,7 @@ def pack_message(message: object) -> bytes:
 
 
 class Encoder:
-    """Encodes for one owner, which saves making a packer each time. It is not re-entrant.
+    """Reuses one packer, and is therefore not re-entrant.
 
     Call `shrink` after using `pack` for more than ``KEPT_BYTES``, because a packer keeps its largest buffer.
     """
@@ -142,8 +138,7 @@ def pieces_of_packed(chunks: Sequence[bytes | memoryview]) -> list[bytes | memor
 
 
 def messages_of_body(body: bytes | memoryview, limit_count: int = MESSAGE_LIMIT_COUNT) -> list[Message]:
-    """Decode the body of one frame, whose lists have ``limit_count`` elements at most; raises ProtocolError for
-    anything but an array of messages."""
+    """Decode a frame's body, with at most ``limit_count`` elements per list. Raises ProtocolError if malformed."""
     limit = len(body)
     if limit > limit_count:
         limit = limit_count

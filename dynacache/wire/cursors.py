@@ -1,13 +1,8 @@
-"""Where a scan goes on: a partition, and the last key looked at in it.
+"""Scan cursors: a partition and the last key visited in it.
 
-What: ``pack_cursor`` and ``unpack_cursor``. To a client a cursor is opaque bytes; empty, it means the beginning in a
-question and the end in an answer.
-
-Invariant: a cursor says all there is to say, so any node can go on with it, whichever gave it out, and none has
-to remember a scan. It is as long as a key and five bytes at most.
-
-Why a key and not a position: tables change their order when they grow or evict, and another owner's has another one
-anyway; the order of the keys themselves is the same everywhere and for ever.
+A cursor is opaque to clients. An empty one means the start in a request and the end in a reply. It holds the scan's
+whole state, so any node can continue. It names a key, because positions in a table differ between replicas and
+change with growth and eviction.
 """
 
 import struct
@@ -23,16 +18,16 @@ _HEAD: Final = struct.Struct(">BI")
 CURSOR_LIMIT_BYTES: Final = _HEAD.size + KEY_LIMIT_BYTES
 
 PAGE_LIMIT_COUNT: Final = 4_096
-"""Keys of one page of a scan at most."""
+"""The most keys in one page of a scan."""
 
 
 def pack_cursor(partition: int, after: bytes = b"") -> bytes:
-    """Return the cursor behind the key ``after`` of a partition; at the partition's beginning without one."""
+    """Return the cursor after a key, or at the start of the partition if there is none."""
     return _HEAD.pack(_FORM, partition) + after
 
 
 def unpack_cursor(cursor: bytes) -> tuple[int, bytes]:
-    """Return (partition, key); raises InvalidRequest for anything that ``pack_cursor`` does not make."""
+    """Return (partition, key). Raises InvalidRequest for a malformed cursor."""
     if cursor == b"":
         return 0, b""
     if type(cursor) is not bytes or not _HEAD.size <= len(cursor) <= CURSOR_LIMIT_BYTES or cursor[0] != _FORM:

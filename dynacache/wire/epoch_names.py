@@ -1,7 +1,7 @@
-"""Names of invalidation epochs in the catalogue and on the wire.
+"""Names of invalidation markers in the catalogue and on the wire.
 
-A name is ``E``, the kind, the length of the namespace, the namespace, and the tag or pattern. The catalogue's merge
-(the larger timestamp wins) is the merge of epochs, so they need no replication of their own.
+A name is ``E``, the kind, the length of the namespace, the namespace, and the tag or pattern. Markers merge as all
+catalogue entries do (the larger timestamp wins), so they need no replication of their own.
 """
 
 from typing import Final
@@ -12,21 +12,21 @@ from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 __all__ = ["ALL_TAGS", "EPOCH_PREFIX", "FLUSH", "PATTERN", "TAG", "epoch_name", "parse_epoch_name"]
 
 EPOCH_PREFIX: Final = b"E"
-"""First byte of every name here; other entries of the catalogue have another."""
+"""The first byte, which distinguishes markers from other catalogue entries."""
 
 FLUSH, TAG, PATTERN, ALL_TAGS = b"ftpa"
-"""Kinds: a whole namespace, a tag, a pattern of keys, all that has a tag."""
+"""What is invalidated: a namespace, a tag, a key pattern, or every tagged value."""
 
 _LIMITS: Final = {FLUSH: 0, ALL_TAGS: 0, TAG: TAG_LIMIT_BYTES, PATTERN: PATTERN_LIMIT_BYTES}
 
 
 def epoch_name(kind: int, namespace: bytes, argument: bytes = b"") -> bytes:
-    """Return the name of an epoch; ``argument`` is the tag or the pattern."""
+    """Return the name of a marker. ``argument`` is the tag or the pattern."""
     return b"%c%c%c%s%s" % (EPOCH_PREFIX, kind, len(namespace), namespace, argument)
 
 
 def parse_epoch_name(name: bytes) -> tuple[int, bytes, bytes]:
-    """Return (kind, namespace, argument); raises ValueError for anything that ``epoch_name`` never makes."""
+    """Return (kind, namespace, argument). Raises ValueError for a malformed name."""
     if len(name) < 3 or name[:1] != EPOCH_PREFIX or name[1] not in _LIMITS or len(name) < 3 + name[2]:
         raise ValueError(f"epoch name: got {name!r:.80}")
     end = 3 + name[2]

@@ -1,18 +1,12 @@
-"""Cut a stream of bytes into frames, and frames into messages, without doing any I/O.
+"""Splits a byte stream into frames and messages, without I/O.
 
-What: a `FrameReader` belongs to one connection. Each `feed` takes what one read brought and returns every message that
-is complete now; the rest is kept.
+The result does not depend on how the stream was split into reads. An oversized frame is rejected from its header,
+so a reader holds at most one frame plus one read. The limit is a few kilobytes until the handshake is done. After
+an error the frame boundaries are lost, and the reader cannot be used again.
 
-Invariant: the messages returned do not depend on how the stream was cut into reads. A frame that announces more than
-`limit_bytes` is refused from its header, before any of its body is kept, so a reader never holds more than one frame of
-the limit plus one read. After an error the reader is of no further use: the stream has lost its boundaries.
-
-Why: the common read holds exactly one whole frame, which costs one header, one slice and one decode. The parts of a
-large frame are kept in a list and joined once, when the last has come, so a 16 MiB value costs two copies and not one
-for each read (the quadratic trap of ``buffer += data``). The limit can be raised after the hello: a stranger is granted
-a few kilobytes, a proven peer the full size.
-
-`frames` and `pending_bytes` let the runtime tell a frame that is slow to arrive from a connection that is idle.
+The usual read holds exactly one frame, and costs one slice and one decode. The parts of a large frame are joined
+once, because ``buffer += data`` would be quadratic. `frames` and `pending_bytes` let the server distinguish a slow
+frame from an idle connection.
 """
 
 import struct
@@ -49,10 +43,9 @@ class FrameReader:
     _wanted_bytes: int = attrs.field(default=0, init=False)
 
     def feed(self, data: bytes | memoryview) -> list[Message]:
-        """Return the messages that ``data`` completes, in order. What it refers to may change afterwards.
+        """Return the messages that ``data`` completes, in order. The caller may reuse its buffer afterwards.
 
-        Raises FrameTooLarge for a frame over the limit and ProtocolError for a malformed one; messages of earlier
-        frames in the same read are then dropped with the connection.
+        Raises FrameTooLarge or ProtocolError. The messages of earlier frames in the same read are then lost.
         """
         if self.pending_bytes:
             if self._body is not None:
@@ -71,10 +64,10 @@ class FrameReader:
         return self._feed_many(data, end)
 
     def feed_one(self, data: bytes) -> list[Message] | None:
-        """Like `feed`, but stop after the first frame: its messages, or None while no frame is complete.
+        """Like `feed`, but return only the first frame's messages, or None if it is incomplete.
 
-        The rest waits for the next call (of either kind, with ``b""`` if need be). During the hello the limit may rise
-        between two frames of one read.
+        The rest waits for the next call of either method, which may pass ``b""``. This lets the handshake raise the
+        limit between two frames of one read.
         """
         data = b"".join((*self._parts, data))
         self._keep(b"", LENGTH_BYTES)

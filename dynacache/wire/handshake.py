@@ -1,24 +1,17 @@
-"""The hello: version, cluster and secret are settled before any other frame is read.
+"""The handshake, which settles the protocol version, the cluster and the secret before any other frame.
 
-What: the initiator sends HELLO, the acceptor answers WELCOME with its proof, the initiator ends with PROOF. Two small
-machines, one for each end; a message in, the messages to send out, or an error of the tree.
+The initiator sends HELLO, the acceptor answers WELCOME with its proof, and the initiator checks it and sends PROOF.
+A side is `done` when both have the same secret (or none), share a version, and do not belong to different clusters.
+The caller supplies 32 unpredictable bytes as the nonce.
 
-Invariant: a side is `done` only when the other one has shown that it knows the same secret (or when neither end has
-one), the two have a protocol version in common, and they do not belong to two different clusters. The initiator shows
-its proof only after it has checked the acceptor's.
+A proof is a BLAKE2b-256 of the transcript, keyed with the secret and compared in constant time. The transcript is
+msgpack, so it is unambiguous. It contains both nonces (against replay), the side (reflection), the identities (use
+on another connection) and the offered versions (downgrade). This challenge and response, in the manner of RFC 2195
+and ISO/IEC 9798-4, authenticates only the start of a connection. Integrity and encryption need TLS.
 
-Why: the proof is a BLAKE2b-256 keyed with the secret over everything that both ends have said, so it cannot be replayed
-(both nonces are in it), reflected (the side is in it), moved to another connection (identities are in it) or used to
-talk the two ends down to an older version (the offered range is in it). Fields are encoded with msgpack before they are
-hashed, so that no two transcripts share their bytes. Proofs are compared in constant time. This is a challenge and
-response in the manner of RFC 2195 and of ISO/IEC 9798-4; it authenticates the start of a connection on a network that
-nobody rewrites. Encryption is TLS's task, beneath it.
-
-A client with a token names it in HELLO, and both proofs are keyed with that token's verifier. The client's proof also
-hides the token's key (see ``wire.credentials``), so the stored verifier alone does not log in. During a rotation the
-acceptor offers one proof for each secret that it accepts.
-
-Nonces are arguments: whoever runs a connection draws 32 unpredictable bytes for it.
+A client with a token names it in HELLO, and both proofs are keyed with that token's verifier. The client's proof
+also hides the token's key (see ``wire.credentials``), so the stored verifier alone cannot log in. During a rotation
+the acceptor offers one proof for each secret that it accepts.
 """
 
 import hashlib
@@ -60,19 +53,19 @@ PROOF_BYTES: Final = 32
 NODE_ID_LIMIT_CHARACTERS: Final = 64
 CLUSTER_ID_LIMIT_BYTES: Final = 32
 HELLO_LIMIT_BYTES: Final = 4096
-"""The largest frame that either side may send before the hello is done."""
+"""The largest frame that either side may send during the handshake."""
 _ERROR_TEXT_LIMIT_CHARACTERS: Final = 500
 _ROLES: Final = frozenset(int(role) for role in Role)
 
 
 def refusal_of(error: DynacacheError) -> Message:
-    """The message that tells the other end why its connection is closed."""
+    """Return the message that explains why the connection is closed."""
     return [ERROR, 0, error.code, str(error)[:_ERROR_TEXT_LIMIT_CHARACTERS]]
 
 
 @attrs.frozen
 class _Transcript:
-    """Everything both ends have said, as it goes into the proofs."""
+    """Everything that both ends have sent, as input to the proofs."""
 
     version: int
     version_min: int
@@ -119,7 +112,7 @@ def _check_clusters(own: bytes, other: bytes) -> None:
 
 
 def _take(message: Message, kind: int, name: str, types: tuple[type, ...]) -> list[Any]:
-    """Return the fields of the message that must come now; trailing fields of a later version are ignored."""
+    """Return the fields of the expected message. Trailing fields of a later version are ignored."""
     if message[0] != kind:
         raise ProtocolError(f"expected {name} ({kind}), got a message of kind {message[0]}")
     fields = list(message[1 : len(types) + 1])
@@ -206,7 +199,7 @@ class Initiator:
 
 @attrs.define(eq=False)
 class Acceptor:
-    """The end that was called. After an error, send `refusal_of(error)` and close."""
+    """The end that accepted the connection. After an error, send `refusal_of(error)` and close."""
 
     cluster_id: bytes
     node_id: NodeId

@@ -245,16 +245,16 @@ PROTOCOL_VERSION_MAX: Final = 3
 USER_KEY_LIMIT_BYTES: Final = 1024
 """An application's key."""
 KEY_LIMIT_BYTES: Final = USER_KEY_LIMIT_BYTES + 67
-"""A key as it travels: with its namespace before it (``namespaces.names``)."""
+"""A qualified key, which includes its namespace (``namespaces.names``)."""
 VALUE_LIMIT_BYTES: Final = 16 * 1024 * 1024
 FRAME_LIMIT_BYTES: Final = 40 * 1024 * 1024
-"""A frame holds at least two of the largest values; an over-long one is refused from its header."""
+"""A frame can hold two of the largest values. A larger one is rejected from its header."""
 ANSWERS_LIMIT_BYTES: Final = FRAME_LIMIT_BYTES - 2 * 1024 * 1024
-"""Values and records that one message between nodes answers with: what is around them fits beside them."""
+"""The values and records in one reply between nodes. It leaves room in the frame for the other fields."""
 MESSAGE_LIMIT_COUNT: Final = 65_535
 """Messages in a frame, and elements of any list that a client sends."""
 ELEMENT_LIMIT_COUNT: Final = 1 << 21
-"""Elements of a list that a node sends: all that the largest collection has."""
+"""Elements of a list that a node sends: enough for the largest collection."""
 PUBLISH_LIMIT_BYTES: Final = 1024 * 1024
 """The payload of a published message."""
 CHANNEL_LIMIT_COUNT: Final = 4_096
@@ -266,13 +266,13 @@ HIT_LIMIT_BYTES: Final = 1_200
 BATCH_LIMIT_COUNT: Final = 1_024
 """Requests of one batch."""
 BATCH_LIMIT_BYTES: Final = VALUE_LIMIT_BYTES + 1024 * 1024
-"""Bytes of all records of one batch: they travel in one frame."""
+"""All records of one batch, which must fit in one frame."""
 LEASE_LIMIT_MS: Final = 600_000
 """The longest time for which a lease is granted or renewed."""
 WHOLE_GROUP: Final = -1
 """The position in a WRITE_ACK that stands for every key of its group."""
 TAKEN_UNCOUNTED: Final = 1
-"""What stands in a WRITE_ACK for the error code of a key that was merged, but by a stale copy."""
+"""In place of an error code in a WRITE_ACK: a stale replica merged the key, which does not count for a quorum."""
 
 WRITE: Final = 1
 WRITE_ACK: Final = 2
@@ -379,7 +379,7 @@ FLAG_PREVIOUS: Final = 16
 """Answer a write with the value it replaced."""
 
 FLAG_ONE_PARTITION: Final = 32
-"""Scan the cursor's own partition only, and whatever this copy may lack."""
+"""Scan only the cursor's partition, even if this replica is incomplete."""
 FLAG_RECORD: Final = 64
 """Of a GET: answer by RESULT with the merged record, or nil (version 2)."""
 FLAG_EXPORT: Final = 64
@@ -391,7 +391,7 @@ FLAG_NEAR: Final = 16
 FLAG_MAY_MISS: Final = 32
 """Of a GET at level ``one``: the caller can load the value, so no second replica need confirm a miss (version 2)."""
 FLAG_APPEND: Final = 64
-"""Of a SET: the payload goes behind the value that is there; answered with the length that it has then."""
+"""Of a SET: append the payload to the value, and answer with the new length."""
 FLAG_LENGTH: Final = 128
 """Of a GET: answer with the length of a text or of bytes."""
 
@@ -399,8 +399,8 @@ PAYLOAD_MSGPACK: Final = 0
 PAYLOAD_RAW: Final = 1
 """The payload is the application's bytes, untouched; the same bit as in a record's flags."""
 PAYLOAD_SLIDING: Final = 64
-"""Of SET alone: each read renews the time to live that was given."""
+"""Of a SET only: each read renews the TTL."""
 PAYLOAD_COMPRESSED: Final = 128
-"""The payload is a zstandard frame of what the other flags say; the same bit as in a record's flags."""
+"""The payload is compressed with Zstandard; the same bit as in a record's flags."""
 PAYLOAD_FLAGS: Final = PAYLOAD_RAW | PAYLOAD_COMPRESSED
-"""What a client says of a payload and is told of it again."""
+"""The flags that are stored with a payload and returned with it."""

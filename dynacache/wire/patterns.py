@@ -32,8 +32,7 @@ _Segment = list[int]
 
 
 def compile_pattern(pattern: bytes) -> Callable[[bytes], object]:
-    """Return a function of a key that is true where the pattern matches it; raises InvalidRequest for one that is no
-    bytes or too long."""
+    """Return a function that tests a key. Raises InvalidRequest if the pattern is too long or not bytes."""
     if type(pattern) is not bytes or not 0 < len(pattern) <= PATTERN_LIMIT_BYTES:
         raise InvalidRequest(f"pattern: got {_shown(pattern)}, expected 1 to {PATTERN_LIMIT_BYTES} bytes")
     return _compiled(pattern)[0]
@@ -60,7 +59,7 @@ def literal_prefix(pattern: bytes) -> bytes:
 
 
 def whole_prefix(pattern: bytes) -> bytes | None:
-    """Return the prefix if a pattern is nothing but one and a star at its end, else None."""
+    """Return the prefix of a pattern of the form ``prefix*``, otherwise None."""
     prefix = pattern[:-1]
     return prefix if pattern[-1:] == b"*" and prefix and not _SPECIAL.intersection(prefix) else None
 

@@ -272,7 +272,7 @@ def only_reads(message: _Message) -> bool:
 
 
 def mark_retry(message: list[Any]) -> None:
-    """Say that an earlier attempt of a write may have been applied, if its namespace can be a strong one.
+    """Flag a write whose earlier attempt may have been applied, if its namespace can be a strong one.
 
     A strong namespace remembers only a key's latest operation ids, and refuses a retry that it may have forgotten.
     """

@@ -1,1 +1,1 @@
-"""Faults: a schedule that is data, how it is drawn, how it is applied."""
+"""Fault schedules: their format, generation and injection."""

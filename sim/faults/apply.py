@@ -1,9 +1,7 @@
-"""Faults at work: each kind, applied to a world, with its end put on the heap.
+"""Injects faults into a world and schedules their ends.
 
-What: ``apply`` does one fault now; ``end_all`` ends everything at once, which is how the faults of a run end.
-
-Invariant: a fault undoes exactly what it did, once, at its end or by ``end_all``; two faults that overlap on one link
-or one rate add up, and each takes its own part back. A fault on a machine that is not in the state for it does nothing.
+A fault undoes exactly what it did, once, at its end or in ``end_all``. Overlapping faults on one link or rate add
+up. A fault does nothing if its machine is not in a suitable state.
 """
 
 from collections.abc import Callable, Iterable
@@ -26,17 +24,17 @@ __all__ = ["Trouble"]
 
 _Undo = Callable[[], None]
 _SILENT_SHARE = 0.25
-"""Of the crashes, those where the power goes and nobody is told."""
+"""The share of crashes that are power failures, which peers are not notified of."""
 _ROOM_BYTES = 20_000
 """What a lowered memory limit leaves above the empty store."""
 _OPERATOR_S = 1.0
-"""An operator whose request was refused, or who waits for the end of a node, looks again after this."""
+"""How long the simulated operator waits before retrying a command or checking for a node's exit."""
 _LEAVING = frozenset({MemberState.LEAVING, MemberState.RETIRING})
 
 
 @attrs.define(eq=False, repr=False)
 class Trouble:
-    """All faults in force."""
+    """The active faults."""
 
     heap: Heap
     network: Network
@@ -46,14 +44,14 @@ class Trouble:
     draws: Draws
     applied: list[Fault] = attrs.field(factory=list)
     gone: set[str] = attrs.field(factory=set)
-    """Nodes that were asked to leave and are not wanted back, yet."""
+    """Nodes that were asked to leave and must not be restarted yet."""
     _undo: dict[int, _Undo] = attrs.field(factory=dict)
     has_ended: bool = False
-    """Whether all faults are being ended just now."""
+    """Whether ``end_all`` is running."""
     _number: int = 0
 
     def apply(self, fault: Fault) -> None:
-        """Do one fault now."""
+        """Inject one fault now."""
         self.applied.append(fault)
         self.recorder.coverage[f"fault {fault.kind}"] += 1
         self.recorder.hashed("fault", fault.kind, sorted(fault.arguments.items()))
@@ -173,7 +171,7 @@ class Trouble:
             self._lasting(within_s + down_s, lambda: self._start_again(machine))
 
     def _start_again(self, machine: Machine) -> None:
-        """Start once the process has ended; a paused one takes its time."""
+        """Restart once the process has exited, which takes longer if it is paused."""
         if machine.process is not None and machine.process.stopping:
             self.heap.after(0.5, self._start_again, machine)
         else:
@@ -222,7 +220,7 @@ class Trouble:
     def _disk_damage(self, node: str, down_s: float) -> None:
         self._crash(node, down_s, Disk.damage)
 
-    # Places
+    # Ring membership
 
     def _join(self, node: str) -> None:
         machine = self.machines.get(node)
@@ -230,21 +228,23 @@ class Trouble:
             self._start_as_owner(machine)
 
     def _start_as_owner(self, machine: Machine) -> None:
-        """Start with the setting to take a place; what runs already is asked for it, once it has left."""
+        """Start a node that joins the ring. A running one is asked to join once it has left."""
         is_leaving = machine.name in self.gone and (machine.process is not None or self._is_leaving(machine.name))
         if not is_leaving:
             wants_to_join(machine)
         machine.start()
-        # After a crash it goes on leaving first, even if only its own disk remembers that.
+        # After a crash it finishes leaving first, even if only its own disk records that.
         if is_leaving or (machine.name in self.gone and self._is_leaving(machine.name)):
-            if not self.has_ended:  # else it stays away: who comes back after the faults would disturb the rest
+            if (
+                not self.has_ended
+            ):  # otherwise it stays down, because a return after the faults would disturb convergence
                 self._when_ended(machine, 0.0)
             return
         self.gone.discard(machine.name)
         command(machine, lambda running: running.ring.request_join())
 
     def _is_leaving(self, name: str) -> bool:
-        """Tell whether some node still sees the leave under way."""
+        """Return whether any node still sees the leave in progress."""
         entries = (
             each.node.members.table.entries.get(name) for each in self.machines.values() if each.node is not None
         )
@@ -257,7 +257,7 @@ class Trouble:
             self._when_ended(machine, down_s)
 
     def _when_ended(self, machine: Machine, down_s: float) -> None:
-        """Start a leaver again once it has been gone for ``down_s``, or when all faults end if it is gone by then."""
+        """Restart a node ``down_s`` after it has left, or when all faults end if it has left by then."""
 
         def again() -> None:
             if machine.process is not None:
@@ -281,7 +281,7 @@ class Trouble:
         self.heap.after(after_s, self._ask_to_remove, machine, life)
 
     def _ask_to_remove(self, machine: Machine, life: int) -> None:
-        """Ask the others, one after the other and again, until one removes the dead one or it is back."""
+        """Ask the other nodes in turn to remove a dead one, until one does or it returns."""
         if machine.lives != life:
             return
         for other in self.machines.values():

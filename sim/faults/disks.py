@@ -1,4 +1,4 @@
-"""The faults of runs whose nodes have data directories. They are drawn apart from all others."""
+"""Disk faults, for runs with data directories. They use their own random streams."""
 
 from typing import Any
 

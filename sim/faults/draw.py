@@ -1,18 +1,11 @@
-"""Schedules of faults, drawn from the options of a run.
+"""Draws the fault schedule of a run, each fault from its own random stream.
 
-What: ``draw`` returns faults over the safety phase, and a few before it when the options say so. Each fault is drawn
-from a stream of its own, by its number.
+Every fault ends with the safety phase at the latest. Clocks stay within the supported skew, except for
+``clock_wrong``.
 
-Invariant: memory is lost by the ``victims`` of the run only, however often. Clocks stay within the skew that the
-product promises to bear, but for ``clock_wrong``. Every fault ends with the safety phase at the latest.
-
-Losses of memory are drawn to fall beside other trouble half of the time, some on a machine that the others had just
-lost sight of, some when another had missed writes, and they last long in a long run.
-
-Why beside: one thing that goes wrong alone is borne easily, and two that are drawn apart hardly ever meet.
-
-Why few victims: who loses its memory before the others have filled it takes the last copy of a write with it, as the
-promise says it may; the judge of I1 excuses exactly those writes, and a run in which all is excused shows little.
+Half of the memory losses are moved next to another fault, because single faults are easily tolerated and
+independent ones rarely coincide. Only the run's few ``victims`` lose memory: losing several replicas may
+legitimately lose a write, I1 excuses such writes, and a run in which all are excused shows little.
 """
 
 from collections.abc import Callable
@@ -36,16 +29,16 @@ __all__ = [
 ]
 
 STARTUP_S: Final = 5.0
-"""Faults of the start-up lie in this many seconds from its begin; their ``at_s`` is -STARTUP_S to 0."""
+"""Startup faults occur within this many seconds of the start. Their ``at_s`` is -STARTUP_S to 0."""
 CLOCK_LIMIT_MS: Final = 230
-"""Wall clocks stay this close to the truth, so that any two stay within the allowed skew."""
+"""The largest clock error, so that any two clocks stay within the allowed skew."""
 _AT_STARTUP: Final = frozenset({"cut", "split", "isolate", "loss", "delay", "reset", "pause", "slow", "crash"})
 _WEIGHTS: Final = {"crash": 3.0, "split": 2.0, "isolate": 1.5, "memory": 1.5}
-"""How often a kind is drawn beside the others, which count 1."""
+"""Relative frequencies of fault kinds. The default is 1."""
 _BESIDE: Final = frozenset({"cut", "split", "isolate", "delay", "pause", "slow", "memory"})
-"""Trouble that has a duration, beside which a loss of memory does the most harm."""
+"""Lasting faults during which a memory loss does the most harm."""
 _AFTER_S: Final = 5.0
-"""So long after its end it is still felt: hints have not been delivered yet."""
+"""How long a fault's effects last after its end, until hints are delivered."""
 _LONG_RUN_S: Final = 80.0
 _LONG_ABSENCE_S: Final = (55.0, 75.0)
 
@@ -66,7 +59,7 @@ def reader_names(options: Options) -> tuple[str, ...]:
 
 
 def subscriber_names(options: Options) -> tuple[str, ...]:
-    """Return the hosts that follow what happens to keys."""
+    """Return the hosts that subscribe to key events."""
     return tuple(f"subscriber{number}" for number in range(options.subscribers))
 
 
@@ -110,7 +103,7 @@ def _fault(options: Options, draws: Draws, stream: Stream, begin_s: float) -> Fa
 
 
 def _gathered(options: Options, draws: Draws, faults: list[Fault]) -> list[Fault]:
-    """Move some losses of memory next to other trouble, cut some machines off first, make some stay away long."""
+    """Move some memory losses next to other faults, isolate some machines first, and lengthen some outages."""
     anchors = [fault for fault in faults if fault.kind in _BESIDE]
     gathered = []
     for number, fault in enumerate(faults):
@@ -130,7 +123,7 @@ def _gathered(options: Options, draws: Draws, faults: list[Fault]) -> list[Fault
 
 
 def _at_once(draws: Draws, number: int, fault: Fault, faults: list[Fault]) -> Fault:
-    """Let some changes of place begin together with another, so that one of the two has to make way."""
+    """Start some ring changes simultaneously, so that one has to yield."""
     others = [other for other in faults if other.kind in ("join", "leave", "remove") and other is not fault]
     stream = draws.stream("at once", number)
     if fault.kind not in ("join", "leave") or not others or not stream.chance(0.4):
@@ -155,14 +148,14 @@ def _beside(options: Options, stream: Stream, fault: Fault, anchor: Fault) -> Fa
 
 
 def _alone_before(stream: Stream, crash: Fault) -> Fault:
-    """The machine that dies was lost to the others a while before, and not to the clients."""
+    """Partition a machine from its peers, but not from clients, shortly before it dies."""
     begin_s = round(max(0.0, crash.at_s - _span(stream, 0.1, 5.0)), 3)
     duration_s = round(crash.at_s - begin_s + _span(stream, 1.0, 20.0), 3)
     return Fault(begin_s, "split", {"side": [crash.arguments["node"]], "duration_s": duration_s})
 
 
 def _other_behind(options: Options, stream: Stream, crash: Fault) -> Fault:
-    """Another machine has missed what was written last, and is back about when the one that dies is."""
+    """Make another machine miss the latest writes, and return at about the same time as the one that dies."""
     other = stream.choice([name for name in node_names(options) if name != crash.arguments["node"]])
     begin_s = round(max(0.0, crash.at_s - stream.uniform(5.0, 15.0)), 3)
     duration_s = round(crash.at_s - begin_s + stream.uniform(0.0, 3.0), 3)

@@ -1,13 +1,7 @@
-"""A schedule of faults is data: it can be printed, kept, replayed and shrunk.
+"""Fault schedules as data that can be printed, stored, replayed and shrunk.
 
-What: ``Fault`` is one thing that goes wrong at one moment, with plain arguments; ``FAULT_KINDS`` names what there is
-and which arguments each takes. ``to_json`` and ``from_json`` carry a schedule there and back.
-
-Invariant: a fault that lasts carries its own end (``duration_s``), so that any subset of a schedule is a schedule.
-Nodes are named; a fault on a node that is not in the right state for it (a crash of one that is down) does nothing.
-
-Why durations and not pairs of begin and end: while shrinking, a lone end would be noise and a lone begin would never
-heal.
+A lasting fault carries its own ``duration_s`` instead of a separate end event, so any subset of a schedule is a
+valid schedule. A fault does nothing if its node is not in a suitable state, such as a crash of a node that is down.
 """
 
 import json
@@ -20,26 +14,26 @@ __all__ = ["DISK_FAULT_KINDS", "FAULT_KINDS", "Fault", "from_json", "to_json"]
 
 FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
     "cut": ("sources", "targets", "duration_s"),  # nothing from any source reaches any target; streams stall or break
-    "split": ("side", "duration_s"),  # nodes of side and all others lose each other, both ways; clients see all
-    "isolate": ("node", "duration_s"),  # one node away from all others and all clients
+    "split": ("side", "duration_s"),  # a network partition between side and the other nodes; clients reach all
+    "isolate": ("node", "duration_s"),  # one node is unreachable from all nodes and clients
     "loss": ("rate", "duration_s"),  # datagrams lost, stream frames delayed as by retransmission
     "duplicate": ("rate", "duration_s"),  # datagrams delivered twice, the second late
     "reorder": ("rate", "duration_s"),  # datagrams held back
     "corrupt": ("rate", "duration_s"),  # a byte of a datagram or frame is changed; a corrupt stream breaks
     "delay": ("node", "extra_s", "duration_s"),  # every message to and from the node takes longer
     "reset": ("first", "second"),  # every connection between two nodes breaks at once
-    "pause": ("node", "duration_s"),  # the process stands still; what arrives waits
+    "pause": ("node", "duration_s"),  # the process is suspended; its input is buffered
     "slow": ("node", "factor_s", "duration_s"),  # every turn of the node takes this long
     "crash": ("node", "down_s"),  # memory lost; started again after down_s
     "stop": ("node", "within_s", "down_s"),  # asked to stop gracefully; started again after down_s
-    "join": ("node",),  # a node that was never there comes in by the seeds and becomes an owner
-    "leave": ("node", "down_s"),  # asked to give its place up; started again so long after it has ended, to join again
-    "remove": ("node", "after_s", "down_s"),  # killed; then removed for good; started after down_s, to join again
+    "join": ("node",),  # a new node starts from the seeds and joins the ring
+    "leave": ("node", "down_s"),  # leaves the ring; restarted this long after its exit, to rejoin
+    "remove": ("node", "after_s", "down_s"),  # killed and removed from the ring; restarted after down_s, to rejoin
     "wipe": ("nodes", "apart_s", "down_s"),  # killed one after the other, each started again empty after down_s
-    "standstill": ("nodes", "duration_s"),  # all these processes stand still at once
+    "standstill": ("nodes", "duration_s"),  # all these processes are suspended at once
     "blackout": ("duration_s",),  # no node reaches any other; clients reach all
-    "clock_wrong": ("node", "offset_ms", "duration_s"),  # the wall clock jumps beyond the skew that is borne, and back
-    "repair_now": ("node",),  # an operator asks for repair of everything
+    "clock_wrong": ("node", "offset_ms", "duration_s"),  # the wall clock jumps beyond the allowed skew, and back
+    "repair_now": ("node",),  # an operator starts a full repair
     "clock_offset": ("node", "offset_ms", "duration_s"),  # the wall clock jumps, and back at the end
     "clock_drift": ("node", "parts_per_million", "duration_s"),
     "memory": ("node", "limit_bytes", "duration_s"),  # the store's limit is lowered
@@ -53,12 +47,12 @@ DISK_FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
     "disk_slow": ("node", "extra_s", "duration_s"),  # every batch of the log takes longer
     "disk_damage": ("node", "down_s"),  # killed, and a byte or a file of its disk is lost
 }
-"""Those of runs with data directories, which are drawn apart."""
+"""Fault kinds for runs with data directories."""
 
 
 @attrs.frozen
 class Fault:
-    """One fault; ``at_s`` counts from the begin of the safety phase (negative: during start-up)."""
+    """One fault. ``at_s`` counts from the start of the safety phase, and is negative during startup."""
 
     at_s: float
     kind: str
@@ -79,5 +73,5 @@ def to_json(faults: Sequence[Fault]) -> str:
 
 
 def from_json(text: str) -> tuple[Fault, ...]:
-    """Return the schedule of a text that ``to_json`` made; raises ValueError."""
+    """Parse a schedule. Raises ValueError."""
     return tuple(Fault(at_s, kind, arguments) for at_s, kind, arguments in json.loads(text))

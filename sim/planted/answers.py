@@ -56,7 +56,7 @@ def _pipeline() -> Scenario:
 
 
 def skewed_sets(level: int = _STRICT, **options: Any) -> Scenario:
-    """An owner whose clock is ahead takes a set. Just afterwards, an owner that has not heard of it takes the next."""
+    """An owner with a fast clock accepts a set. Just afterwards, an owner that has not seen it accepts the next."""
     script = Script.of(hint_settle_s=40.0, healing=False, **options)
     behind, ahead, last = script.owners()
     script.fault(0.2, "clock_offset", node=ahead, offset_ms=400, duration_s=9.0)

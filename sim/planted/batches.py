@@ -1,9 +1,6 @@
 """Planted bugs in batches.
 
-What: one record that does not travel with the others, and conditions that are judged one after the other while the
-writes before them are stored already.
-
-Invariant: as in ``bug``. Repair mends the first within seconds, so that nobody who looks at the end would see it.
+Repair fixes a partly replicated batch within seconds, so the final state alone would not reveal it.
 """
 
 from collections.abc import Callable
@@ -42,7 +39,7 @@ def _one_by_one(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _batch(script: Script, at_s: float, *kinds: OperationKind) -> None:
-    """Add a batch of such writes to the keys of one group, in their order."""
+    """Add a batch of these writes, to the keys of one group in order."""
     script.at(
         at_s, OperationKind.BATCH, key=b"", writes=[[kind.value, 0, str(at), 20] for at, kind in enumerate(kinds)]
     )
@@ -56,7 +53,7 @@ def _bought() -> Scenario:
 
 
 def _taken_already() -> Scenario:
-    """The last of three keys has a value when the batch demands that it has none."""
+    """The last of three keys already has a value when the batch requires it to be absent."""
     script = Script.of()
     _batch(script, 0.5, OperationKind.DELETE, OperationKind.DELETE, OperationKind.SET)
     _batch(script, 1.5, OperationKind.SET, OperationKind.SET, OperationKind.SET_IF_ABSENT)
@@ -75,4 +72,4 @@ BUGS = (
         (Patch(Updater, "_apply", _one_by_one),), _taken_already,
     ),
 )  # fmt: skip
-"""Bugs in what is promised of several keys together."""
+"""Bugs in the atomicity of batches."""

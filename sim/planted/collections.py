@@ -1,10 +1,7 @@
-"""Planted bugs in collections: how copies of them are merged, and what one copy tells another.
+"""Planted bugs in the merging and replication of collections. Bugs in single types are in ``datatypes``.
 
-What: each breaks a rule of ``versioning.collecting``, ``versioning.collection_writes`` or ``versioning.sketches``, or
-the use that a coordinator makes of them. Bugs in single types are in ``datatypes``.
-
-Invariant: as in ``bug``. In most scenarios the first owner is cut off: client 1 writes there at level one, client 0 at
-a quorum of the others, and then they meet.
+In most scenarios a network partition isolates the first owner. Client 1 writes there at level one, and client 0 at
+a quorum of the others.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,10 +30,10 @@ from .bug import Bug, Patch, Script
 __all__ = ["BUGS", "Calls", "apart", "cut_off"]
 
 Calls = Sequence[tuple[Any, ...]]
-"""Names of calls, each with what it is given."""
+"""Call names with their arguments."""
 
 _LATE_HINTS: Final[dict[str, Any]] = {"hint_settle_s": 17.0, "drain_limit_s": 20.0, "healing": False}
-"""So that copies differ for some seconds after a cut, until somebody reads."""
+"""Keeps replicas different for some seconds after a network partition, until a read repairs them."""
 
 _Write = Callable[..., tuple[bytes, bytes]]
 _Join = Callable[[Cells | None, State, Cells | None, State], Cells | None]
@@ -46,7 +43,7 @@ _Join = Callable[[Cells | None, State, Cells | None, State], Cells | None]
 
 
 def cut_off(until_s: float, **fixed: Any) -> Script:
-    """Begin one whose first owner is cut off from the others for a while; client 1 reaches it, client 0 does not."""
+    """Start a scenario that isolates the first owner for a while. Only client 1 reaches it."""
     script = Script.of(**({"hint_settle_s": 1.0, "exchange_interval_s": 1.0} | fixed))
     first = script.owners()[0]
     script.part(1.5, until_s, [first])
@@ -56,7 +53,7 @@ def cut_off(until_s: float, **fixed: Any) -> Script:
 
 
 def apart(before: Calls, here: Calls, there: Calls, here_s: float = 3.0) -> Scenario:
-    """Calls that everybody learns of; then some at the owner that is cut off, and some, at 4 s, at the others."""
+    """Make calls that all replicas see, then some at the isolated owner, and at 4 s some at the others."""
     return _apart(before, here, there, here_s).scenario(11.0)
 
 
@@ -69,7 +66,7 @@ def _apart(before: Calls, here: Calls, there: Calls, here_s: float = 3.0, **fixe
 
 
 def _met(count: int) -> Scenario:
-    """Two copies to which different members were added are brought together by a reader."""
+    """A read merges two replicas that were given different members."""
     here, there = _names(b"b", count), _names(b"c", count)
     script = _apart([("set.add", _names(b"a", 10 * count))], [("set.add", here)], [("set.add", there)], **_LATE_HINTS)
     script.call(12.0, "set.members", client=1, level=4)
@@ -77,12 +74,12 @@ def _met(count: int) -> Scenario:
 
 
 def _readded() -> Scenario:
-    """A member is removed where nobody hears of it, and then added once more elsewhere."""
+    """A member is removed at an isolated owner, and then added again elsewhere."""
     return apart([("set.add", [b"a", b"b"])], [("set.remove", [b"a"])], [("set.add", [b"a"])])
 
 
 def _missed(before: Calls, missed: Calls, after: Calls) -> Scenario:
-    """The last owner misses some calls, whose hints wait for long, and hears of all others."""
+    """The last owner misses some calls, whose hints are delayed, and receives all others."""
     script = Script.of(**_LATE_HINTS)
     script.part(1.5, 10.0, [script.owners()[2]])
     for begin_s, calls in (0.5, before), (3.0, missed), (12.0, after):
@@ -104,8 +101,10 @@ def _behind() -> Scenario:
 
 
 def _repaired() -> Scenario:
-    """An owner is away; the second keeps a hint for it, and not the first's hint of ``late``. A reader then repairs the
-    second by what it lacks, and its hint is the first to arrive."""
+    """An owner is down, and the second owner keeps a hint for it, but not the first owner's hint of ``late``.
+
+    Read repair then sends the second owner what it lacks, and its hint arrives first.
+    """
     script = Script.of(page_members=1, hint_settle_s=3.0, healing=False)
     first, second, away = script.owners()
     script.call(0.5, "set.add", _names(b"a", 9), client=1, level=4)
@@ -116,15 +115,14 @@ def _repaired() -> Scenario:
     script.between(8.0, 14.0, [first], [second])
     script.call(9.0, "set.add", [b"b"], client=0, level=1)
     script.call(9.2, "set.add", [b"c"], client=1, level=1)
-    script.fault(13.9, "reset", first=first, second=second)  # or what was under way would still arrive
+    script.fault(13.9, "reset", first=first, second=second)  # otherwise messages in flight would still arrive
     script.call(18.5, "set.members", client=1)
     script.between(24.0, 34.0, [first], [away])
     return script.scenario(40.0)
 
 
 def _beside(kind: OperationKind, **given: Any) -> Scenario:
-    """Something happens to a collection while another node, which does not hear of it, has added to it; once they have
-    met it is written again."""
+    """A collection is changed while an isolated node adds to it. After the merge it is written again."""
     script = cut_off(6.0)
     script.call(0.5, "set.add", [b"a"], client=1)
     script.call(3.0, "set.add", [b"b"], client=1, level=1)
@@ -182,7 +180,7 @@ def _shortest(original: Callable[[int, int], int]) -> Callable[[int, int], int]:
     return lambda first_ms, second_ms: min(first_ms or second_ms, second_ms or first_ms)
 
 
-# What is written, and what others are told
+# Writes and their deltas
 
 
 def _count_anew(original: Callable[..., Any]) -> Callable[..., Any]:

@@ -63,7 +63,7 @@ def planted(
 
 
 def _hunt(hunts: Hunts, jobs: int, *, quiet: bool) -> bool:
-    """Hunt all bugs and say what becomes of each; return whether it came to its end."""
+    """Search for all bugs and print each result. Return whether the search finished."""
     console, began_s, tried = Console(stderr=True), time.monotonic(), 0
     columns = (
         TextColumn("bugs"),
@@ -89,7 +89,9 @@ def _hunt(hunts: Hunts, jobs: int, *, quiet: bool) -> bool:
 
 
 def _ended(chunks: Iterator[Chunk], jobs: int) -> Iterator[Searched]:
-    """Do chunks in so many processes, taking the next only when one is free, so that what is known decides it."""
+    """Run chunks in worker processes. Each is taken only when a worker is free, so that it reflects the latest
+    results.
+    """
     if jobs == 1:
         yield from map(searched, chunks)
         return
@@ -129,7 +131,7 @@ def _print_markdown(found: list[Caught]) -> None:
 
 
 def _width() -> int | None:
-    """A table that is not read on a terminal need not fit one."""
+    """Limit the table's width only on a terminal."""
     return None if sys.stdout.isatty() else 120
 
 

@@ -1,9 +1,7 @@
-"""Planted bugs in the types of collections: what their operations write, and how they read what several wrote.
+"""Planted bugs in the collection types of ``dynacache.datatypes``, with the scenarios of ``collections``.
 
-What: each breaks a rule of one module in ``dynacache.datatypes``.
-
-Invariant: as in ``bug``. The scenarios are those of ``collections``. What must not be lost is written at a quorum, at
-4 s: a rule that takes the newest for the only one shows if the other writer comes after it.
+The write that must survive is made at a quorum, at 4 s. A bug that keeps only the newest write shows if the other
+writer comes later.
 """
 
 from collections.abc import Callable

@@ -1,14 +1,8 @@
-"""The hunt for many bugs in many seeds, in chunks that any process can take.
+"""Searches many seeds for many bugs, in chunks that any process can run.
 
-What: ``Hunts`` hands out ``Chunk`` s (one bug, a few seeds) and takes in what came of each; ``search`` does one chunk;
-``Caught`` is what is known about one bug.
-
-Invariant: the seed that is told for a bug is the first that shows it, whatever the number of processes and the order in
-which chunks end: a bug is closed only when all seeds before the one that showed it have been tried. A bug counts as
-caught only when the invariant that it names is violated; whatever else is violated on the way does not count.
-
-Why the bug with the fewest seeds is next: most show themselves within a few, and the rare ones are left for the end
-with all processes to themselves.
+The reported seed is the first that shows a bug, whatever the order in which chunks finish: a bug is closed only
+when all earlier seeds have been tried. The bug with the fewest tried seeds goes next, because most show within a
+few, which leaves all processes for the rare ones.
 """
 
 from collections.abc import Iterator, Sequence
@@ -23,7 +17,7 @@ from .bug import Bug, active
 __all__ = ["CHUNK_SEEDS", "Caught", "Chunk", "Hunts", "Searched", "catches", "search"]
 
 CHUNK_SEEDS = 8
-"""Seeds of a chunk; few, because what others try beyond the first catch is wasted."""
+"""Seeds per chunk. It is small, because seeds beyond the first catch are wasted."""
 
 
 @attrs.frozen
@@ -43,7 +37,7 @@ class Caught:
 
     @property
     def found(self) -> str:
-        """What the random seeds said, in words."""
+        """The result of the random seeds, as text."""
         if not self.seeds:
             return "not tried"
         tried = f"rare: none in {self.seeds}" if self.seed is None else str(self.seeds)
@@ -57,7 +51,7 @@ class Caught:
 
 @attrs.frozen
 class Chunk:
-    """Seeds from ``first`` on to try one bug in; none stands for its directed scenario."""
+    """Seeds from ``first`` on in which to try one bug. A chunk without seeds is the directed scenario."""
 
     name: str
     first: int
@@ -66,7 +60,7 @@ class Chunk:
 
 @attrs.frozen
 class Searched:
-    """What came of a chunk."""
+    """The result of a chunk."""
 
     chunk: Chunk
     caught: bool
@@ -81,10 +75,7 @@ def catches(bug: Bug, result: Result) -> bool:
 
 
 def search(bug: Bug, first: int, count: int) -> Searched:
-    """Try seeds until one shows the bug; only the judge that must see it looks, nothing is kept.
-
-    A seed that lacks what the bug needs is known not to show it and is not run.
-    """
+    """Try seeds until one shows the bug, running only its checker. Seeds that lack what it needs are skipped."""
     judge = CHECKERS[bug.invariant]
     broken = tried = 0
     with active(bug):
@@ -95,7 +86,7 @@ def search(bug: Bug, first: int, count: int) -> Searched:
                     continue
                 with collected_after():
                     result = run_scenario(scenario, judge=judge)
-            except Exception:  # a bug may break what the simulator takes for granted, and that shows nothing
+            except Exception:  # a bug may break the simulator's assumptions, which proves nothing
                 broken += 1
                 continue
             if catches(bug, result):
@@ -105,11 +96,11 @@ def search(bug: Bug, first: int, count: int) -> Searched:
 
 @attrs.define
 class _Hunt:
-    """How far one bug has come."""
+    """The progress of the search for one bug."""
 
     bug: Bug
     following: int
-    """The first seed that nobody has been given."""
+    """The first unassigned seed."""
     directed: bool | None = None
     ends: dict[int, Searched] = attrs.field(factory=dict)
     """By first seed of the chunk."""
@@ -132,7 +123,7 @@ class Hunts:
         self._by_name = {bug.name: _Hunt(bug, self.first) for bug in self.bugs}
 
     def chunks(self) -> Iterator[Chunk]:
-        """Yield directed scenarios, then seeds for whichever open bug has had the fewest; to be taken lazily."""
+        """Lazily yield the directed scenarios, then seeds for the open bug that has had the fewest."""
         for bug in self.bugs:
             yield Chunk(bug.name, 0, 0)
         end = self.first + self.limit
@@ -146,7 +137,7 @@ class Hunts:
             yield chunk
 
     def take(self, searched: Searched) -> Caught | None:
-        """Take in what came of a chunk; returns what is known about its bug when that is final, once."""
+        """Record a chunk's result. Return the bug's result once, when it becomes final."""
         hunt, chunk = self._by_name[searched.chunk.name], searched.chunk
         if not chunk.count:
             hunt.directed = searched.caught
@@ -169,7 +160,7 @@ class Hunts:
         return self._tried_until(hunt) > last
 
     def _tried_until(self, hunt: _Hunt) -> int:
-        """Return the first seed of which nothing is known: chunks end in any order."""
+        """Return the first seed without a result. Chunks finish in any order."""
         seed = self.first
         while seed in hunt.ends:
             seed += hunt.ends[seed].tried if hunt.ends[seed].caught else hunt.ends[seed].chunk.count

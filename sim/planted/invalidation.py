@@ -1,4 +1,4 @@
-"""Planted bugs in invalidation: dating, replicating and retiring epochs, tags, and late cache fills."""
+"""Planted bugs in invalidation: timestamping, replicating and retiring markers, tags, and late cache fills."""
 
 from collections.abc import Callable
 from typing import Any
@@ -139,7 +139,7 @@ def _invalidated(tag: bytes = b"a") -> Scenario:
 
 
 def _invalidated_again() -> Scenario:
-    """What was written after one invalidation is ended by the next."""
+    """Values written after one invalidation are invalidated by the next."""
     script = Script.of(**_TAGGED)
     _tagged_values(script, 0.5)
     script.at(1.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
@@ -157,7 +157,7 @@ def _one_is_away(*, reset: bool = False) -> Scenario:
     *others, last = script.owners()
     script.part(1.2, 5.0, [last])
     for other in others if reset else []:
-        script.fault(4.0, "reset", first=other, second=last)  # else what was on its way comes after all
+        script.fault(4.0, "reset", first=other, second=last)  # otherwise messages in flight would still arrive
     script.at(1.5, OperationKind.INVALIDATE_TAG, key=b"", tag=b"a")
     for step, key in enumerate(keys):
         script.get(8.0 + step / 20, key=key, level=_STRICT)
@@ -165,7 +165,7 @@ def _one_is_away(*, reset: bool = False) -> Scenario:
 
 
 def _late_writes() -> Scenario:
-    """Writes that an owner missed reach it as hints, after they were invalidated and all was swept."""
+    """Writes that an owner missed arrive as hints, after they were invalidated and swept."""
     script = Script.of(**(_TAGGED | {"hint_settle_s": 4.0, "exchange_interval_s": 60.0}))
     last = script.owners()[2]
     script.part(1.0, 3.0, [last])
@@ -224,7 +224,7 @@ def _reader_apart() -> Scenario:
 
 
 def _derived() -> Scenario:
-    """Somebody who has read a value writes over its version after it was invalidated."""
+    """A client reads a value, and does a compare-and-set on its version after it was invalidated."""
     script = Script.of(**_TAGGED)
     keys = [b"k%d" % number for number in range(6)]
     for step, key in enumerate(keys):
@@ -282,7 +282,7 @@ def _isolated_writer(offset_ms: int, delay_s: float) -> Scenario:
 
 
 def _fast_clock() -> Scenario:
-    """A node that has heard nothing of them invalidates values just after one with a fast clock has written them."""
+    """A node with a fast clock writes values. Just afterwards, a node that has not seen them invalidates them."""
     script = Script.of(nodes=5, **_TAGGED)
     owners = script.owners()
     other = min(set(node_names(script.options)) - set(owners))

@@ -1,9 +1,4 @@
-"""Planted bugs in membership and placement.
-
-What: each breaks one rule of ``dynacache.cluster.swim`` or ``dynacache.cluster.placement``.
-
-Invariant: as in ``bug``. The scenarios are long and nearly empty: what they wait for is the protocol.
-"""
+"""Planted bugs in membership and placement. The scenarios are long and nearly empty, to give gossip time."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,10 +1,4 @@
-"""Planted bugs in what namespaces and their entries are promised: events, shares, tags, sliding lives, a fresh start.
-
-What: each lets a rule of ``coordinator.key_events``, ``storage.eviction``, ``coordinator.read.sliding_ttl`` or of what
-an invalidation leaves behind go unkept.
-
-Invariant: as in ``bug``.
-"""
+"""Planted bugs in key events, memory shares, tags, sliding TTLs and writes after an invalidation."""
 
 from collections.abc import Callable
 from typing import Any
@@ -117,7 +111,7 @@ def _slow_subscriber() -> Scenario:
 
 
 def _leaving_subscriber() -> Scenario:
-    """The only subscriber closes what it has begun, and comes again."""
+    """The only subscriber unsubscribes and subscribes again."""
     script = Script.of(subscribers=1)
     _follow(script, lasts_s=1.0)
     script.set(0.5)
@@ -125,7 +119,7 @@ def _leaving_subscriber() -> Scenario:
 
 
 def _expiring_late() -> Scenario:
-    """Values expire when all is calm, and somebody follows."""
+    """Values expire on an idle cluster that has a subscriber."""
     script = Script.of(subscribers=1)
     _follow(script)
     for step in range(6):
@@ -169,7 +163,7 @@ def _written_after() -> Scenario:
 
 
 def _maximum_lowered() -> Scenario:
-    """A namespace is given a maximum while sliding values with longer lives are in it; they are read later."""
+    """A namespace gets a maximum TTL while it holds sliding values with longer ones. They are read later."""
     script = Script.of()
     for step in range(4):
         script.set(0.5 + step / 50, key=b"k%d" % step, level=_ALL, ttl_s=30.0, sliding=True)
@@ -221,4 +215,4 @@ BUGS = (
         (Patch(Slider, "_later_end", _without_maximum),), _maximum_lowered,
     ),
 )  # fmt: skip
-"""Bugs in what is promised of namespaces and of single entries beyond their versions."""
+"""Bugs in the guarantees of namespaces."""

@@ -1,9 +1,4 @@
-"""Planted bugs in what nodes tell of misses and hot keys.
-
-What: each spoils one of the tables of ``observability``.
-
-Invariant: as in ``bug``. Nothing that a client is answered changes, so only who reads the reports can notice.
-"""
+"""Planted bugs in the reports of misses and hot keys. Replies to requests are unaffected."""
 
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -65,4 +60,4 @@ BUGS = (
         (Patch(SpaceSaving, "add", _sure),), _many_read,
     ),
 )  # fmt: skip
-"""Bugs in what is told of requests."""
+"""Bugs in reports."""

@@ -1,9 +1,4 @@
-"""Planted bugs in scans.
-
-What: each breaks a rule of ``coordinator.read.scan``, ``storage.key_orders`` or ``client.scanning``.
-
-Invariant: every scenario holds without its bug, and violates I16 with it.
-"""
+"""Planted bugs in scans (I16)."""
 
 from collections.abc import Callable
 from typing import Any

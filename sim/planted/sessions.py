@@ -1,9 +1,6 @@
-"""Planted bugs in sessions: what one copy may answer alone, and what a session's time is for.
+"""Planted bugs in which a coordinator ignores part of a session's mark.
 
-What: each lets a coordinator take less account of a session's mark than ``dynacache.coordinator.read.sessions`` does.
-
-Invariant: as in ``bug``. In the scenarios one client reaches an owner that is behind, the other one the owners that are
-not, and one session is at both.
+One client reaches an owner that is behind, another reaches the others, and one session uses both clients.
 """
 
 from collections.abc import Callable
@@ -59,7 +56,7 @@ def _one_behind(*, forgets: bool = False) -> Scenario:
     script.set(1.5, key=written, session=0)
     script.at(3.5, OperationKind.DELETE, key=deleted, session=0)
     for other in (second, last):
-        script.fault(5.9, "reset", first=behind, second=other)  # what is on its way would come after all
+        script.fault(5.9, "reset", first=behind, second=other)  # messages in flight would still arrive
     if forgets:
         script.at(8.9, OperationKind.INVALIDATE_TAG, key=b"", tag=b"t0", session=0)
     script.get(10.0, key=written, client=1, session=0)

@@ -1,10 +1,4 @@
-"""Planted bugs in what settings of namespaces say: of concurrent writes, of levels, of compression.
-
-What: each lets a rule of ``versioning.newest``, ``storage.engine``, ``coordinator.dispatch.gate`` or of what is kept of
-a payload go unkept.
-
-Invariant: as in ``bug``.
-"""
+"""Planted bugs in the namespace settings for concurrent writes, default levels and compression."""
 
 from collections.abc import Callable
 from typing import Any
@@ -67,8 +61,11 @@ def _unmarked(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _configured(drawn_with: dict[str, Any], **settings: Any) -> Script:
-    """Begin one with settings of the default namespace, in which copies differ for some seconds after a cut.
-    ``drawn_with``: options without which no seed has such settings."""
+    """Start a scenario with settings for the default namespace, whose replicas differ for a while after a
+    partition.
+
+    ``drawn_with`` holds the options that a seed needs to draw such settings.
+    """
     slow = {"hint_settle_s": 17.0, "exchange_interval_s": 30.0, "drain_limit_s": 20.0, "client_timeout_s": 5.0}
     script = Script.of(**slow, **drawn_with)
     script.at(0.3, OperationKind.CONFIGURE, key=b"", level=_ALL, settings=settings)
@@ -76,7 +73,7 @@ def _configured(drawn_with: dict[str, Any], **settings: Any) -> Script:
 
 
 def _apart(kind: OperationKind, read_s: float = 0.0, **given: Any) -> Scenario:
-    """An owner is cut off; something is written elsewhere, then there; and the copies meet, where asked by a read."""
+    """An owner is isolated. A key is written elsewhere and then there, and the replicas merge, optionally by a read."""
     script = _configured({"last_write_wins": True}, mode="last_write_wins")
     first, *others = script.owners()
     if kind is not OperationKind.INCREMENT:  # two cells must first meet in a merge
@@ -146,4 +143,4 @@ BUGS = (
         (Patch(Writer, "set", _unmarked),), _large, lambda scenario: scenario.options.compressing,
     ),
 )  # fmt: skip
-"""Bugs in what settings of namespaces say beyond lives and memory."""
+"""Bugs in namespace settings other than TTLs and memory."""

@@ -1,9 +1,4 @@
-"""Planted bugs in storage: limits, accounts, expiry, tombstones.
-
-What: each breaks one rule of ``dynacache.storage`` or of the hint store's budget.
-
-Invariant: as in ``bug``.
-"""
+"""Planted bugs in storage: limits, memory accounting, expiry, tombstones and the hint budget."""
 
 from collections.abc import Callable
 from typing import Any

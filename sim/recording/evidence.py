@@ -1,12 +1,7 @@
-"""Everything that checkers may look at, gathered by one run: plain values, no machine in it.
+"""Everything that a run records for the checkers.
 
-What: ``Evidence`` holds the options, the history, every change of every store, what each node held at the end, gauges
-taken along the way, the traces of membership and member tables, the life of each machine, and the network's account.
-
-Invariant: evidence is data. A checker needs no cluster, so it is tested on evidence that was made by hand; every field
-has a default for that.
-
-Times are virtual seconds (``at_s``), the first of a run is ``world.START_S``; ``sequence`` as in ``history``.
+Evidence is plain data and every field has a default, so checkers can be tested without a cluster. Times (``at_s``)
+are virtual seconds, starting at ``world.START_S``. ``sequence`` is explained in ``history``.
 """
 
 from typing import Any
@@ -61,7 +56,7 @@ class Gauge:
     used_bytes: int
     limit_bytes: int
     recounted_bytes: int | None = None
-    """The same by visiting everything; None when this gauge did not recount."""
+    """The same figure from a full recount, or None if there was none."""
     tombstone_bytes: int = 0
     tombstone_limit_bytes: int = 0
     hint_bytes: int = 0
@@ -79,15 +74,15 @@ class Gauge:
     catalogue: int = 0
     catalogue_limit: int = 0
     queues: dict[str, tuple[int, int]] = attrs.field(factory=dict)
-    """How much is in others, and the limit of each, by what they hold."""
+    """The size and limit of each other queue, by name."""
     group_bytes: dict[str, int] = attrs.field(factory=dict)
-    """What the keys and values of each namespace take that has a share of the memory of its own."""
+    """Bytes of keys and values in each namespace that has its own memory share."""
     group_limit_bytes: dict[str, int] = attrs.field(factory=dict)
     largest_entry_bytes: int = 0
     """The store may exceed its limit by one entry."""
     trees: int = 0
     trees_right: int | None = None
-    """Of that many trees, those that equal one built afresh from what is stored and remembered; None: not looked at."""
+    """How many of those Merkle trees equal a rebuilt one, or None if they were not checked."""
 
 
 @attrs.frozen
@@ -106,29 +101,29 @@ class NodeSnapshot:
     pending: int = 0
     used_bytes: int = 0
     promised_bytes: int = 0
-    """Kept free for deletes in a store that evicts nothing: as good as used to whoever brings something else."""
+    """Bytes reserved for deletes in a store that does not evict. Other writes cannot use them."""
     recounted_bytes: int = 0
     evicted: int = 0
     table_digest: int = 0
     catalogue_digest: int = 0
     settings: dict[bytes, tuple[int, bytes]] = attrs.field(factory=dict)
-    """What its catalogue says of namespaces: name of the entry to (stamp, value)."""
+    """The namespace settings in its catalogue: entry name to (stamp, value)."""
     without_room: frozenset[str] = frozenset()
-    """Namespaces that have nearly all of their share of the memory here, and are brought nothing new by repair."""
+    """Namespaces that are nearly at their memory share here, so repair adds no keys to them."""
     member_states: dict[str, int] = attrs.field(factory=dict)
-    """What it thinks of each member (``membership.state.NodeState`` as int)."""
+    """Its view of each member's state (a ``NodeState`` as int)."""
     counters: dict[str, int] = attrs.field(factory=dict)
     refused: frozenset[bytes] = frozenset()
-    """Keys for which the last that a replica was to merge found no room in its full store."""
+    """Keys whose latest merge was refused because the store was full."""
     remembered: dict[bytes, int] = attrs.field(factory=dict)
-    """Of keys that some store has evicted and this one does not hold: the time of what it knows to be evicted."""
+    """For keys that were evicted somewhere and are absent here, the timestamp of the eviction that it knows of."""
     watermarks: dict[int, int] = attrs.field(factory=dict)
     """By partition, the newest timestamp that the store may have forgotten."""
 
 
 @attrs.frozen
 class CatalogueEvent:
-    """A node took an entry into its catalogue: settings of a namespace, or an epoch."""
+    """A node added namespace settings or an invalidation marker to its catalogue."""
 
     sequence: int
     at_s: float
@@ -141,7 +136,7 @@ class CatalogueEvent:
 
 @attrs.frozen
 class Discarded:
-    """A node counted values of a key that lost their place to a concurrent write."""
+    """A node counted values that were discarded in favor of a concurrent write."""
 
     sequence: int
     node_id: str
@@ -151,21 +146,23 @@ class Discarded:
 
 @attrs.frozen
 class BatchTaken:
-    """A node was sent a batch; what it took of it stands between two numbers of the global order."""
+    """A node received a batch, and stored it between two sequence numbers."""
 
     begin_sequence: int
     end_sequence: int
     node_id: str
     hint_for: str
-    """The owner for whom it was to keep it; empty for itself."""
+    """The owner for which it is a hint, or empty."""
     brought: tuple[tuple[bytes, Dot], ...]
     """Keys and their versions."""
 
 
 @attrs.frozen
 class KeyHappening:
-    """A node had an event for its subscribers, whoever they are; or, with an empty key, began to have any (``change``
-    1) or has none any more (0)."""
+    """A node emitted a key event.
+
+    With an empty key, the node gained its first subscriber (``change`` is 1) or lost its last one (0).
+    """
 
     sequence: int
     at_s: float
@@ -179,7 +176,7 @@ class KeyHappening:
 
 @attrs.frozen
 class Subscriber:
-    """Who wanted to be told of which changes, from when on; ``prefix`` is qualified."""
+    """A subscription to key events. ``prefix`` is qualified."""
 
     name: str
     prefix: bytes
@@ -191,11 +188,14 @@ class Subscriber:
 
 @attrs.frozen
 class Told:
-    """What a subscriber heard of one node.
+    """What a subscriber received from one node. ``kind`` is one of:
 
-    ``kind``: subscribed; event (``change``, ``key``, ``event_ms`` as told); lost (``count``, None for unknown); quiet:
-    a question that was asked at ``asked_sequence`` was answered with nothing; refused: there will be nothing more;
-    closed: the node knew the subscription, and was told at ``asked_sequence`` that nobody listens any more.
+    - subscribed;
+    - event, with ``change``, ``key`` and ``event_ms``;
+    - lost, with a ``count`` that is None if unknown;
+    - quiet: the poll sent at ``asked_sequence`` returned nothing;
+    - refused: nothing more will arrive;
+    - closed: the node knew the subscription that was cancelled at ``asked_sequence``.
     """
 
     sequence: int
@@ -212,28 +212,28 @@ class Told:
 
 @attrs.frozen
 class NodeReport:
-    """What a process told of its hot keys and misses in the end, and what was so."""
+    """A process's final report of hot keys and misses, and the true counts."""
 
     node_id: str
     incarnation: int
     misses: dict[str, Any]
     hot: dict[str, Any]
-    """Both as any client is told."""
+    """Both reports, as a client receives them."""
     missed: dict[tuple[bytes, int], int]
     """Misses that it answered, by key and reason."""
     read: dict[bytes, int]
-    """Reads that clients sent there, halved whenever the node lets what it has counted weigh half."""
+    """Reads that clients sent to it, halved whenever the node halves its own counts."""
     reads: int
-    """All of them together, halved likewise."""
+    """Their total, halved likewise."""
     requests: int
     """All requests that clients sent there."""
     window_s: float
-    """The time for which ``read`` stands."""
+    """The period that ``read`` covers."""
 
 
 @attrs.frozen
 class MembershipEvent:
-    """A node changed its mind about another: ``state`` is alive, suspect, dead, left."""
+    """A node's view of another changed. ``state`` is alive, suspect, dead or left."""
 
     sequence: int
     at_s: float
@@ -256,7 +256,7 @@ class TableEvent:
     """Owners by partition, as the node has them."""
 
     factors: tuple[int, ...] = ()
-    """Replication factors beside the cluster's, ascending; their partitions are numbered after its own."""
+    """Replication factors other than the cluster's, ascending. Their partitions are numbered after the cluster's."""
 
 
 @attrs.frozen
@@ -289,16 +289,16 @@ class Traffic:
     repair_bytes: int = 0
     """Bytes of repair, values left out."""
     differences: int = 0
-    """Differences that repair found."""
+    """Differences that anti-entropy found."""
     exchanges: int = 0
-    """Exchanges that were begun."""
+    """Anti-entropy sessions started."""
     forgotten: int = 0
     """Differences that repair found and left, because one side has forgotten the entry behind its watermark."""
 
 
 @attrs.frozen
 class Evidence:
-    """All that one run left behind."""
+    """Everything recorded in one run."""
 
     options: Options
     history: tuple[OperationRecord, ...] = ()
@@ -320,12 +320,11 @@ class Evidence:
     loader_runs: tuple[LoaderRun, ...] = ()
     load_calls: tuple[LoadCall, ...] = ()
     reports: tuple[NodeReport, ...] = ()
-    """The last of every process."""
+    """The last report of every process."""
     misses_heard: dict[int, int] = attrs.field(factory=dict)
-    """Misses that clients were told of, by reason."""
+    """Misses that clients received, by reason."""
     reads_unheard: int = 0
-    """Reads that may have been misses without a client knowing: no answer came (it may have asked somebody else then),
-    or a collection was read, of which the answer is that of an empty one."""
+    """Reads that may have missed unnoticed: unanswered attempts, and collection reads, where a miss looks empty."""
     machines: tuple[MachineEvent, ...] = ()
     faults: tuple[Fault, ...] = ()
     """As applied, in order of time."""
@@ -335,30 +334,30 @@ class Evidence:
     partitions: dict[bytes, int] = attrs.field(factory=dict)
     """Key to its partition."""
     witnessed: dict[bytes, frozenset[int]] = attrs.field(factory=dict)
-    """Keys that repair asked a full store to remember instead of take, each with the hybrid times of the versions; of
-    what owners found by comparing, with the whole millisecond."""
+    """Keys that repair asked a full store to record as evicted, with the hybrid timestamps of their versions. Those
+    that anti-entropy found cover the whole millisecond.
+    """
     without_context: dict[Dot, int] = attrs.field(factory=dict)
-    """Versions that readers were to believe of a stale copy's answer without the context that they came with, each with
-    the number of the first such answer."""
+    """Versions that a stale replica returned without their context, each with the number of the first such answer."""
     snapshots_sequence: int | None = None
     """Events up to this number came before the snapshots; None when all did."""
     final_reads: tuple[OperationRecord, ...] = ()
     """The one read of each key at level all, after the faults; also the last records of ``history``."""
     notes: tuple[tuple[float, str, str, dict[str, Any]], ...] = ()
-    """(at_s, node id, event, fields) of every note a node wrote."""
+    """(at_s, node id, event, fields) of every ``Note``."""
     clock_answers: dict[str, tuple[float, ...]] = attrs.field(factory=dict)
-    """When each node took a peer's answer to its question for the time."""
+    """When each node received a peer's reply to a clock query."""
     start_s: float = 0.0
     calm_sequence: int = 0
-    """From here on all nodes reach each other, and nobody writes; 0 when that never came."""
+    """From here on all nodes are connected and nothing is written. 0 if that never happened."""
     faults_end_s: float = 0.0
-    """From here on nothing is wrong with network, clocks and machines."""
+    """When the network, clocks and machines were restored."""
     linked_s: float = 0.0
     """From here on all nodes reach each other again. A corrupt frame can stall a link beyond the end of the faults."""
     end_s: float = 0.0
     converged: bool = True
-    """False when the cluster did not come to rest in the time given."""
+    """False if the cluster did not converge in time."""
     unfinished: str = ""
     """What was left to do then."""
     stopped_early: str = ""
-    """Why the run ended before its last phase (an exception left a node); empty for none."""
+    """The exception from a node that ended the run early, or empty."""

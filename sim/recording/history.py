@@ -1,14 +1,8 @@
-"""What clients asked and heard: one record for each operation, with real intervals.
+"""The history of a run: client operations with their intervals, and changes to the nodes' stores.
 
-What: ``OperationRecord`` is one call of one client from its start to its end, retries included. ``StoreEvent`` is one
-change of one node's store. The ledger of dots (``ledger``) is derived from the second, checkers read both.
-
-Invariant: ``sequence`` numbers are global and strictly increasing over the whole run: every call, return and store
-event has its own, so two events at the same virtual moment still have an order. An operation that never returned has
-outcome ``UNKNOWN`` and ``return_sequence`` None; it may have taken effect at any time after its call.
-
-Why outcomes of three kinds: a client that heard "maybe" must not be counted as refused nor as acknowledged. ``FAILED``
-means definite: nothing was changed.
+Every call, return and store event has a unique, increasing ``sequence``, which orders simultaneous events.
+``FAILED`` means that nothing was changed. An ``UNKNOWN`` operation may have taken effect at any time after its
+call. If it never returned, its ``return_sequence`` is None.
 """
 
 import enum
@@ -24,11 +18,11 @@ WRITING_CALLS = frozenset(operation.name for operation in OPERATIONS.values() if
 """Names of the operations on collections that may change something."""
 
 HINT = "hint:"
-"""A hint's place is this and its target; the place of an owner's record is the empty string."""
+"""The ``place`` of a hint is this prefix and its target. That of an owner's record is empty."""
 
 
 class OperationKind(enum.StrEnum):
-    """What an operation does; every write of a value writes a value that no other operation writes."""
+    """The kind of an operation. Every written value is unique."""
 
     GET = "get"
     SET = "set"
@@ -60,7 +54,7 @@ class OperationKind(enum.StrEnum):
     LOAD = "load"
     """A ``get_or_load``, or a delete of its key; it leaves the records of ``recording.loads``."""
     SUBSCRIBE = "subscribe"
-    """A subscriber begins; it leaves no record, but what it was told."""
+    """Starts a subscriber. Only the events that it receives are recorded."""
 
 
 class Outcome(enum.StrEnum):
@@ -75,21 +69,21 @@ class StoreCause(enum.StrEnum):
     """Why a node's store changed for a key."""
 
     PUT = "put"
-    """Stored as given: the coordinator's own write, or one that follows what was held."""
+    """Stored without a merge: the coordinator's own write, or a successor of the stored version."""
     MERGE = "merge"
     """Merged from elsewhere: replication, hint, read repair."""
     EXPIRE = "expire"
-    """The entry's time had come; ``after`` is what is left of it, a tombstone or None."""
+    """The entry expired. ``after`` is a tombstone or None."""
     EVICT = "evict"
     REAP = "reap"
-    """A tombstone was dropped by age."""
+    """A tombstone outlived the grace period."""
     DISCARD = "discard"
-    """A copy that was out of touch for too long dropped what is old; what is younger stays, knowing of nothing else."""
+    """A stale replica dropped its old versions, and kept the newer ones without their context."""
     INVALIDATE = "invalidate"
-    """An epoch ended it; ``after`` is what that left of it."""
+    """The entry was invalidated. ``after`` is what remains."""
     REMOVE = "remove"
     CLEANSE = "cleanse"
-    """Removed by a node whose clock had run ahead, since it was dated in the future: as if it had been lost there."""
+    """A node whose clock had run ahead removed an entry dated in the future. It counts as lost on that node."""
     LOST = "lost"
     """The node lost its memory: one event for each key it held."""
 
@@ -107,26 +101,27 @@ class StoreEvent:
     after: bytes | None
     cause: StoreCause
     hybrid_ms: int
-    """The node's hybrid clock in milliseconds (what it judges expiry by)."""
+    """The node's hybrid clock in milliseconds, which decides expiry."""
     place: str = ""
     """Empty for the store; ``hint:`` and the target for a record kept for an absent owner."""
 
 
 @attrs.frozen
 class OperationRecord:
-    """One operation of one client.
+    """One operation of one client, including its retries.
 
-    ``number`` is its place in the workload. ``arguments`` are as in the workload, plus: ``value`` written (bytes),
-    ``delta`` of an increment, ``ttl_s``, ``version`` demanded (the bytes of an earlier answer), ``tags`` of a write,
-    ``tag`` or ``pattern`` invalidated, ``namespace`` of what concerns no single key (then ``key`` is empty),
-    ``settings`` of a namespace; of a call on a collection its name as ``call``, and what it was ``given``.
-    ``level`` is the level in force (a ``dynacache.types.Level`` as int). ``result``: of reads the value (bytes, int for
-    counters) or None for a miss; of writes whether it was applied; of increments the new value. ``metadata`` holds what
-    else was told: ``version`` (context), ``miss_reason`` (int), ``expiry_ms``, ``updated_ms``, ``siblings`` (list of
-    values), ``previous``, ``receipt`` (map, see wire.messages), ``error`` (class name and text), ``attempts``,
-    ``unnamed`` if it left its level to the namespace; of fills ``token_sequence``, when its token came. The result of a
-    scan is its keys, qualified, in the order they came; that of a change of settings is their version.
-    ``uncertain`` marks an operation with an attempt of unknown outcome; ``pipeline`` is the number of its pipeline.
+    ``number`` is its position in the workload, and ``level`` the effective ``Level``. ``uncertain`` means that an
+    attempt had an unknown outcome. ``pipeline`` is the number of its pipeline.
+
+    ``arguments`` are those of the workload's ``Operation``, plus the required ``version``, the ``namespace`` if
+    ``key`` is empty, and for a collection the ``call`` and the arguments ``given``.
+
+    ``result`` is a read's value (None for a miss), whether a write was applied, an increment's new value, a scan's
+    qualified keys in order, or the version of changed settings.
+
+    ``metadata`` may hold ``version`` (context), ``miss_reason``, ``expiry_ms``, ``updated_ms``, ``siblings``,
+    ``previous``, ``receipt``, ``error`` (class name and text), ``attempts``, ``unnamed`` (it used the namespace's
+    level) and ``token_sequence`` (when a fill's token arrived).
     """
 
     number: int

@@ -1,12 +1,7 @@
-"""Changes of place in the ring model: joining, leaving, removing, coming back.
+"""Joins, leaves and removals in the ring model.
 
-What: what a node does by itself from time to time: gossip, fill and hand over (``copies``), go on with its own change,
-and bring the removal of others to an end.
-
-Invariant: as ``cluster.placement.ring_rules``, ``ring_change`` and ``ring_removal`` have it; each ``mutation`` named
-here breaks one rule.
-
-Why the rules are written a second time: the product's must follow the model's, and the model was there first.
+These rules specify ``cluster.placement.ring_rules``, ``ring_change`` and ``ring_removal``, which must follow them.
+Each ``mutation`` breaks one rule.
 """
 
 from dynacache.cluster.placement.table import MemberState
@@ -35,12 +30,12 @@ _S = MemberState
 
 
 class Changes(Copies):
-    """A world whose nodes change their places."""
+    """A world whose nodes join and leave the ring."""
 
-    # What a node does by itself
+    # Periodic work
 
     def tick(self, name: str) -> None:
-        """Gossip, fill what is incomplete, hand over what is lost, and go on with changes."""
+        """Gossip, transfer and hand off data, and advance ring changes."""
         self.at(self.random.uniform(2, 6), self.tick, name)
         node = self.nodes[name]
         if not node.up:
@@ -81,7 +76,7 @@ class Changes(Copies):
             self.confirm(node)
 
     def blocking(self, view: View, name: str) -> list[str]:
-        """Return whose change, or removal, stands in the way of another change of ``name``."""
+        """Return the nodes whose change or removal blocks a change of ``name``."""
         return [
             other
             for other, entry in zip(NODES, view, strict=True)
@@ -90,7 +85,7 @@ class Changes(Copies):
         ]
 
     def yields(self, node: Node) -> bool:
-        """Tell whether another's change has precedence over ours: a removal, a late one, or an earlier node's."""
+        """Return whether another change takes precedence: a removal, a more advanced one, or an earlier node's."""
         for other in self.blocking(node.view, node.name):
             theirs = node.view[NODES.index(other)]
             if theirs.removal or theirs.state in (_S.SETTLING, _S.RETIRING):
@@ -100,7 +95,7 @@ class Changes(Copies):
         return False
 
     def voters(self, view: View) -> set[str]:
-        """Return the members of whom more than half must know of a change before it takes effect."""
+        """Return the members of which a majority must know of a change before it takes effect."""
         return {
             name
             for name, entry in zip(NODES, view, strict=True)
@@ -108,7 +103,7 @@ class Changes(Copies):
         }
 
     def confirm(self, node: Node) -> None:
-        """Ask everyone for our table, and take the next step when enough have it."""
+        """Ask all nodes to confirm our table, and take the next step when enough have."""
         ring = {name for name, entry in zip(NODES, node.view, strict=True) if entry.state in FULL | TRANSITIONS}
         state = node.entry
 
@@ -145,7 +140,7 @@ class Changes(Copies):
             self.change(node, _S.LEFT)
 
     def finish_removals(self, node: Node) -> None:
-        """Bring removals one level further when enough know of them; whoever is in the ring may."""
+        """Advance each removal that enough nodes know of. Any ring member may do so."""
         if node.entry.state not in (_S.NORMAL, _S.SETTLING, _S.LEAVING):
             return
         for name, entry in zip(NODES, node.view, strict=True):

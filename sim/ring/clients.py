@@ -1,11 +1,7 @@
-"""Reads and writes of the ring model: quorums over the owner sets of the table that each coordinator holds.
+"""Quorum reads and writes in the ring model, by three coordinators whose tables may be outdated.
 
-What: three coordinators, each with a table that may be old, write single values and read all of them at quorum.
-
-Invariant: a write is acknowledged when it has its quorum in each of the three sets of the table that it was last sent
-under; a read counts answers of nodes that are complete, and remembers every acknowledged write that it misses.
-
-Why values are never overwritten: what a read must find is then simply everything that was acknowledged before it began.
+A write needs a quorum in each of the three owner sets of the table that it was last sent under. A read counts only
+complete replicas. Values are never overwritten, so a read must find everything acknowledged before it began.
 """
 
 import attrs
@@ -57,7 +53,7 @@ class Clients(Changes):
         self.send(name, write.number, self._stored, write, name, ok, node.view)
 
     def _stored(self, write: "_Write", name: str, ok: bool, view: View) -> None:
-        """Count an acknowledgement; after a refusal go on under the newer table, with its owners."""
+        """Count an acknowledgement. After a refusal, continue with the owners of the newer table."""
         number = write.number
         self.coordinators[number] = merge(self.coordinators[number], view)
         if ok:

@@ -27,7 +27,7 @@ _WIDTH = 120
 
 @attrs.define
 class Figures:
-    """What many runs with one choice of rules showed."""
+    """The totals of many runs with one set of rules."""
 
     mutation: str
     runs: int = 0
@@ -66,7 +66,7 @@ def register(app: cyclopts.App) -> None:
 
 
 def measure(mutation: str, runs: int, first: int = 1, *, until_found: bool = False) -> Figures:
-    """Return what ``runs`` seeds from ``first`` on show; ``until_found`` ends with the first that shows anything."""
+    """Run ``runs`` seeds from ``first`` on. ``until_found`` stops at the first violation."""
     figures = Figures(mutation)
     began_s = time.perf_counter()
     for seed in range(first, first + runs):

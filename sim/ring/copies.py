@@ -1,12 +1,8 @@
-"""Tables and copies in the ring model: who refuses whom, what is incomplete, how it is filled, when it may go.
+"""Member tables and state transfer in the ring model.
 
-What: the part of a node that keeps data where the member table wants them. A request carries its sender's table; two
-nodes serve each other only when both hold the same, so a copy is taken behind a fence.
-
-Invariant: as ``cluster.placement.continuity`` and ``repair.transfer.warming`` have it; each ``mutation`` named here
-breaks one rule.
-
-Why apart from the changes themselves: these rules hold whatever changes, and the product has them in other modules too.
+A request carries its sender's table, and is served only if the receiver has the same one. This fences state
+transfers. The rules specify ``cluster.placement.continuity`` and ``repair.transfer.warming``, and apply to every
+kind of ring change. Each ``mutation`` breaks one rule.
 """
 
 from collections.abc import Callable, Iterable
@@ -22,12 +18,12 @@ __all__ = ["Copies"]
 
 
 class Copies(World):
-    """A world whose nodes keep tables and copies."""
+    """A world whose nodes hold tables and replicas."""
 
     # Tables
 
     def learn(self, node: Node, view: View) -> None:
-        """Take a newer table, and mark what was gained by it as incomplete."""
+        """Adopt a newer table, and mark a newly gained replica as incomplete."""
         before, after = node.view, merge(node.view, view)
         if after == before:
             return
@@ -42,7 +38,7 @@ class Copies(World):
         owners = owners_of(after)
         held = held_throughout(before, after, node.name)
         if (mine.place, mine.version) != (own.place, own.version) and not node.is_writing:
-            held = False  # it had come further than the table told that it was restarted with
+            held = False  # it had progressed beyond the table that it restarted with
         if self.mutation == "skip_unnoticed":
             held = node.name in owners_of(before) & owners
         gained_by_removal = node.name in old_owners(after) and self.mutation == "removal_gains_complete"
@@ -65,7 +61,7 @@ class Copies(World):
         node.is_writing = False
 
     def serves(self, node: Node, view: View) -> bool:
-        """Merge a sender's table; tell whether it was ours."""
+        """Merge a sender's table, and return whether it equalled ours."""
         agreed = quorum_key(node.view) == quorum_key(view)
         self.learn(node, view)
         return agreed or quorum_key(node.view) == quorum_key(view)
@@ -118,7 +114,7 @@ class Copies(World):
             self.ask(node, old, copied)
 
     def hand_over(self, node: Node) -> None:
-        """Give what we hold to the owners of today; forget it once N - W + 1 of them have it."""
+        """Send our data to the current owners, and drop it once N - W + 1 of them have it."""
         if not node.data:
             return
         if self.mutation == "clear_at_once":

@@ -1,17 +1,11 @@
-"""Ring changes under faults, as a model: random schedules, and a search for reads that miss what was acknowledged.
+"""A randomized model of ring changes under faults. A run takes milliseconds, where the simulator takes seconds.
 
-What: five nodes of ``sim.ring.table``, three coordinators with tables of their own, writes and reads at quorum, joins,
-leaves, crashes that lose the memory, cut-off nodes, removals of whoever seems dead, and the rules
-with which each change is carried through. One run is one seed; a planted fault (``MUTATIONS``) leaves one rule out.
+Five nodes and three coordinators go through quorum reads and writes, joins, leaves, crashes, network partitions and
+removals. At most one node (W - 1) loses its memory or is removed while alive before the cluster has recovered. Each
+of ``MUTATIONS`` omits one rule.
 
-Checked: a quorum read returns every write acknowledged before it began; after the faults every two complete owners
-together still hold all that was acknowledged; every change ends and all tables are equal.
-
-Fault model: at most one node (W - 1) loses its memory or is removed while it is merely cut off, before all is whole
-again; any node may be cut off for a while, alone or with another and with a coordinator.
-
-Why a model: a real cluster in the simulator needs seconds for one schedule, this needs milliseconds, and it decides the
-rules before they are built.
+The model checks that a quorum read returns every write acknowledged before it began. After the faults, any two
+complete owners must together hold all acknowledged writes, every change must finish, and all tables must be equal.
 """
 
 from collections.abc import Sequence
@@ -53,7 +47,7 @@ _END = 600.0
 
 @attrs.frozen
 class Outcome:
-    """What one run showed."""
+    """The result of one run."""
 
     stale_reads: int
     lost: bool
@@ -67,7 +61,7 @@ class _Run(Clients):
     """One seed."""
 
     def outcome(self) -> Outcome:
-        """Run it, and judge."""
+        """Run the seed and check it."""
         for number in range(3):
             self.at(self.random.random() * 2, self.write, number)
             self.at(self.random.random() * 2, self.read, number)
@@ -79,7 +73,7 @@ class _Run(Clients):
         return Outcome(self.stale_reads, lost, unfinished, len(self.acknowledged), self.reads, tuple(self.changes))
 
     def disturb(self) -> None:
-        """Cut somebody off."""
+        """Start a network partition."""
         self.cut()
 
     def _draw_schedule(self) -> None:
@@ -108,7 +102,7 @@ class _Run(Clients):
         return lost and not unfinished, unfinished
 
     def cut(self, first: Sequence[str] = ()) -> None:
-        """Part one or two nodes (these first), with a coordinator or not, from the rest for a while."""
+        """Partition one or two nodes, preferably these, and possibly a coordinator, from the rest for a while."""
         if self.side:
             return
         count = max(len(first), self.random.choice([1, 2, 2]))
@@ -126,7 +120,7 @@ class _Run(Clients):
             )
 
     def heal(self) -> None:
-        """Let everybody talk again."""
+        """End the network partition."""
         self.side = {}
 
     def crash(self, name: str) -> None:
@@ -150,7 +144,7 @@ class _Run(Clients):
             self.at(self.random.uniform(2, 40), self.remove, name)
 
     def _forget(self, name: str) -> None:
-        """Let a dead node be removed, and start again from one that has not heard of that, beside an owner that has."""
+        """Remove a dead node, and restart it from a node that does not know that, while an owner does."""
         self.side = {name: 2, "X": 2}
         self.at(5, self.remove, name)
         self.at(60, self.restart, name)
@@ -178,7 +172,7 @@ class _Run(Clients):
         node.view = put(known, name, entry)
 
     def remove(self, name: str) -> None:
-        """Somebody on the other side, or after the death of the node, removes it."""
+        """Remove a node that is dead or on the other side of a network partition."""
         others = [
             node
             for node in self.nodes.values()

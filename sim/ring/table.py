@@ -1,14 +1,12 @@
-"""The model's member table: entries that merge, the owner sets that follow, and who owns a partition without a break.
+"""The model's member table, for five nodes and one partition with three owners.
 
-What: five nodes and one partition. In order of nearness A, B, X, C, E; three owners. So A, B, C own it at first, X
-takes C's place when it joins, and E stands ready. All functions are pure and cached, since a run has few tables.
+The nodes rank A, B, X, C, E. A, B and C are the first owners, X displaces C when it joins, and E is next in line.
 
-Invariant: ``merge`` is a join: an entry of a later place wins; within a place what others wrote about the node (its
-removal: condemned, being removed, removed) and what it wrote itself rise apart from each other, so that a table always
-tells how far a member had come when it was removed.
+``merge`` is a join, in which a later ``place`` wins. Within one, the node's own state and its removal advance
+independently, so a table shows how far a member had come when it was removed.
 
-Why not ``cluster.placement.table`` itself: ten thousand runs have millions of messages. ``tests/sim/ring`` compares the
-two.
+``cluster.placement.table`` is too slow for millions of messages, so these functions are separate and cached.
+``tests/sim/ring`` compares the two.
 """
 
 from functools import lru_cache
@@ -56,7 +54,7 @@ TRANSITIONS = frozenset({_S.JOINING, _S.SETTLING, _S.LEAVING, _S.RETIRING})
 
 
 class Entry(NamedTuple):
-    """One node's entry: ``place`` counts the places it has had; it takes a new one after it left or was removed."""
+    """One node's entry. ``place`` counts its memberships: it grows when the node rejoins after a leave or removal."""
 
     place: int
     removal: int
@@ -67,7 +65,7 @@ class Entry(NamedTuple):
 
     @property
     def state(self) -> MemberState:
-        """What counts."""
+        """The effective state."""
         if self.removal == GONE:
             return _S.REMOVED
         return _S.REMOVING if self.removal == BEING_REMOVED else self.written
@@ -89,7 +87,7 @@ def put(view: View, name: str, entry: Entry) -> View:
 
 @lru_cache(maxsize=65_536)
 def merge(one: View, other: View) -> View:
-    """Return what both know."""
+    """Return the join of two views."""
     return tuple(_joined(mine, theirs) for mine, theirs in zip(one, other, strict=True))
 
 
@@ -143,25 +141,27 @@ def majority(owners: frozenset[str]) -> int:
 
 
 def enough_know(known: set[str], owners: frozenset[str]) -> bool:
-    """Tell whether the owners that know of a change leave too few others for a quorum."""
+    """Return whether the owners that do not know of a change are too few for a quorum."""
     return len(known & owners) >= len(owners) - len(owners) // 2
 
 
 def overlap(owners: frozenset[str]) -> int:
-    """Return N - W + 1 for N copies: so many owners meet every quorum there ever was. Where fewer than N are left, what
-    was written while there were N may lie on a single one of them, so all of them are needed."""
+    """Return N - W + 1, the number of owners that intersects every quorum.
+
+    If fewer than N are left, an earlier write may be on only one of them, so all are needed.
+    """
     return min(_COPIES - _COPIES // 2, len(owners))
 
 
 @lru_cache(maxsize=65_536)
 def held_throughout(before: View, after: View, name: str) -> bool:
-    """Tell whether a node was an owner all the way between two tables it knew, whatever came between them."""
+    """Return whether a node was an owner in every possible table between two that it knew."""
     if name not in frozenset().union(*write_sets(before)) & frozenset().union(*write_sets(after)):
         return False
     if name not in old_owners(before):
         old, new = old_owners(after), new_owners(before)
         if old != new if name in old else (old_owners(before), new) != (old, new_owners(after)):
-            return False  # its copy was made to take another's place than the one it takes now
+            return False  # its replica was made to replace another node than the one that it replaces now
     pairs = list(zip(before, after, strict=True))
     changed = sum(_ring_state(old) is not _ring_state(new) for old, new in pairs)
     hidden = [at for at, (old, new) in enumerate(pairs) if _may_have_been_full(old, new, alone=changed == 1)]
@@ -177,7 +177,7 @@ def _ring_state(entry: Entry) -> MemberState | None:
 
 
 def _may_have_been_full(before: Entry, after: Entry, *, alone: bool) -> bool:
-    """Tell whether the node may have been a full member at some moment between, beyond what the two entries show.
+    """Return whether the node may have been a full member at some moment between, beyond what the two entries show.
 
     ``alone``: no other member's state differs, so the order of changes is known.
     """

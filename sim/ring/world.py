@@ -1,11 +1,7 @@
-"""The world of the ring model: messages that are late, lost or cut off, and what there is to be seen of a run.
+"""The ring model's event heap and network, with delays, losses and partitions.
 
-What: a heap of things to do, five nodes, three coordinators with member tables of their own, and who is on which side
-of a cut.
-
-Invariant: everything is drawn from one generator, in an order that depends on nothing else: one seed, one run.
-
-Why so little: a model is for rules, and every detail more is one that may hide a rule that is missing.
+Everything is drawn from one generator in a fixed order, so a seed determines a run. The model has as little detail
+as possible, because detail can hide a missing rule.
 """
 
 import heapq
@@ -34,8 +30,11 @@ def owners_of(view: View) -> frozenset[str]:
 
 @attrs.define(eq=False)
 class Node:
-    """One node: ``claims`` are those that confirmed our table while it named no other transition; ``confirmed`` those
-    that confirmed our own state; ``removals`` those that confirmed that another is being removed, by name."""
+    """One node.
+
+    ``claims`` holds the peers that confirmed its table while that had no other transition, ``confirmed`` those that
+    confirmed its own state, and ``removals`` those that confirmed each removal.
+    """
 
     name: str
     view: View
@@ -58,7 +57,7 @@ class Node:
 
 
 class World:
-    """What one run consists of."""
+    """The state of one run."""
 
     def __init__(self, seed: int, mutation: str) -> None:
         self.random = random.Random(seed)
@@ -77,17 +76,17 @@ class World:
         self.budget = 1
         """Nodes that may lose their memory, or be removed alive, in this run: W - 1."""
         self.ambush = self.random.choice([0.0, 0.1, 0.5])
-        """How often a change of a node's place is followed by a cut at once."""
+        """How often a network partition immediately follows a ring change."""
         self.gossip = self.random.choice([1.0, 1.0, 0.0])
         """How often a node gossips when it could; without gossip tables travel with requests alone."""
 
     def at(self, delay: float, act: Callable[..., None], *arguments: Any) -> None:
-        """Do something later."""
+        """Schedule an action."""
         self.count += 1
         heapq.heappush(self.queue, (self.now + delay, self.count, act, arguments))
 
     def send(self, source: str | int, target: str | int, act: Callable[..., None], *arguments: Any) -> None:
-        """Let a message travel, if it is not lost and the two are on one side when it arrives."""
+        """Deliver a message, unless it is lost or a network partition separates the two on arrival."""
         if self.random.random() < self.loss:
             return
         delay = self.random.expovariate(1) * (15 if self.random.random() < 0.08 else 1)
@@ -99,14 +98,14 @@ class World:
         self.at(delay, arrive)
 
     def together(self, one: str | int, other: str | int) -> bool:
-        """Tell whether two are on one side."""
+        """Return whether two hosts can reach each other."""
         return self.side.get(one) == self.side.get(other)
 
     def play(self, end: float) -> None:
-        """Let everything happen in its order until ``end``."""
+        """Run the scheduled actions until ``end``."""
         while self.queue and self.queue[0][0] < end:
             self.now, _, act, arguments = heapq.heappop(self.queue)
             act(*arguments)
 
     def disturb(self) -> None:
-        """Do harm, now that a change has begun: for a run to say how."""
+        """A hook for injecting a fault when a change begins."""

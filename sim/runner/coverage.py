@@ -1,12 +1,7 @@
-"""Which rare branches many seeds must have reached.
+"""The rare branches that a large batch of seeds must reach.
 
-What: ``EXPECTED`` names branches by the name under which a run counts them (``run.Result.coverage``), each with what it
-stands for; ``unreached`` returns those that a sum over seeds lacks.
-
-Invariant: none. A branch that is never reached is not tested by the seeds, however many of them hold; so `sim run` over
-``SEEDS_ENOUGH`` seeds whose options are all drawn fails where one is missing.
-
-Why a list and not every counter: what nobody promised to reach may come and go with the draws.
+A branch that is never reached is untested, so `sim run` fails if one is missing after ``SEEDS_ENOUGH`` seeds
+without fixed options. Other counters may come and go with the draws.
 """
 
 from collections.abc import Mapping
@@ -57,7 +52,7 @@ EXPECTED: Final[Mapping[str, str]] = {
     "removal asked for": "a removal by an operator",
     "a value lost its place to a concurrent one": "a concurrent write that lost, counted",
 }  # fmt: skip
-"""Name to what it stands for."""
+"""A description of each branch, by its name in ``run.Result.coverage``."""
 
 
 def unreached(coverage: Mapping[str, int]) -> list[str]:

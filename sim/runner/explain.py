@@ -64,7 +64,7 @@ def explain(
 
 
 def folder_of(given: tuple[Path, ...], checkout: Path = _CHECKOUT) -> Path:
-    """Return the folder that ``--store`` names, or that of a checkout; raises InvalidOption where there is none."""
+    """Return the ``--store`` folder, by default that of the checkout. Raises InvalidOption if there is none."""
     if len(given) > 1:
         raise InvalidOption(f"--store: got {len(given)} folders, expected one")
     if not given and not (checkout / "tests/sim").is_dir():
@@ -76,8 +76,7 @@ def folder_of(given: tuple[Path, ...], checkout: Path = _CHECKOUT) -> Path:
 
 
 def store_in(folder: Path, regression: Regression) -> Path:
-    """Write a regression into a folder, which is made if need be; returns its path. An existing file stays as it is,
-    and the new one has a number behind its name."""
+    """Write a regression and return its path. The folder is created, and a taken file name gets a number."""
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / file_name(regression)
     number = 1

@@ -1,8 +1,6 @@
-"""Garbage between runs: a run makes few cycles, so they are looked for once, when it has ended.
+"""Defers garbage collection to the end of a run, because a run creates few cycles.
 
-What: ``collected_after`` switches the collector off for a run and collects after it, among what the run has made alone.
-
-Why what was there before is left out: modules and classes are no garbage, and most of what a collection looks at.
+Older objects are excluded: modules and classes are not garbage, but would dominate the collection.
 """
 
 import gc

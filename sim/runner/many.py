@@ -1,12 +1,6 @@
-"""Many seeds over all cores, with a bar that says how fast it goes, and one line at the end.
+"""Runs many seeds in worker processes and sums their results.
 
-What: ``run_many`` hands seeds to worker processes and collects summaries; ``Tally`` adds them up.
-
-Invariant: a seed's summary does not depend on which process ran it, or when. An interrupt ends the work and keeps what
-was done.
-
-Why processes: a run is one long computation. This module and the command line are the only ones of the simulator that
-know real time.
+A seed's summary does not depend on which process ran it. An interrupt keeps the finished results.
 """
 
 import multiprocessing
@@ -41,7 +35,7 @@ class Summary:
 
     @classmethod
     def of(cls, result: Result, real_s: float) -> "Summary":
-        """Leave out what is large."""
+        """Summarize a result, without its large fields."""
         violations = tuple((each.invariant, each.text) for each in result.violations)
         return cls(
             result.seed,
@@ -75,7 +69,7 @@ class Tally:
 
     @property
     def real_s(self) -> float:
-        """Real seconds since the begin."""
+        """Elapsed real time."""
         return max(1e-9, time.monotonic() - self.began_s)
 
     def add(self, summary: Summary) -> None:
@@ -89,7 +83,7 @@ class Tally:
 
     @property
     def line(self) -> str:
-        """One line that says it all."""
+        """A one-line summary."""
         held, violated, unknown = (self.verdicts[name] for name in ("held", "violated", "unknown"))
         return (
             f"{self.seeds} seeds: {held} held, {violated} violated, {unknown} unknown; {self.operations} operations,"
@@ -129,7 +123,7 @@ def _run_one(work: tuple[int, dict[str, Any]]) -> Summary:
     with collected_after():
         try:
             result = run(seed, **fixed)
-        except Exception:  # a mistake of the simulator itself must not end the other seeds
+        except Exception:  # a bug in the simulator must not stop the other seeds
             reason = traceback.format_exc(limit=-3)
             return Summary(seed, "unknown", "", 0.0, time.perf_counter() - began_s, 0, {}, (), reason)
     return Summary.of(result, time.perf_counter() - began_s)

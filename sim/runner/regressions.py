@@ -1,14 +1,7 @@
-"""A scenario that once broke an invariant, kept as text: what it was, what it found, and which test guards the fix.
+"""Stores a scenario that once violated an invariant as JSON, with one line per operation and fault for diffs.
 
-What: ``Regression`` is a scenario with its story; ``dumps`` and ``loads`` carry one to JSON and back, ``file_name``
-says what its file is called.
-
-Invariant: ``loads(dumps(r)) == r``. The text holds all options, operations and faults, so nothing of it is drawn again:
-a change of what a seed draws, or of an option's default, leaves it as it is. Only the delays of single messages still
-hang on the seed.
-
-Why not the seed and the numbers of what was kept: they are shorter, and mean another run as soon as a draw changes,
-without anybody noticing. Why one line for each operation and fault: the files are read and compared by people.
+The file holds every option, operation and fault, because a seed alone would silently mean another run once a draw
+or a default changes. Only message delays still depend on the seed.
 """
 
 import json
@@ -27,19 +20,19 @@ __all__ = ["Regression", "dumps", "file_name", "loads"]
 _PARTS = ("invariant", "found", "fixed_by", "options", "operations", "faults")
 
 _BYTES = frozenset({"tag", "pattern", "prefix", "namespace"})
-"""Arguments of operations that are bytes, beside values."""
+"""Operation arguments that are bytes, other than values."""
 
 
 @attrs.frozen
 class Regression:
-    """One kept scenario."""
+    """One stored scenario."""
 
     invariant: str
     """The one that was violated."""
     found: str
     """What it showed, in one sentence."""
     fixed_by: str
-    """The test beside the fix, as pytest names it; empty until there is one."""
+    """The pytest id of the test for the fix, or empty."""
     scenario: Scenario
 
 
@@ -69,7 +62,7 @@ def dumps(regression: Regression) -> str:
 
 
 def loads(text: str) -> Regression:
-    """Return what ``dumps`` made this text of; raises ValueError that says what is wrong with it."""
+    """Parse a regression. Raises ValueError with the reason."""
     read = json.loads(text)
     if not isinstance(read, dict) or sorted(read) != sorted(_PARTS):
         got = sorted(read) if isinstance(read, dict) else type(read).__name__
@@ -84,7 +77,7 @@ def loads(text: str) -> Regression:
 
 
 def _options(given: dict[str, Any]) -> Options:
-    """Return the options; one that is not in the text, because it is newer, has its default."""
+    """Return the options. Those missing from the file have their defaults."""
     names = [field.name for field in attrs.fields(Options)]
     for name in given:
         if name not in names:
@@ -94,7 +87,7 @@ def _options(given: dict[str, Any]) -> Options:
 
 
 def _operation_row(operation: Operation) -> list[Any]:
-    """Return an operation as a list; a value that its number explains is kept as its size."""
+    """Return an operation as a list. A value that follows from its number is stored as its size."""
     arguments = dict(operation.arguments)
     value = arguments.get("value")
     if isinstance(value, bytes):
@@ -129,7 +122,7 @@ def _operation(number: int, at_s: float, client: int, kind: str, key: str, argum
 
 
 def _told(given: Any) -> Any:
-    """Return what a call was given, bytes as an object with their text."""
+    """Encode a call's arguments, with bytes as an object that holds their text."""
     if isinstance(given, bytes):
         return {"bytes": given.decode("latin-1")}
     return [_told(each) for each in given] if isinstance(given, list) else given

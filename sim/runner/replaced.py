@@ -1,19 +1,12 @@
-"""What of the product a run replaces: constants that are scaled down, and a package that may not be there.
+"""Patches constants for the length of a run, so that small runs take the code paths of large data.
 
-What: ``replaced`` does so for the length of a run, as its options say.
+- ``page_members`` replaces the 64 members of a collection page. Beyond ``_SKETCHED_PAGES`` pages, replicas exchange
+  only differences and leave repair to a read. Sorted views are kept from two pages on.
+- ``looked_at_one_in`` replaces the hot-key sampling rate of one in 16.
+- ``key_orders`` makes scans treat every partition as large, and sort it two keys at a time.
+- ``compressing`` replaces ``zstandard`` with ``frames``.
 
-- ``page_members`` is how many members a page of a collection has at most, instead of the product's 64. What else tells
-  large collections from small ones goes down with it: beyond ``_SKETCHED_PAGES`` pages copies tell each other their
-  differences alone, and repair leaves them to a read; sorted views are kept of all that have two pages. So collections
-  of a few members take the paths of those of thousands.
-- ``looked_at_one_in`` is of how many requests a node looks at one, instead of 16, to tell which keys are read most.
-- ``key_orders`` makes every partition a large one for scans, sorted two keys at a time.
-- ``compressing`` runs have frames of their own (``frames``).
-
-Invariant: outside ``replaced`` the product is as it was, and without these options it is so inside as well.
-
-Why constants are replaced and no option of the product: nobody who runs a cluster should have to choose the size of a
-page, and who reads one would pay for the choice.
+They are not product options, because operators should not have to choose them and reading them would cost time.
 """
 
 from collections.abc import Iterator
@@ -32,12 +25,12 @@ from ..scenario.frames import Frames
 __all__ = ["replaced"]
 
 _SKETCHED_PAGES: Final = 2
-"""Few, so that collections grow across the border and shrink back."""
+"""Small, so that collections cross the threshold in both directions."""
 
 
 @contextmanager
 def replaced(options: Options) -> Iterator[None]:
-    """Have the product as a run wants it, for the length of a ``with`` block."""
+    """Apply the run's patches within a ``with`` block."""
     places = _places(options)
     originals = [getattr(module, name) for module, name, _ in places]
     try:

@@ -1,14 +1,8 @@
-"""Shrinking: the shortest list of operations and faults that still shows a violation.
+"""Shrinks a failing scenario by delta debugging, faults first, then operations.
 
-What: ``shrink`` leaves out parts of a scenario, faults first, then operations, by delta debugging: halves, then
-quarters, down to single ones, over and over until nothing more can go; then it cuts what comes after the last event.
-
-Invariant: what is returned violates the same invariant as what was given. It is never longer; with an exhausted budget
-of runs it may not be the shortest.
-
-Why leaving out is enough: every draw hangs on its own name and number (``draws``), so an operation or a fault that goes
-takes nothing of the rest with it. After Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing Input"
-(2002).
+The result violates the same invariant. It may not be minimal if the budget of runs is exhausted. Random streams are
+independent (``draws``), so removing one event does not change the others. After Zeller and Hildebrandt,
+"Simplifying and Isolating Failure-Inducing Input" (2002).
 """
 
 from collections.abc import Callable, Sequence
@@ -31,7 +25,7 @@ _T = TypeVar("_T")
 
 @attrs.frozen
 class Shrunk:
-    """What is left of a scenario, and the run that shows the violation."""
+    """A shrunk scenario, and the run that shows the violation."""
 
     scenario: Scenario
     result: Result
@@ -70,9 +64,9 @@ class _Search:
 def shrink(
     scenario: Scenario, *, limit: int = RUN_LIMIT, run: Callable[[Scenario], Result] | None = None
 ) -> Shrunk | None:
-    """Return the shortest scenario found that violates what this one does; None if it violates nothing.
+    """Return the shortest scenario found with the same violation, or None if there is no violation.
 
-    ``run`` takes the place of a run that keeps its evidence.
+    ``run`` replaces the function that runs a scenario and keeps its evidence.
     """
     run = run or _run
     result = run(scenario)
@@ -95,7 +89,7 @@ def shrink(
 
 
 def minimal(items: Sequence[_T], holds: Callable[[tuple[_T, ...]], bool]) -> tuple[_T, ...]:
-    """Return a part of ``items`` that ``holds`` and from which no single one can go; ``items`` itself holds."""
+    """Return a subset of ``items`` that ``holds`` and from which no item can be removed. ``items`` must hold."""
     left = tuple(items)
     if left and holds(()):
         return ()

@@ -1,12 +1,7 @@
-"""The story of one key, for people: who asked what, who stored which version, what went wrong meanwhile.
+"""A readable timeline of one key: its operations, store changes, faults and machine events.
 
-What: ``timeline`` puts the operations of a key, the changes of every node's record of it, the faults and the life of
-the machines into one list in order, one line each, with short names for versions (``v1``, ``v2`` in order of minting).
-
-Invariant: derived from evidence alone, so that what is told is what the judges saw. Times are seconds since the safety
-phase began; operations that overlap are shown by their call and their return.
-
-Why short names: a dot is two numbers of eighty bits, and nobody can follow a story with names like that.
+It is derived from the same evidence that the checkers see. Times are seconds since the start of the safety phase.
+Dots are too long to read, so versions are named ``v1``, ``v2``, ... in order of creation.
 """
 
 from collections.abc import Iterator

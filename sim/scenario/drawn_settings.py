@@ -1,9 +1,7 @@
-"""Settings that namespaces are given in a run.
+"""Draws namespace settings.
 
-What: ``first_of`` returns those with which a namespace begins, ``change_of`` those of one later change.
-
-Invariant: what settings are about has to be in the run, so that a run without lives, or without subscribers, has no
-settings that concern them. What came later is drawn from a stream of its own, so that a run without it is as it was.
+A run gets only the settings that its workload exercises, such as TTL settings if it has TTLs. Optional settings use
+their own random stream, so that they do not change other runs.
 """
 
 from typing import Any
@@ -15,7 +13,7 @@ __all__ = ["change_of", "first_of"]
 
 _POLICIES = ("", "s3fifo", "lru", "lfu", "ttl", "random")
 _FIRST_SHARE = 0.7
-"""Share of the namespaces that begin as last_write_wins, where there are any."""
+"""Share of namespaces that start as last_write_wins, in runs that use this mode."""
 
 
 def first_of(options: Options, stream: Stream) -> dict[str, Any]:
@@ -26,7 +24,7 @@ def first_of(options: Options, stream: Stream) -> dict[str, Any]:
 
 
 def change_of(options: Options, name: str, stream: Stream, wide: Stream) -> dict[str, Any]:
-    """Return some settings that a namespace is to have from now on; ``wide`` draws what only some runs choose."""
+    """Return a change of settings. ``wide`` draws the optional ones."""
     settings: dict[str, Any] = {}
     if options.ttl_share:
         drawn: dict[str, Any] = {
@@ -45,7 +43,7 @@ def change_of(options: Options, name: str, stream: Stream, wide: Stream) -> dict
 
 
 def _wide(options: Options, stream: Stream) -> dict[str, Any]:
-    """Return what is said of concurrent writes, of levels and of compression."""
+    """Return settings for the mode, the default levels and compression."""
     drawn: dict[str, Any] = {}
     if options.last_write_wins:
         drawn["mode"] = stream.choice(["last_write_wins", "last_write_wins", "causal"])

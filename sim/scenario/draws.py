@@ -1,13 +1,7 @@
-"""Randomness by name and number: every draw is a function of the seed, its labels and its counter.
+"""Named random streams. A draw depends only on the seed, the stream's labels and its position in the stream.
 
-What: ``Draws`` belongs to a run. ``stream(label, ...)`` is a sequence of draws of its own: the n-th draw of a stream
-depends on the seed, the labels and n, and on nothing else that happened in the run.
-
-Invariant: no draw disturbs another stream. Removing one operation, or one fault, leaves every other message its delay.
-
-Why not one shared generator: while a failure is shrunk, every removal would reshuffle all that follows, and the failure
-would be gone. Why blake2b: it does not depend on the process (``hash`` of text does), and one call yields
-eight draws.
+With one shared generator, removing an operation while shrinking would change every later draw and lose the failure.
+BLAKE2b gives the same result in every process, unlike ``hash``, and yields eight draws per call.
 """
 
 import random
@@ -44,11 +38,11 @@ class Stream:
         return numbers.pop()
 
     def uniform(self, low: float = 0.0, high: float = 1.0) -> float:
-        """Return a number of [low, high)."""
+        """Return a number in [low, high)."""
         return low + (high - low) * ((self.bits() >> 11) * _SCALE)
 
     def integer(self, low: int, high: int) -> int:
-        """Return a whole number of [low, high], both included."""
+        """Return an integer in [low, high]."""
         return low + self.bits() % (high - low + 1)
 
     def chance(self, probability: float) -> bool:
@@ -60,7 +54,7 @@ class Stream:
         return options[self.bits() % len(options)]
 
     def weighted(self, weights: Sequence[tuple[_T, float]]) -> _T:
-        """Return one of the first members, as often as the second ones say."""
+        """Return a value from (value, weight) pairs."""
         left = self.uniform() * sum(weight for _, weight in weights)
         for option, weight in weights:
             left -= weight
@@ -92,5 +86,5 @@ class Draws:
         return Stream(hashed)
 
     def random(self, *labels: str | int) -> random.Random:
-        """Return a generator for code that wants one of the standard library, keyed by these labels."""
+        """Return a standard library generator seeded by these labels."""
         return random.Random(self.stream(*labels).bits())

@@ -1,12 +1,8 @@
-"""Compressed values without the package that compresses them: frames of the simulator's own.
+"""A deterministic substitute for ``zstandard``, for runs with compression (see ``replaced``).
 
-What: ``Frames`` stands where the client expects ``zstandard``, in runs whose namespaces compress (``replaced``). One of
-its frames is the value without the run of equal bytes at its end, which is most of every large value of a workload.
-
-Invariant: what ``unframed`` returns is what was compressed.
-
-Why a stand-in: the package is optional, and its frames differ by release. A run would not be a function of its seed and
-the code. What is tested is all around the frames: who makes them, what is told of them, and that nobody touches them.
+The real package is optional and its output differs between releases, which would break replay. A frame here is the
+value without its trailing run of equal bytes, which is most of a large workload value. That is enough to test who
+compresses, how it is flagged, and that nodes leave frames unchanged.
 """
 
 from struct import Struct
@@ -15,12 +11,12 @@ from typing import Final
 __all__ = ["FrameError", "Frames", "unframed"]
 
 _HEAD: Final = Struct(">4sIB")
-"""magic, bytes of the value, the byte that it ends with."""
+"""The magic number, the value's length and its last byte."""
 _MAGIC: Final = b"\x00SIM"
 
 
 class FrameError(Exception):
-    """What should be a frame is none."""
+    """A frame is malformed."""
 
 
 def unframed(frame: bytes) -> bytes:
@@ -32,7 +28,7 @@ def unframed(frame: bytes) -> bytes:
 
 
 class Frames:
-    """As much of the package as the client uses, by the package's own names."""
+    """The part of the ``zstandard`` interface that the client uses."""
 
     ZstdError = FrameError
 
@@ -40,7 +36,7 @@ class Frames:
         """Makes frames."""
 
         def __init__(self, level: int) -> None:
-            """Take the level, which changes nothing."""
+            """Ignore the level."""
 
         def compress(self, value: bytes) -> bytes:
             """Return a frame."""
@@ -55,5 +51,5 @@ class Frames:
 
     @staticmethod
     def frame_content_size(frame: bytes) -> int:
-        """Return the bytes of what a frame holds."""
+        """Return the uncompressed size."""
         return len(unframed(frame))

@@ -1,11 +1,6 @@
-"""The configuration that the nodes of a run have.
+"""The node configuration of a run. It is always valid.
 
-What: ``config`` turns the options of a run into the product's own ``Config``; ``prepare`` sets what is no
-option of the product.
-
-Invariant: whatever is drawn is a configuration that the product accepts.
-
-Why short queues and small tables: no run is long enough to fill one of thousands of events, keys or prefixes.
+Queues and tables are small, because no run is long enough to fill those of the default size.
 """
 
 from dynacache.config import (
@@ -69,8 +64,10 @@ def config(options: Options) -> Config:
 
 
 def prepare(options: Options, node: Node) -> None:
-    """Give a node that has just been made the limits of this run for subscribers and for what it counts by key; without
-    healing, take the cores out of it that compare and fill copies (it still answers those of others)."""
+    """Set a new node's limits for subscribers and key statistics, which have no configuration options.
+
+    Without healing, the node starts no anti-entropy or state transfer, but still answers those of others.
+    """
     events = node.observed.key_events
     events.queue_limit_count = options.event_queue_limit
     events.batch_limit_count = options.event_batch_limit

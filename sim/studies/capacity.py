@@ -1,16 +1,11 @@
-"""How large a cluster must be: arithmetic over measured costs, every assumption a field.
+"""A capacity model: arithmetic over measured costs, with every assumption as a field.
 
-What: ``plan`` says what a cluster of so many nodes does under a workload, at its peak, whole and with one node lost;
-``nodes_for`` is the smallest cluster that carries given rates and data.
+A node is one process on one core, and the busiest has ``skew`` times the mean load. A turn costs its measured CPU
+time plus ``turn_s``. Entries may fill ``memory_share`` of the memory, and the rest is for the interpreter, buffers,
+hints and the system. When a node is lost, the others take over its coordination, and every write that it owns also
+becomes a hint.
 
-The model: a node is one process and uses one core. Its work is the share of all coordination and replication that the
-placement gives it; the busiest node has ``skew`` times the mean. A turn of a process costs its core what was measured,
-and ``turn_s`` more for sockets and scheduler. Entries may fill ``memory_share`` of a node's memory; the rest is for the
-interpreter, buffers, hints and the system. When a node is lost, its coordination goes to the others, every write of
-which it is an owner becomes a hint as well, and its copies exist only on the other owners until they are brought back.
-
-Invariant: pure arithmetic. Costs per operation do not depend on the number of nodes, because an operation concerns its
-owners and nobody else; that this is so is measured elsewhere (one node's messages for one operation, by cluster size).
+An operation involves only its owners, so its cost does not depend on the number of nodes.
 """
 
 import math
@@ -30,7 +25,7 @@ _DAY_S = 86_400
 
 @attrs.frozen
 class Workload:
-    """What users ask for."""
+    """The demand on the cluster."""
 
     users: int = 50_000_000
     requests_per_user_day: float = 100.0
@@ -45,35 +40,38 @@ class Workload:
 
 @attrs.frozen
 class Machine:
-    """What one node has, and what is assumed about it."""
+    """One node's resources, and the assumptions about it."""
 
     memory_bytes: int = 64 * _GIGABYTE
     memory_share: float = 0.75
-    """Of the memory, for entries."""
+    """The share of memory for entries."""
     core_share: float = 0.6
-    """Of its core, that a node may use at the peak."""
+    """The share of its core that a node may use at the peak."""
     skew: float = 1.25
-    """Load of the busiest node, of the mean."""
+    """The load of the busiest node relative to the mean."""
     turn_s: float = 0.000_015
-    """What a turn costs a busy process beyond the core: sockets, polling, scheduler. Measured: 12 microseconds for a
-    read at one with 50 connections. (An idle process that has to be woken pays 70 to 110; that is no limit.)"""
+    """A busy process's overhead per turn for sockets, polling and the scheduler.
+
+    Measured: 12 microseconds for a read at level one with 50 connections. Waking an idle process costs 70 to 110,
+    but does not limit throughput.
+    """
 
 
 @attrs.frozen
 class Loss:
-    """One node is gone."""
+    """The effects of losing one node."""
 
     core_use_busiest: float
-    """Of a core, of the busiest of those that are left."""
+    """The CPU share of the busiest remaining node."""
     hints_per_s: float
-    """Over all who are left, at the peak."""
+    """Across all remaining nodes, at the peak."""
     hint_bytes_per_s: float
     hints_full_after_s: float
-    """From then on fallbacks refuse to stand in, and replicas are left behind."""
+    """After this time, fallback nodes refuse further hints."""
     replay_s: float
-    """To bring full budgets back to a node that returns."""
+    """The time to replay full hint budgets to the returning node."""
     copies_bytes: float
-    """Data of which one copy is gone."""
+    """Data that has lost one replica."""
 
 
 @attrs.frozen
@@ -111,7 +109,7 @@ def plan(
     replication_factor: int = 3,
     hints: HintConfig | None = None,
 ) -> Plan:
-    """Return what a cluster of ``nodes`` does; raises ValueError when there are not more nodes than copies."""
+    """Return the plan for a cluster of ``nodes``. Raises ValueError unless there are more nodes than replicas."""
     if nodes <= replication_factor:
         raise ValueError(f"nodes: got {nodes}, expected more than the {replication_factor} copies")
     peak = workload.peak_per_s
@@ -149,8 +147,7 @@ def nodes_for(
     *,
     replication_factor: int = 3,
 ) -> tuple[int, int]:
-    """Return the fewest nodes that hold so many bytes of distinct keys and values, and the fewest that carry the peak
-    when one of them is lost."""
+    """Return the fewest nodes that hold this much data, and the fewest that carry the peak with one node lost."""
     payload = costs.key_bytes + costs.value_bytes
     stored = payload_bytes * (payload + overhead_bytes) / payload * replication_factor
     by_memory = math.ceil(stored / (machine.memory_bytes * machine.memory_share))
@@ -160,7 +157,7 @@ def nodes_for(
 
 
 def _computing_s(workload: Workload, machine: Machine, costs: OperationCosts) -> float:
-    """Return what all nodes compute for one request of the mix."""
+    """Return the CPU time of one request of the mix, summed over all nodes."""
     read = costs.read.computing_s + costs.read.turns * machine.turn_s
     write = costs.write.computing_s + costs.write.turns * machine.turn_s
     return workload.read_share * read + (1 - workload.read_share) * write

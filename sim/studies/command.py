@@ -58,7 +58,7 @@ def membership(
     """Measure failure detection time, false positives and gossip load."""
     rows: list[dict[str, Any]] = []
     errors = Console(stderr=True)
-    gc.disable()  # a thousand cores are a million objects and no cycle; to look for one again and again takes minutes
+    gc.disable()  # a thousand cores have a million objects and no cycles, and collecting repeatedly takes minutes
     try:
         for size in nodes or [10, 100, 1_000]:
             began_s = time.perf_counter()
@@ -318,7 +318,7 @@ def _print_json(record: dict[str, Any]) -> int:
 
 
 def _finite(value: Any) -> Any:
-    """Replace what JSON cannot say by null."""
+    """Replace numbers that JSON cannot represent with null."""
     if isinstance(value, float):
         return value if math.isfinite(value) else None
     if isinstance(value, dict):

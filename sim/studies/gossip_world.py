@@ -1,16 +1,11 @@
-"""A lean world for membership cores alone: a thousand of them, a heap, and nothing else.
+"""A lightweight deterministic world for up to a thousand real ``Swim`` cores.
 
-What: ``GossipWorld`` hosts N real ``Swim`` cores. Datagrams are lost and delayed, streams are only delayed; a node can
-be crashed, and blocked for a while: a blocked node handles nothing, what arrives waits in its socket, up to the limit
-of a socket, and is handled when it comes to, before its timers. Every datagram is the real packet, signed and checked.
-Streams are handed over as the values that a peer message would carry, and counted by their packed size.
+Datagrams are real signed packets, and are lost and delayed. Stream messages are only delayed, and are counted by
+their packed size. A node can crash or be blocked. Its input then waits, up to the socket's limit, and is handled
+before its timers. Traffic is counted at the sender, with full table exchanges apart.
 
-Invariant: nobody but the heap says what happens next; the same seed gives the same world. Traffic is counted where it
-is sent, full exchanges of tables apart from all else.
-
-Why not ``sim.world``: that one packs whole nodes and frames for judges. Here the price of one event decides whether a
-thousand nodes fit into minutes, so an event is one tuple and one call. For the same reason delays come from one
-generator: nothing here is ever shrunk.
+``sim.world`` is too slow at this size. Here an event is one tuple and one call, and all delays come from one
+generator, because nothing is ever shrunk.
 """
 
 import math
@@ -47,7 +42,7 @@ def node_id(number: int) -> str:
 
 @attrs.frozen
 class Weather:
-    """What the network does. Delays are one way, in seconds, drawn evenly from the range."""
+    """Network conditions. Delays are one way, in seconds, and uniform over the range."""
 
     loss: float = 0.0
     """Share of datagrams that never arrive."""
@@ -64,9 +59,9 @@ class Traffic:
     datagrams: int = 0
     datagram_bytes: int = 0
     gossip: int = 0
-    """Those of the datagrams that carried rumours alone."""
+    """Datagrams that carried only rumours."""
     rumour_bytes: int = 0
-    """Bytes of those, and of rumours that rode on probes and answers."""
+    """Bytes of those, and of rumours piggybacked on probes and answers."""
     streams: int = 0
     """Pings over streams."""
     exchanges: int = 0
@@ -89,7 +84,7 @@ class GossipNode:
     blocked_until_s: float = -math.inf
     wake_s: float = math.inf
     live_view: int = 1
-    """Members that it holds ALIVE or SUSPECT, itself included."""
+    """Members that it considers ALIVE or SUSPECT, including itself."""
     inbox: list[tuple[bool, Any, Any]] = attrs.field(factory=list)
 
 
@@ -131,11 +126,11 @@ class GossipWorld:
         return self._draws.stream(*labels)
 
     def at(self, at_s: float, function: Callable[..., object], *arguments: Any) -> None:
-        """Call a function at a moment."""
+        """Schedule a call."""
         self._push(at_s, 0, function, arguments)
 
     def counted(self) -> Traffic:
-        """Return the traffic so far; what was rumours is asked of the cores, which alone can tell."""
+        """Return the traffic so far. Only the cores know how much of it was rumours."""
         counters = [node.swim._outbox.counters for node in self.nodes]
         return attrs.evolve(
             self.traffic,
@@ -163,11 +158,10 @@ class GossipWorld:
         return node
 
     def found(self, count: int) -> None:
-        """Start so many nodes as if they had known each other for long: whole tables, no news left to tell, and the
-        next exchange of tables somewhere in its interval.
+        """Start nodes as a settled cluster: complete tables, no rumours, and table exchanges spread over their
+        interval.
 
-        What a mass start costs grows with the square of the nodes (everybody tells everybody of everybody); it is
-        measured in small clusters, and left out of large ones.
+        The cost of a mass start is quadratic in the number of nodes, so it is measured only in small clusters.
         """
         first = len(self.nodes)
         for _ in range(count):
@@ -180,7 +174,7 @@ class GossipWorld:
             _settle(node.swim, self.now_s, self._chance())
 
     def crash(self, node: GossipNode) -> None:
-        """End a node without a word."""
+        """Stop a node without notifying anyone."""
         node.is_running = False
         del self._by_address[node.swim.own.address]
 
@@ -214,7 +208,7 @@ class GossipWorld:
         heappush(self._heap, (at_s, priority, number, function, arguments))
 
     def _perform(self, node: GossipNode, effects: list[Effect]) -> None:
-        """Carry out what a core asks for, and wake it when it wants."""
+        """Perform a core's effects, and schedule its next deadline."""
         for effect in effects:
             if type(effect) is SendDatagram:
                 self._send_datagram(node, effect.address, effect.payload)
@@ -304,8 +298,7 @@ class GossipWorld:
 
 
 def _settle(swim: Swim, now_s: float, share: float) -> None:
-    """Bring a core that has just heard of everybody to where it would be after hours: this reaches into a core,
-    because the product has no use for it."""
+    """Put a core into its long-run state. This reaches into the core, because the product has no use for it."""
     outbox = swim._outbox
     for member in swim.members():
         outbox.rumours.discard(member.node_id)

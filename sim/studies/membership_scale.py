@@ -1,21 +1,15 @@
-"""How membership behaves at ten, a hundred and a thousand nodes.
+"""Measures SWIM membership at ten, a hundred and a thousand nodes.
 
-What: ``measure`` runs one life of a cluster of SWIM cores and returns what was seen; ``combine`` adds up several lives
-of the same size, since a small cluster has too few deaths for a percentile.
+A run (``Life``) depends only on its size and seed. A tenth of the nodes join a settled cluster within a second
+through three seeds (all of them, up to ``COLD_LIMIT`` nodes). Then follow 30 quiet seconds; 45 with one node in
+fifty crashing within the first ten; and 45 with one node in ten slow and 1% datagram loss. A slow node is blocked
+repeatedly for 0.25 to 4 s, at intervals of 1 to 4 s. ``combine`` adds up several runs, because a small cluster has
+too few crashes for a percentile.
 
-A life: a settled cluster, to which a tenth of the nodes joins within one second through any of three seeds (up to
-``COLD_LIMIT`` nodes all join so); then 120 virtual seconds: 30 quiet ones, in which the load at rest is counted; 45 in
-which one node in fifty crashes within the first ten; 45 in which one node in ten is slow and one datagram in a hundred
-is lost. A slow node is blocked again and again, 0.25 to 4 s each time with 1 to 4 s between, like a process that its
-collector or its host holds up.
+Detection is timed from the crash to the first SUSPECT, the first DEAD, and DEAD in every view. A false death or
+suspicion is counted for each view and each occurrence. An event is a crash, or one blocking of a slow node.
 
-Detection is counted from the crash: the first view that holds the node SUSPECT, the first that holds it DEAD, and the
-moment when the last running view does. A false death is one view that holds a running node DEAD, once for each time;
-suspicions likewise. An event is a crash, or one time that a slow node was held up.
-
-``PLAIN`` is the protocol without Lifeguard and without last calls: no local health, and suspicions of one length.
-
-Invariant: a pure function of nodes and seed.
+``PLAIN`` is the protocol without Lifeguard and last calls: no local health, and a fixed suspicion timeout.
 """
 
 import math
@@ -61,13 +55,12 @@ _FREE_S = (1.0, 4.0)
 
 @attrs.frozen
 class Load:
-    """What one node sends in one second: datagrams, the part of them that is rumours, and full exchanges of tables
-    apart. Bytes of datagrams are those of the packet, without 28 of IP and UDP."""
+    """What one node sends per second. Datagram sizes exclude the 28 bytes of IP and UDP headers."""
 
     datagrams: float
     datagram_bytes: float
     gossip: float
-    """Datagrams of rumours alone; the others are probes and answers, on which rumours may ride."""
+    """Datagrams with only rumours. The others are probes and answers, which may also carry some."""
     rumour_bytes: float
     exchanges: float
     exchange_bytes: float
@@ -92,13 +85,13 @@ class Load:
 
     @property
     def probe_bytes(self) -> float:
-        """Bytes of them, without the rumours that rode on them."""
+        """Their bytes, without piggybacked rumours."""
         return self.datagram_bytes - self.rumour_bytes
 
 
 @attrs.frozen
 class Life:
-    """What was seen in one life of one cluster. Times in virtual seconds."""
+    """The results of one run. Times are virtual seconds."""
 
     nodes: int
     seed: int
@@ -110,19 +103,19 @@ class Life:
     suspected_s: tuple[float, ...]
     """For each crash that somebody suspected."""
     dead_s: tuple[float, ...]
-    """For each crash that somebody held DEAD."""
+    """For each crash that some node declared DEAD."""
     buried_s: tuple[float, ...]
-    """For each crash that all views held DEAD in the end."""
+    """For each crash that every node declared DEAD."""
     quiet: Load
     crashing: Load
     slow: Load
     slow_nodes: int
     holdups: int
-    """How often one of them was held up."""
+    """How often a slow node was blocked."""
     false_suspicions_healthy: int
     false_suspicions_slow: int
     false_deaths_healthy: int
-    """Views in which a running node that is not slow was held DEAD."""
+    """Views that declared a healthy node DEAD."""
     false_deaths_slow: int
     false_deaths_fair: int
     """The same before anything was slow or lost."""
@@ -132,7 +125,7 @@ class Life:
 
 @attrs.frozen
 class Summary:
-    """Several lives of clusters of one size."""
+    """Several runs with one cluster size."""
 
     nodes: int
     lives: int
@@ -151,7 +144,7 @@ class Summary:
     crashing: Load
     slow: Load
     datagrams_per_crash: float
-    """What one crash costs each node, beyond the load at rest; in the next for each time a slow node is held up."""
+    """Extra datagrams per node for one crash. The next field is the same for one blocking of a slow node."""
     datagrams_per_holdup: float
     false_suspicions_healthy: int
     false_suspicions_slow: int
@@ -159,7 +152,7 @@ class Summary:
     false_deaths_slow: int
     false_deaths_fair: int
     slow_node_minutes: float
-    """Virtual minutes that all nodes together lived in the phase with slow nodes and loss."""
+    """Virtual node-minutes in the phase with slow nodes and loss."""
     virtual_s: float
     events: int
 
@@ -181,7 +174,7 @@ class _Register:
     deaths: dict[str, int] = attrs.field(factory=lambda: {"healthy": 0, "slow": 0, "fair": 0})
 
     def crash(self, node: GossipNode) -> None:
-        """Crash a node, and look out for what others make of it."""
+        """Crash a node, and watch for its detection."""
         name = node.swim.own.node_id
         self.crashed_at_s[name] = self.world.now_s
         self.buried_in[name] = set()
@@ -190,7 +183,7 @@ class _Register:
             viewers.discard(name)
 
     def note(self, viewer: GossipNode, member: Member, previous: NodeState | None) -> None:
-        """Take in one change of one view."""
+        """Record one change of one view."""
         if member.node_id not in self.crashed_at_s:
             self._note_running(member)
             return
@@ -215,14 +208,14 @@ class _Register:
 
 
 def repeats(nodes: int) -> int:
-    """Return how many lives a cluster of that size is given, so that there are some twenty deaths."""
+    """Return how many runs a cluster of this size needs for about twenty crashes."""
     return math.ceil(20 / _crash_count(nodes))
 
 
 def measure(
     nodes: int, seed: int, config: MembershipConfig | None = None, tell: Callable[[str], None] = lambda _: None
 ) -> Life:
-    """Return what one life of a cluster of ``nodes`` shows; raises ValueError below 5. ``tell`` hears the phases."""
+    """Measure one run. ``tell`` is called with each phase. Raises ValueError below 5 nodes."""
     if nodes < 5:
         raise ValueError(f"nodes: got {nodes}, expected at least 5")
     world = GossipWorld(seed, config or MembershipConfig())
@@ -264,7 +257,7 @@ def measure(
 
 
 def combine(lives: Sequence[Life]) -> Summary:
-    """Return the sums and percentiles of lives of one size; raises ValueError for none, or for several sizes."""
+    """Return the sums and percentiles of runs. Raises ValueError unless they have exactly one size."""
     if len({life.nodes for life in lives}) != 1:
         raise ValueError(f"got lives of {sorted({life.nodes for life in lives})} nodes, expected one size")
     first = lives[0]
@@ -324,7 +317,7 @@ def _join(world: GossipWorld, nodes: int) -> tuple[int, float]:
         world.at(world.now_s + after_s, world.start, seeds)
     world.run(max(starts))
     join_s = world.run_until(lambda: all(node.live_view == nodes for node in world.nodes), _JOIN_LIMIT_S)
-    # What was news a moment ago is still told for a while; that is no load at rest.
+    # Recent rumours are still being gossiped, which is not idle load.
     world.run_until(lambda: not world.rumours(), _JOIN_LIMIT_S, 1.0)
     return nodes - settled, join_s
 
@@ -354,7 +347,7 @@ def _crash_count(nodes: int) -> int:
 
 
 def _make_slow(world: GossipWorld, register: _Register) -> int:
-    """Have one node in ten be slow, and the network lose, from now on."""
+    """From now on, make one node in ten slow and lose datagrams."""
     world.weather = attrs.evolve(world.weather, loss=_LOSS)
     running = world.running()
     chosen = world.random("slow").sample(running, max(1, round(len(running) * _SLOW_SHARE)))
@@ -366,7 +359,7 @@ def _make_slow(world: GossipWorld, register: _Register) -> int:
 
 
 def _hold_up(world: GossipWorld, register: _Register, node: GossipNode, draws: Stream) -> None:
-    """Block a node for a while, after a while, for ever."""
+    """Block a node repeatedly."""
 
     def again() -> None:
         blocked_s = draws.uniform(*_BLOCKED_S)

@@ -1,12 +1,8 @@
-"""What one operation costs: seconds of computing, messages, bytes; and what one entry costs in memory. Measured.
+"""Measures an operation's CPU time, messages and bytes, and an entry's memory overhead.
 
-What: ``measure`` runs reads and writes through real nodes on the lean wire, all through a coordinator that is the first
-owner of their keys, as a client of ours sends them. ``entry_overhead_bytes`` fills a real engine and asks its account.
-
-Invariant: messages and bytes are the same in every run; seconds are those of the clock that is handed in, so of this
-machine, now. Costs cover decoding, the node, and encoding; sockets and the scheduler of a process come on top.
-
-Why the smallest of several rounds: whatever else the machine does only adds.
+Requests go through real nodes on the ``lean_wire``, to the first owner of their keys, as the client sends them.
+Messages and bytes are deterministic. Times depend on the machine, and are the minimum of several rounds, because
+other load only adds to them.
 """
 
 from collections.abc import Callable
@@ -48,7 +44,7 @@ class Cost:
 
     @property
     def computing_s(self) -> float:
-        """Return what all nodes compute together."""
+        """Return the CPU time summed over all nodes."""
         return self.coordinate_s + self.replica_s + self.complete_s
 
 
@@ -99,7 +95,7 @@ def measure(
 def entry_overhead_bytes(
     key_bytes: int = 39, value_bytes: int = 1_000, entries_per_partition: int = 1_000, *, expires: bool = True
 ) -> float:
-    """Return the bytes that the account of a store takes for one entry above its key and value."""
+    """Return the bytes that a store accounts for one entry beyond its key and value."""
     partitions = 16
     entries = partitions * entries_per_partition
     engine = Engine(StorageSettings(limit_bytes=4 * entries * (key_bytes + value_bytes + 400)), partitions, Random(7))

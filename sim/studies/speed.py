@@ -1,10 +1,7 @@
-"""The command `speed`: how much virtual time of a cluster passes in a second of one core.
+"""The `speed` command: virtual seconds simulated per second of CPU time, including the checkers.
 
-What: runs a few seeds of five nodes at 20 operations a virtual second (or as asked), once in fair weather and once as
-the seeds draw everything else, faults included, and prints virtual seconds per second of CPU time, judges included.
-
-Invariant: one process, one core, CPU time and not the clock on the wall: what else the machine does changes little. A
-run that does not hold measures nothing, and is told instead (exit code 1).
+It runs a few seeds, by default of five nodes at 20 operations a second, once without faults and once with drawn
+options. A run that violates an invariant is reported instead of measured, with exit code 1.
 """
 
 import gc
@@ -37,8 +34,9 @@ FAIR: dict[str, Any] = {
     "hint_lifetime_ms": 30 * 60 * 1000,
     "tombstone_grace_ms": 24 * 60 * 60 * 1000,
 }
-"""Options of fair weather: nothing goes wrong or is short, and replicas are compared as often as the product does by
-itself. Drawn runs compare them up to twenty times as often, so that more happens in a virtual minute."""
+"""Options without faults or tight limits, and with the default anti-entropy interval. Drawn runs use one up to
+twenty times shorter.
+"""
 
 
 @attrs.frozen
@@ -54,7 +52,7 @@ class Speed:
 
     @property
     def virtual_s_per_cpu_s(self) -> float:
-        """The figure."""
+        """The simulator's speed."""
         return self.virtual_s / max(1e-9, self.cpu_s)
 
 
@@ -93,7 +91,7 @@ def speed(
 
 
 def measure(seeds: int, fixed: dict[str, Any]) -> Speed:
-    """Run this many seeds with these options fixed; collection of garbage is paid between the runs, as in many runs."""
+    """Run this many seeds with these options fixed. Garbage is collected between runs, as in a batch."""
     virtual_s, events, not_held = 0.0, 0, []
     gc.disable()
     began_s = time.process_time()

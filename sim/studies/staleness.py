@@ -1,26 +1,18 @@
-"""How stale a read may be, by level: probabilistically bounded staleness, computed by drawing.
+"""A Monte Carlo estimate of probabilistically bounded staleness (Bailis et al., VLDB 2012).
 
-What: ``simulate`` draws the four legs of many pairs of one write and one later read (W to a replica, A its
-acknowledgement, R the question, S the answer: Bailis et al., VLDB 2012) and keeps of each pair one number, the
-*window*: how long after its acknowledgement the write would still have been missed by that read. All else follows: a
-read that starts ``t`` after the acknowledgement is stale exactly when ``t`` is below the window, and then what it
-returns had been out of date for ``t``.
+``simulate`` draws four delays for many pairs of a write and a read: W to a replica, A its acknowledgement, R the
+read request and S its answer. Each pair gives a *window*: how long after the acknowledgement the read would still
+miss the write. There is none if r + w > n. All levels use the same draws, so they differ only by level.
 
-Ways to read:
+- ``owner`` is dynacache's model. The coordinator is an owner and counts itself. A read goes to any owner, which
+  asks r - 1 others.
+- ``outside`` is the paper's model. The coordinator asks all replicas, and the first r answers count.
 
-- ``owner``: ours. The coordinator is an owner, has the write at once and counts itself; the read goes through any of
-  the owners, which answers from its own copy and asks r - 1 others.
-- ``outside``: the model of the paper, and of stores whose coordinators own nothing: all replicas are asked and the
-  first r answers count.
+By default the client reads and writes through the first owner, and misses nothing that it acknowledged. ``owner``
+applies when that owner is avoided or stale reads are allowed.
 
-By default a client of ours reads where it wrote, through the first owner, and misses nothing that owner acknowledged;
-``owner`` is what remains when that owner is avoided, or when the client allows stale reads.
-
-Invariants: r + w > n gives no window. The same seed gives the same figures; all levels see the same draws, so they
-differ by level and not by luck.
-
-Not in the model: failures (with stand-ins r + w > n promises less), hints, read repair, and clocks that decide between
-concurrent writes.
+The model omits failures (fallback nodes weaken r + w > n), hints, read repair, and clocks that order concurrent
+writes.
 """
 
 import math
@@ -37,7 +29,7 @@ WAYS = ("owner", "outside")
 
 @attrs.frozen
 class Latency:
-    """One leg: exponential, with a share of slow ones. Raises ValueError for what is no distribution."""
+    """One message delay: exponential, with a share of slow ones. Raises ValueError for invalid parameters."""
 
     mean_ms: float = 0.6
     tail_share: float = 0.05
@@ -51,7 +43,7 @@ class Latency:
             raise ValueError(f"tail_share: got {self.tail_share}, expected 0 to 1")
 
     def draw_ms(self, draws: Stream) -> float:
-        """Return one leg."""
+        """Return one delay."""
         is_slow = draws.uniform() < self.tail_share
         return -math.log(1.0 - draws.uniform()) * (self.tail_mean_ms if is_slow else self.mean_ms)
 
@@ -79,8 +71,7 @@ class Windows:
         return sum(_missed(window, writes_per_s) for window in self.windows_ms) / len(self.windows_ms)
 
     def age_ms(self, share: float, writes_per_s: float) -> float:
-        """Return what this share of stale reads do not exceed: for how long their value had been out of date; 0 if
-        none is stale."""
+        """Return this quantile of how long a stale read's value had been outdated, or 0 if no read is stale."""
         windows = [window for window in self.windows_ms if window > 0]
         total = sum(_missed(window, writes_per_s) for window in windows)
         if not total:
@@ -104,7 +95,7 @@ class Curve:
     stale_at: tuple[float, ...]
     """By the moments asked for."""
     fresh_999_ms: float
-    """So long after an acknowledgement 99.9 % of reads see the write."""
+    """The time after an acknowledgement from which 99.9% of reads see the write."""
     stale_share: float
     age_p50_ms: float
     age_p99_ms: float
@@ -119,7 +110,7 @@ def simulate(
     seed: int = 1,
     trials: int = 20_000,
 ) -> list[Windows]:
-    """Return the windows of each (r, w); raises ValueError, naming it, for anything out of range."""
+    """Return the windows of each (r, w). Raises ValueError for an argument out of range."""
     _check(n, pairs, way, trials)
     draws = Draws(seed).stream("legs", n)
     found: list[list[float]] = [[] for _ in pairs]
@@ -147,8 +138,7 @@ def curve(windows: Windows, moments_ms: Sequence[float], writes_per_s: float) ->
 
 @attrs.frozen
 class _Trial:
-    """One write and one read: by replica, when it has the write, when it acknowledged, when it is asked; and the order
-    in which replicas answer the read."""
+    """One write and one read: when each replica stores, acknowledges and is asked, and the order of the answers."""
 
     has_ms: list[float]
     acknowledged_ms: list[float]

@@ -1,13 +1,7 @@
-"""The drawn staleness, held against real nodes: the same delays, the real code.
+"""Validates the staleness model against three real nodes with the same delays.
 
-What: ``observe`` runs three real nodes on the lean wire with delays drawn from the latency, and counts how often a read
-through a random owner, begun at the moment of a write's acknowledgement, returns the value before.
-
-Invariant: each pair of write and read is alone in its virtual second, so nothing but the delays of its own messages
-decides.
-
-What differs from the drawing: a hedged read asks one more owner when an answer is late, so that slow answers make a
-read of two see slightly more than drawn; and messages of one connection stay in order.
+Each pair of a write and a read has a virtual second to itself. Real nodes differ from the model in two ways: a
+hedged read asks one more owner when an answer is late, and messages on a connection stay in order.
 """
 
 from typing import Any
@@ -26,8 +20,7 @@ _LEVELS = {1: Level.ONE, 2: Level.QUORUM, 3: Level.ALL}
 
 
 def observe(r: int, w: int, latency: Latency, *, seed: int = 1, trials: int = 400) -> float:
-    """Return the share of stale reads of three nodes right after the acknowledgement; raises ValueError unless r and w
-    lie from 1 to 3."""
+    """Return the share of stale reads right after the acknowledgement. Raises ValueError unless r and w are 1 to 3."""
     if r not in _LEVELS or w not in _LEVELS:
         raise ValueError(f"r and w: got {r} and {w}, expected 1 to {_NODES}")
     draws = Draws(seed)

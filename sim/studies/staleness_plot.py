@@ -1,11 +1,6 @@
-"""The share of stale reads over time, as a picture.
+"""Plots the share of stale reads over time, on a logarithmic axis because levels differ by orders of magnitude.
 
-What: ``plot`` draws one line a level and writes a PNG to a stream.
-
-Invariant: matplotlib is imported only when a picture is asked for, and its absence is one clear sentence. Nothing is
-drawn on a screen and no global state of matplotlib is touched.
-
-Why a logarithmic share: the interesting levels differ in how many nines they have, not in what a linear axis shows.
+matplotlib is imported only when needed, and neither a display nor its global state is used.
 """
 
 from collections.abc import Sequence

@@ -1,13 +1,7 @@
-"""Batches in the workload: drawn apart from all else, and taken apart again for the judges.
+"""Atomic batches in the workload, mixed with single reads and writes on few keys, so that they conflict.
 
-What: ``draw`` returns batches on a few groups of keys, each group with a hash tag of its own, and single reads and sets
-of the same keys. ``writes_of`` says what is in a batch; ``records_of`` makes one record for each of its writes, so that
-every judge of single writes sees them too.
-
-Invariant: every value is written once in a run, so a version tells of which batch it is. What is drawn here comes from
-streams that nothing else uses: a seed without batches is the run that it was before there were any.
-
-Why few keys: batches, single writes and conditions have to meet.
+Each group of keys has its own hash tag. Values are unique, so a version identifies its batch. A batch is recorded
+as one record per write, so that the checkers of single writes cover it too. Batches use their own random streams.
 """
 
 from typing import Any
@@ -29,7 +23,7 @@ KEYS_A_GROUP = 3
 
 _FIRST_NUMBER = 700_000
 _NUMBERS_EACH = 8
-"""Numbers that one batch takes, a value having that of its place."""
+"""Operation numbers reserved for one batch. Each value is numbered by its position."""
 _BATCH_SHARE = 0.6
 _READ_SHARE = 0.6
 _KINDS = [
@@ -54,7 +48,7 @@ def _key(group: int, name: str) -> bytes:
 
 
 def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
-    """Return the batches of a run and what goes on beside them, in order of time."""
+    """Return the batches and the single operations on their keys, in order of time."""
     count = int(options.batches_per_s * options.duration_s)
     return tuple(_operation(options, draws.stream("batch", index), index, count) for index in range(count))
 
@@ -94,14 +88,14 @@ def writes_of(operation: Operation) -> tuple[Write, ...]:
 
 
 def keys_touched(operation: Operation) -> tuple[bytes, ...]:
-    """Return the keys that an operation is about, none for what concerns no single ones."""
+    """Return the keys of an operation, or none if it does not name single keys."""
     if operation.kind is OperationKind.BATCH:
         return tuple(write.key for write in writes_of(operation))
     return (operation.key,) if operation.key else ()
 
 
 def records_of(operation: Operation, record: OperationRecord) -> tuple[OperationRecord, ...]:
-    """Return the record of an operation: of a batch, one for each write, which all name it."""
+    """Return an operation's record, or for a batch one record per write."""
     if operation.kind is not OperationKind.BATCH:
         return (record,)
     writes = writes_of(operation)

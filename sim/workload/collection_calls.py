@@ -1,14 +1,10 @@
-"""What clients do to collections: calls drawn from the options, numbered apart from all other operations.
+"""Collection operations in the workload, on a few keys of each type.
 
-What: ``draw`` lays calls over the safety phase, to a few keys of each type of the run. ``reading`` returns the call
-that reads all of a key, which is how the end is looked at.
+A call depends only on the options and its number, and uses its own random stream. Keys are used in turn, so a call
+can compute which earlier calls used its key, and remove what they added.
 
-Invariants: a call depends on the options and its own number alone, and every stream is one of its own, so that all else
-that a seed draws is the same with collections and without. Members are of three kinds, told by their first byte: ``u``
-are written by one call only, ``c`` by many, ``n`` are numbers that are only ever added to.
-
-Why keys in turn: a call then knows by its number alone which earlier ones went to the same key, and can take back what
-they wrote.
+A member's first byte gives its kind: ``u`` is written by one call, ``c`` by many, and ``n`` is a number that is
+only incremented.
 """
 
 from collections.abc import Callable, Iterable
@@ -35,10 +31,10 @@ READINGS: Final = {
     "bitmap": "bitmap.positions",
     "hyperloglog": "hyperloglog.blocks",
 }
-"""By type, the call that returns all there is."""
+"""The call that reads a whole collection, by type."""
 
 _MIXED: Final = "mixed"
-"""A key that is asked for as several types, and as a plain value."""
+"""A key that is used as several types and as a plain value."""
 _READ_SHARE: Final = 0.25
 _BULK_COUNT: Final = (40, 120)
 _EARLIER: Final = 12
@@ -68,7 +64,7 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
 
 
 def types_of(operations: Iterable[Operation]) -> dict[bytes, str]:
-    """Return the type of every key that calls took for one type, and nothing else wrote to."""
+    """Return the type of every key that was only ever used as one collection type."""
     types: dict[bytes, set[str]] = {}
     for operation in operations:
         if operation.kind is OperationKind.CALL:
@@ -159,7 +155,7 @@ def _sorted_set(stream: Stream, number: int, earlier: int, count: int) -> _Drawn
     if kind == "remove":
         return "sorted_set.remove", [[_one(stream, earlier)]]
     if kind == "increment":
-        # Numbers are far above all else, so that nobody pops them.
+        # Numbers score far above the other members, so that they are never popped.
         return "sorted_set.increment", [b"n%d" % stream.integer(0, 1), stream.choice([1e6, 1e6, 5e6])]
     return "sorted_set.pop_min", [1]
 
@@ -181,7 +177,7 @@ def _list(stream: Stream, number: int, earlier: int, count: int) -> _Drawn:
 
 
 def _bitmap(stream: Stream, number: int, earlier: int, count: int) -> _Drawn:
-    """Bits of calls lie in one chunk of 4,096 after the other in turn; the last bits of the first are contended."""
+    """Calls use the 4,096-bit chunks in turn. The last bits of the first chunk are contended."""
     kind = stream.weighted([("set", 5), ("clear", 1), ("contended", 2)])
     if kind == "contended":
         return "bitmap.set", [4_095 - stream.integer(0, _CONTENDED - 1), stream.chance(0.6)]

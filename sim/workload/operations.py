@@ -1,12 +1,8 @@
-"""What clients do: a list of operations that is data, drawn from the options, each from a stream of its own.
+"""The workload: a list of operations drawn from the options.
 
-What: ``draw`` lays operations over the safety phase at the drawn rate and mix; ``Operation`` is one of them.
-
-Invariant: an operation depends on the options and its own number alone. Leaving one out (shrinking does) changes no
-other. Every value written is written by one operation only, which its first bytes name, so a read tells which write it
-saw.
-
-Why a skewed choice of keys: conflicts and races need operations that meet; half of all go to the first keys.
+An operation depends only on the options and its number, so shrinking can drop one without changing the others.
+Every value starts with its operation's number, so a read shows which write it saw. Half of the operations go to the
+first few keys, to provoke conflicts.
 """
 
 from typing import Any
@@ -38,13 +34,13 @@ _SUBSCRIPTION_NUMBER = 900_000
 """Subscriptions are numbered from here."""
 _SUBSCRIBED_WITHIN_S = 6.0
 _FIRST_SETTINGS_NUMBER = 950_000
-"""Settings with which namespaces begin are numbered from here."""
+"""Initial namespace settings are numbered from here."""
 _CONFIGURED_WITHIN_S = 1.0
 _PATTERNS = (b"k?", b"k1*", b"*2", b"k0", b"*")
 _CHANGES = (15, 15, int(KeyChange.SET | KeyChange.DELETE), int(KeyChange.EXPIRE | KeyChange.EVICT))
 
 THINK_LIMIT_S = 3.0
-"""So long a fill takes to load its value, at most."""
+"""The longest time that a fill takes to load its value."""
 
 _KEYLESS = frozenset({
     OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH, OperationKind.SCAN,
@@ -58,23 +54,27 @@ _MAY_LEAVE_LEVEL = frozenset({
     OperationKind.GET, OperationKind.SET, OperationKind.SET_IF_ABSENT, OperationKind.SET_IF_PRESENT,
     OperationKind.SET_IF_VERSION, OperationKind.GET_AND_SET,
 })  # fmt: skip
-"""What is answered with a receipt, which tells the level that the namespace said."""
+"""Operations that can use the namespace's default level, because their receipt reports it."""
 _WITHOUT_SESSION = frozenset({OperationKind.FILL, OperationKind.SCAN, OperationKind.CONFIGURE})
 _SESSION_SHARE = 0.7
 
 
 @attrs.frozen
 class Operation:
-    """One call to come; ``at_s`` counts from the begin of the safety phase.
+    """One planned call. ``at_s`` counts from the start of the safety phase.
 
-    ``arguments``: ``level`` (int; 0 for the one that the namespace says), ``value`` (bytes), ``ttl_s``, ``delta``,
-    ``full`` (a read that asks for everything there is to know), ``tags`` (list of bytes) of a value, ``think_s``
-    between the two steps of a fill, ``tag`` or ``pattern`` to invalidate, ``prefix`` of a scan or subscription,
-    ``changes`` of which it tells, ``lasts_s`` after which it is closed and another begun, ``settings`` of a namespace,
-    ``sliding`` of a value with a time to live, as the kind needs them; the number of the ``session`` that does it. What
-    concerns no single key has an empty one. A write on condition of a version uses the one its client saw last, and
-    reads instead when it has seen none. Of a subscription, ``client`` counts the subscribers. A scan may have a
-    ``pattern`` as well, and the ``count`` of keys in a page.
+    ``arguments`` holds, depending on the kind:
+
+    - ``level`` (0 for the namespace's default) and the number of the ``session``;
+    - ``value``, ``ttl_s``, ``sliding``, ``tags`` and ``delta`` of a write, and ``think_s`` between the steps of a
+      fill;
+    - ``full`` for a read that requests all metadata;
+    - ``tag`` or ``pattern`` of an invalidation, and ``settings`` of a namespace;
+    - ``prefix``, ``pattern`` and page size ``count`` of a scan;
+    - ``prefix`` and ``changes`` of a subscription, which is replaced after ``lasts_s``.
+
+    ``key`` is empty if there is no single key. For a subscription, ``client`` is the subscriber's index. A
+    compare-and-set uses the version that its client saw last, and becomes a read if there is none.
     """
 
     number: int
@@ -97,7 +97,7 @@ def namespaces_of(options: Options) -> tuple[str, ...]:
 
 
 def plain_key(options: Options, index: int) -> bytes:
-    """Return a key that is no counter, qualified by the namespace that it is dealt to."""
+    """Return the qualified key of a plain value."""
     return qualify(namespaces_of(options)[index % (options.namespaces + 1)], b"k%d" % index)
 
 
@@ -125,7 +125,7 @@ def draw(options: Options, draws: Draws) -> tuple[Operation, ...]:
 
 
 def _first_settings(options: Options, draws: Draws) -> list[Operation]:
-    """Return the orders that give namespaces the settings with which they begin."""
+    """Return the operations that set the initial namespace settings."""
     orders = []
     for index, name in enumerate(namespaces_of(options)):
         stream = draws.stream("first settings", index)
@@ -189,7 +189,7 @@ def _operation(options: Options, draws: Draws, number: int, step_s: float) -> Op
 
 
 def _in_session(options: Options, stream: Stream, operation: Operation) -> Operation:
-    """Return the operation as one of a session's, as most are where there are sessions."""
+    """Assign most operations to a session, if the run has any."""
     if operation.kind in _WITHOUT_SESSION or not stream.chance(_SESSION_SHARE):
         return operation
     session = stream.integer(0, options.sessions - 1)
@@ -197,14 +197,14 @@ def _in_session(options: Options, stream: Stream, operation: Operation) -> Opera
 
 
 def some_tags(options: Options, stream: Stream) -> list[bytes]:
-    """Return the tags of one write, none for most where few values have any."""
+    """Return the tags of one write, which may be none."""
     if not stream.chance(options.tag_share):
         return []
     return sorted(stream.sample(tags_of(options), stream.weighted([(1, 3), (2, 1)])))
 
 
 def _about_many(options: Options, kind: OperationKind, draws: Draws, number: int) -> dict[str, Any]:
-    """Return the arguments of what concerns no single key; the prefix of a scan is qualified."""
+    """Return the arguments of an operation without a single key. A scan's prefix is qualified."""
     stream = draws.stream("about", number)
     name = stream.choice(namespaces_of(options))
     if kind is OperationKind.SCAN:

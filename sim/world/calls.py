@@ -1,11 +1,7 @@
-"""From an operation of the workload to calls of the product's client, one after the other.
+"""Turns a workload operation into a sequence of client calls.
 
-What: ``first_call`` builds the call with which an operation begins. ``following`` looks at the answer to a call and
-returns what comes next, and after how long: a fill is a read whose miss gives a token, a pause in which the value is
-loaded, and a set with that token. Scans make several calls at once, and are in ``scans``.
-
-Invariant: an operation whose ``following`` is None has ended. Calls are those of ``dynacache.client.requests``, where
-it has one of the kind.
+A fill takes two: a read whose miss returns a token, and after a pause a set with that token. Scans make concurrent
+calls, and are in ``scans``.
 """
 
 from collections.abc import Mapping
@@ -115,7 +111,7 @@ def _write(
 
 
 def _asks_for_level(given: Mapping[str, Any]) -> bool:
-    """Return whether only a receipt can tell the level of an operation: its namespace says it, and no session."""
+    """Return whether only a receipt can reveal an operation's level, because it uses the namespace's default."""
     return not given.get("level") and "session" not in given
 
 
@@ -131,7 +127,7 @@ def _part(requests: Requests, write: Write) -> Call[Any]:
 
 
 def _named(requests: Requests, qualified: bytes) -> tuple[Requests, bytes]:
-    """Return what builds calls in the namespace of a key, and the key as an application would name it."""
+    """Return the request builder of a key's namespace, and the unqualified key."""
     if not qualified:
         return requests, qualified
     name, key = split(qualified)

@@ -1,13 +1,8 @@
-"""Clients as state machines over the product's own client core: routing, protocol, retries, decoding.
+"""Simulated clients, which run workload operations and record their outcomes.
 
-What: ``SimClient`` is a host of the network. ``start`` takes one operation of the workload through attempts until it
-has an answer or a final error, and hands its ``OperationRecord`` to ``finished``.
-
-Invariant: what is decided (where to ask, how long to wait, whether to try again, what an answer means) is decided by
-``dynacache.client``; here are only streams and timers, as in ``runtime/clients``. Every call ends by its deadline.
-
-Why a record is made at the end: until then nobody knows whether the call was lost with the run; those are recorded by
-``unfinished`` with an unknown outcome.
+Routing, timeouts, retries and decoding all come from ``dynacache.client``. This module adds only streams and
+timers. Every call ends by its deadline, and those still running at the end of a run are recorded with an unknown
+outcome.
 """
 
 from collections.abc import Callable
@@ -131,7 +126,7 @@ class SimClient:
         return running
 
     def unfinished(self) -> list[OperationRecord]:
-        """Return records of what has not ended: its fate is unknown."""
+        """Return records with an unknown outcome for the operations still running."""
         lost = [(each.operation, each.record(None, None, Outcome.UNKNOWN, None, {})) for each in self.running.values()]
         return [each for operation, record in lost for each in records_of(operation, record)]
 
@@ -189,7 +184,7 @@ class SimClient:
         self.heap.at(deadline_s, self._expire, link)
 
     def _ended(self, running: Running, error: DynacacheError | None) -> None:
-        """An attempt is over: with a reply, or with an error of our own."""
+        """Handle the end of an attempt: a reply, or a local error."""
         call = running.call
         is_unheard = error is not None and call.message[0] == GET
         self.recorder.reads_unheard += is_unheard or reads_collection(call.message)
@@ -232,7 +227,7 @@ class SimClient:
         return True
 
     def _finish(self, running: Running) -> None:
-        """A call is over."""
+        """Handle the end of a call."""
         if running.scan is not None:
             if running.scan.ended():
                 self._scan_on(running, running.scan)
@@ -267,17 +262,17 @@ class SimClient:
     # Streams
 
     def accept(self, end: End) -> bool:
-        """Nobody dials a client."""
+        """Clients accept no connections."""
         return False
 
     def datagram(self, payload: bytes, address: Address) -> None:
-        """Nobody gossips with a client."""
+        """Clients receive no datagrams."""
 
     def blocked(self, end: End, blocked: bool) -> None:
-        """A client only waits."""
+        """Clients ignore backpressure."""
 
     def arrived(self, end: End, data: bytes | None) -> None:
-        """Take what a node sent."""
+        """Handle data from a node."""
         link: _Link = end.state
         self.recorder.delivered(1000 + self.index, 1 if data else 0, 0, data or b"")
         if data is None:

@@ -1,13 +1,7 @@
-"""Wall clocks: each machine has its own, wrong in its own way.
+"""Each machine's wall clock, with an offset that can jump and a drift in parts per million.
 
-What: ``WallClock`` turns virtual seconds into the milliseconds since 1970 that its machine believes in: an offset that
-may jump, and a drift in parts per million.
-
-Invariant: a change of drift makes no jump: the reading goes on from where it is. A jump back makes the reading go
-back, as a real clock's does; nothing else does.
-
-Why apart from the heap: intervals are measured by the monotonic clock, which is right everywhere; only expiry, hybrid
-clocks and the stamps of datagrams see this one.
+Changing the drift causes no jump. Only expiry, hybrid clocks and datagram timestamps use this clock. Intervals use
+the monotonic clock, which is always correct.
 """
 
 import attrs
@@ -17,7 +11,7 @@ from .heap import START_S
 __all__ = ["WALL_START_MS", "WallClock"]
 
 WALL_START_MS = 1_700_000_000_000
-"""What a right clock shows at ``START_S``."""
+"""The correct wall-clock time at ``START_S``."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -40,7 +34,7 @@ class WallClock:
         self.drift_ppm = drift_ppm
 
     def correct(self, now_s: float) -> None:
-        """Set the clock right."""
+        """Set the clock to the correct time."""
         self.offset_ms = self.drift_ppm = 0.0
         self._base_s, self._base_ms = START_S, float(WALL_START_MS)
 

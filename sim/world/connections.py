@@ -1,13 +1,7 @@
-"""The connections of one machine: hellos, frames, deadlines; what a runtime does around a core, without sockets.
+"""One machine's connections: handshakes, framing and deadlines. It mirrors ``dynacache.server.transport``.
 
-What: ``Connections`` numbers the ends of a machine's streams, drives each hello with the product's own machines, cuts
-bytes into messages, and gathers what the core is to hear in its next turn: ``received`` and ``inputs``.
-
-Invariant: the core hears ``Connected`` once the hello is done and ``Disconnected`` exactly once after that; nothing
-that a stranger sends reaches it. A connection's number is never used again.
-
-Why a second runtime beside the product's: the product's runtime waits on sockets and clocks. What is decided here is
-little, and follows it step by step (runtime/transport.py).
+The core gets ``Connected`` after the handshake and ``Disconnected`` exactly once after that, and nothing from an
+unauthenticated connection. Connection numbers are never reused.
 """
 
 from collections.abc import Callable
@@ -43,7 +37,7 @@ class Connection:
     expected_node_id: NodeId | None
     reader: FrameReader
     ended: Callable[[], None] | None = None
-    """Called when it is over."""
+    """Called when it closes."""
     role: Role = Role.CLIENT
     node_id: NodeId | None = None
     name: str = "client"
@@ -53,7 +47,7 @@ class Connection:
 
 @attrs.define(eq=False, repr=False)
 class Connections:
-    """All of one machine's connections in one life of its process."""
+    """The connections of one process."""
 
     heap: Heap
     network: Network
@@ -72,7 +66,7 @@ class Connections:
         expected_node_id: NodeId | None = None,
         ended: Callable[[], None] | None = None,
     ) -> Connection:
-        """Take over an open stream; an initiator's hello is sent at once."""
+        """Take over an open stream. An initiator sends its HELLO at once."""
         self._last_number = number = self._last_number + 1
         outbound = isinstance(hello, Initiator)
         reader = FrameReader(HELLO_LIMIT_BYTES)
@@ -86,7 +80,7 @@ class Connections:
         return connection
 
     def arrived(self, connection: Connection, data: bytes | None) -> None:
-        """Take what came on a connection."""
+        """Handle data from a connection."""
         if data is None:
             self.lose(connection)
             return
@@ -102,7 +96,7 @@ class Connections:
             self.heap.after(FRAME_TIMEOUT_S, self._check_frame, connection, connection.frames_seen)
 
     def open_links(self) -> list[Input]:
-        """Return what a core that takes over must be told of: every connection that is open."""
+        """Return a ``Connected`` input for every open connection, for a core that takes over."""
         return [
             Connected(each.number, each.role, each.node_id, each.outbound)
             for each in self.by_number.values()
@@ -110,19 +104,19 @@ class Connections:
         ]
 
     def refuse(self, connection: Connection, error: DynacacheError) -> None:
-        """Tell the other end why, and close."""
+        """Send the reason for a refusal, and close."""
         if not isinstance(connection.hello, Initiator):
             self.network.send(connection.end, frame_of_messages([refusal_of(error)]))
         self.close(connection)
 
     def close(self, connection: Connection) -> None:
-        """Close after what was sent."""
+        """Close after the pending output."""
         if self.by_number.pop(connection.number, None) is not None:
             self.network.close(connection.end)
             self._report_end(connection)
 
     def lose(self, connection: Connection) -> None:
-        """The stream is over."""
+        """Handle the end of a stream."""
         if self.by_number.pop(connection.number, None) is not None:
             self.network.close(connection.end)
             self._report_end(connection)
@@ -142,7 +136,7 @@ class Connections:
             connection.ended()
 
     def _greet(self, connection: Connection, data: bytes) -> list[Message]:
-        """Let the hello go on; return the messages behind it."""
+        """Continue the handshake, and return the messages that follow it."""
         reader, hello = connection.reader, connection.hello
         assert hello is not None
         replies: list[Message] = []

@@ -1,11 +1,7 @@
-"""Looking at nodes: gauges along the way, and what each holds at the end.
+"""Gauges of the nodes during a run, and snapshots at its end.
 
-What: ``gauge`` reads the sizes that have limits; ``snapshot`` copies everything a node holds.
-
-Invariant: looking changes nothing, neither in the node nor in the trace. What is read here is never asked of the node
-itself: its own report could share its own mistake.
-
-Why a recount only now and then: it visits every entry.
+Reading them changes neither the node nor the trace. They do not use the node's own reports, which could share its
+bugs. A recount visits every entry, so it is done only occasionally.
 """
 
 from collections.abc import Iterable
@@ -69,7 +65,7 @@ def gauge(machine: Machine, node: Node, at_s: float, *, recount: bool) -> Gauge:
 
 
 def _queues(node: Node) -> dict[str, tuple[int, int]]:
-    """Return how much waits for subscribers, each with its limit."""
+    """Return the size and limit of the subscribers' queues."""
     events = node.observed.key_events
     subscriptions = events.subscriptions.values()
     waiting = max((len(each._queue) for each in subscriptions), default=0)
@@ -90,7 +86,7 @@ def _shares(node: Node) -> dict[str, float]:
 
 
 def _group_bytes(node: Node, shares: Iterable[str]) -> dict[str, int]:
-    """Return what keys and values take of each namespace with a share, by visiting everything."""
+    """Count the bytes of keys and values in each namespace that has a memory share."""
     sizes = dict.fromkeys(shares, 0)
     if not sizes:
         return sizes
@@ -104,7 +100,7 @@ def _group_bytes(node: Node, shares: Iterable[str]) -> dict[str, int]:
 
 
 def _group_limits(node: Node, shares: dict[str, float], statistics: StorageStatistics) -> dict[str, int]:
-    """Return what those may take at most of the bytes that entries may have beside all else."""
+    """Return the byte limits of those namespaces."""
     entries_bytes = max(0, statistics.limit_bytes - statistics.usage.total_bytes + node.engine.store.held()[1])
     return {name: int(share * entries_bytes) for name, share in shares.items()}
 
@@ -132,7 +128,7 @@ def repair_spent(nodes: Iterable[Node]) -> dict[str, int]:
 
 
 def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
-    """Return what tombstones take that deletes have left; those of expired values may pass their share."""
+    """Return the bytes of tombstones from deletes. Those of expired values may exceed their share."""
     total_bytes = statistics.usage.tombstones_bytes
     if total_bytes <= statistics.tombstone_limit_bytes:
         return total_bytes
@@ -145,7 +141,7 @@ def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
 
 
 def _largest_bytes(engine: Engine) -> int:
-    """Return what the largest entry costs: by so much a store may pass its limit."""
+    """Return the size of the largest entry, by which a store may exceed its limit."""
     sizes = (
         object_bytes(len(key)) + object_bytes(len(record))
         for partition in chain(*engine.store.partitions)
@@ -155,8 +151,7 @@ def _largest_bytes(engine: Engine) -> int:
 
 
 def snapshot(machine: Machine, node: Node, left_out: Iterable[bytes] = ()) -> NodeSnapshot:
-    """Return all that one node holds, what it remembers of the keys that were ``left_out`` somewhere, evicted or only
-    witnessed, and which of them it had no room for itself."""
+    """Return a node's contents, what it remembers of the keys ``left_out`` somewhere, and which of those it refused."""
     engine, members = node.engine, node.members
     items = (item for partition in chain(*engine.store.partitions) for item in engine.store.items(partition))
     records = {without_factor(key): record for key, record in items}
@@ -191,8 +186,7 @@ def inside_of(node: Node, key: bytes) -> bytes:
 
 
 def _remembered(node: Node, keys: Iterable[bytes]) -> dict[bytes, int]:
-    """Return, of those keys that a node does not hold, the time of the version that it knows to be evicted; also when
-    that has expired since (seed 3866)."""
+    """Return the timestamp of the known eviction of each absent key, even if that version has since expired."""
     shift = node.members.placement.shift
     inside = {key: inside_of(node, key) for key in keys}
     times = {
@@ -202,7 +196,7 @@ def _remembered(node: Node, keys: Iterable[bytes]) -> dict[bytes, int]:
 
 
 def refused(machine: Machine) -> frozenset[bytes]:
-    """Return the keys for which the store of a machine's process last refused what it was to merge."""
+    """Return the keys whose latest merge a machine's store refused."""
     observer = machine.process.observer if machine.process is not None else None
     return frozenset() if observer is None else frozenset(map(without_factor, observer.refused))
 

@@ -1,13 +1,7 @@
-"""The event heap: virtual time, and what happens when.
+"""The event heap, whose ``now_s`` is the only clock of a run.
 
-What: ``Heap.at`` and ``after`` put a call on the heap; ``run`` makes calls in the order of their time until a moment or
-until told to stop. ``now_s`` is the only clock of a run.
-
-Invariant: time never goes back. Calls of the same moment are made in the order in which they were put on the heap, so
-the order never depends on what the functions are.
-
-Why plain tuples: the comparison of (time, number) is decided in C, and a run makes some thousand calls for each virtual
-second of a busy cluster.
+Simultaneous calls run in the order in which they were scheduled. Entries are plain tuples, so that they are
+compared in C.
 """
 
 from collections.abc import Callable
@@ -19,7 +13,7 @@ import attrs
 __all__ = ["START_S", "Heap"]
 
 START_S = 100.0
-"""The virtual second at which a run begins; away from 0, because real clocks are."""
+"""The virtual time at which a run starts. It is not 0, because real clocks do not start there either."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -30,12 +24,12 @@ class Heap:
     calls: int = 0
     """Calls made so far."""
     halted: bool = False
-    """Set to end ``run`` after the present call."""
+    """Set to stop ``run`` after the current call."""
     _items: list[tuple[float, int, Callable[..., object], tuple[Any, ...]]] = attrs.field(factory=list)
     _number: int = 0
 
     def at(self, at_s: float, function: Callable[..., object], *arguments: Any) -> None:
-        """Call ``function(*arguments)`` at a moment; at once, but later than all present calls, if that has passed."""
+        """Schedule ``function(*arguments)``. A time in the past means now, after the calls that are already due."""
         self._number = number = self._number + 1
         heappush(self._items, (max(self.now_s, at_s), number, function, arguments))
 

@@ -1,15 +1,11 @@
-"""The network: streams that stay in order, datagrams that promise nothing, and everything that can befall them.
+"""The simulated network: ordered streams, unreliable datagrams, and their faults.
 
-What: hosts are named; each has a handler. ``dial`` makes a stream of two ``End`` s; ``send`` moves bytes from one end
-to the other; ``datagram`` moves one packet. Directed pairs of hosts may be cut; rates of loss, duplication,
-reordering and corruption, and extra delays of hosts, may be raised for a while.
+Stream data arrives whole and in order, or the stream ends. A network partition holds it back, as retransmission
+does, and breaks the stream after ``UNACKNOWLEDGED_LIMIT_S``. Datagrams can be lost, reordered, duplicated or
+corrupted. Each direction has its own random streams.
 
-Invariant: what is sent on a stream arrives whole and in order, or the stream ends; a cut holds it back, as a
-retransmission does, and breaks the stream when that has lasted ``UNACKNOWLEDGED_LIMIT_S``. A datagram is lost, late,
-early, doubled or changed in a bit as drawn. Each direction draws from streams of its own (see ``draws``).
-
-Corruption on a stream hits the header of a frame, never a payload: TCP's own checksum makes a silent change of content
-a matter that no cache protects from, while a peer that talks nonsense must do no harm.
+Stream corruption hits only frame headers. TCP's checksum is trusted for payloads, but a peer that sends nonsense
+must do no harm.
 """
 
 from collections.abc import Callable
@@ -27,31 +23,31 @@ Address = tuple[str, int]
 
 CONNECT_TIMEOUT_S = 3.0
 UNACKNOWLEDGED_LIMIT_S = 30.0
-"""How long a stream waits for what it has sent to arrive; the product sets the same on its sockets."""
+"""How long sent data may stay unacknowledged. The product sets the same limit on its sockets."""
 _RETRANSMIT_S = 0.2
 _REORDER_S = 0.05
 _DUPLICATE_S = 5.0
 
 
 class Host(Protocol):
-    """Whoever stands at a network address."""
+    """A receiver at a network address."""
 
     name: str
 
     def accept(self, end: "End") -> bool:
-        """Take a stream that somebody dialled; False refuses it."""
+        """Accept an incoming stream, or return False to refuse it."""
         ...
 
     def arrived(self, end: "End", data: bytes | None) -> None:
-        """Take bytes of a stream; None when the other end is gone."""
+        """Handle stream data. None means that the other end closed."""
         ...
 
     def datagram(self, payload: bytes, address: Address) -> None:
-        """Take a datagram."""
+        """Handle a datagram."""
         ...
 
     def blocked(self, end: "End", blocked: bool) -> None:
-        """Hear that a stream's unsent bytes passed the high-water mark, or drained."""
+        """Called when a stream's unsent bytes pass the high-water mark, or drain."""
         ...
 
 
@@ -64,12 +60,12 @@ class End:
     other: "End | None" = None
     open: bool = True
     taken: bool = False
-    """Its host knows of it; what comes before that can only be the end."""
+    """Its host has been given this end. Only a close can arrive before that."""
     number: int = 0
     state: Any = None
     last_arrival_s: float = 0.0
     held: list[bytes | None] = attrs.field(factory=list)
-    """What a cut keeps back; None is the end of the stream."""
+    """Data held back by a network partition. None is the end of the stream."""
     held_bytes: int = 0
     is_blocked: bool = False
     high_water_bytes: int = 32 * 1024 * 1024
@@ -87,14 +83,14 @@ class Network:
     """loss, duplicate, reorder, corrupt: the rates in force."""
     hosts: dict[Address, Host] = attrs.field(factory=dict)
     cuts: dict[tuple[str, str], int] = attrs.field(factory=dict)
-    """(source, target) to the number of reasons why nothing gets through."""
+    """The number of active faults that block each (source, target)."""
     extra_s: dict[str, float] = attrs.field(factory=dict)
     """Extra delay of all that a host sends or is sent."""
     silent: set[str] = attrs.field(factory=set)
-    """Hosts that are gone without a word: nothing answers there, not even a refusal."""
+    """Hosts that are powered off and send nothing, not even a refusal."""
     lost: int = 0
     calm: bool = True
-    """No loss or corruption of streams, no cut, no extra delay: the short way."""
+    """No fault affects streams, so the fast path applies."""
     _ends: dict[str, dict[End, None]] = attrs.field(factory=dict)
     _dials: dict[tuple[str, str, str], int] = attrs.field(factory=dict)
     _packets: dict[tuple[str, str], Stream] = attrs.field(factory=dict)
@@ -166,16 +162,16 @@ class Network:
             self._forget(end)
 
     def close(self, end: End) -> None:
-        """Close this end; the other one hears of it after everything that was sent."""
+        """Close this end. The other one sees that after the pending data."""
         if not end.open:
             return
         self._forget(end)
         self.send(end, None)
 
     def abandon(self, host: Host, silent: bool = False) -> list[End]:
-        """The host is gone without a word: its ends are closed and the others are not told. Returns the others.
+        """Close a host's ends without notifying the other ends, and return those.
 
-        ``silent``: its kernel is gone too, and with it what a cut has kept back.
+        With ``silent`` its kernel is gone too, including the data that a network partition held back.
         """
         others = []
         for end in list(self._ends.get(host.name, ())):
@@ -188,13 +184,13 @@ class Network:
         return others
 
     def reset(self, first: str, second: str) -> None:
-        """Break every stream between two hosts now; what was under way is lost."""
+        """Break every stream between two hosts, and lose the data in flight."""
         for end in list(self._ends.get(first, ())):
             if end.open and end.other is not None and end.other.host.name == second:
                 self.break_stream(end)
 
     def break_stream(self, end: End) -> None:
-        """Both ends learn at once that the stream is no more."""
+        """Break a stream at both ends at once."""
         for each in (end, end.other):
             if each is not None and each.open:
                 self.heap.at(self.heap.now_s, self._arrive, each, None)
@@ -203,15 +199,15 @@ class Network:
         end.open = False
         self._ends.get(end.host.name, {}).pop(end, None)
 
-    # Cuts
+    # Network partitions
 
     def cut(self, source: str, target: str) -> None:
-        """Let nothing through from one host to another, for one more reason."""
+        """Block traffic from one host to another. Calls are counted."""
         self.cuts[source, target] = self.cuts.get((source, target), 0) + 1
         self.settle()
 
     def mend(self, source: str, target: str) -> None:
-        """Take one reason back; with the last one, what was held goes on its way."""
+        """Undo one `cut`. After the last, the held data is delivered."""
         left = self.cuts[source, target] - 1
         if left:
             self.cuts[source, target] = left
@@ -222,13 +218,13 @@ class Network:
             if end.held and end.other is not None and end.other.host.name == target:
                 self._release(end)
         for each in list(self._ends.get(target, ())):
-            # Ends that were closed behind the cut still owe the word of it.
+            # Ends that were closed during the partition still have to deliver their close.
             other = each.other
             if other is not None and not other.open and other.held and other.host.name == source:
                 self._release(other)
 
     def settle(self) -> None:
-        """Look again whether the short way will do."""
+        """Recompute ``calm``."""
         streams = self.rates.get("loss", 0.0) or self.rates.get("corrupt", 0.0)
         self.calm = not (self.cuts or streams or self.extra_s)
 

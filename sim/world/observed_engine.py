@@ -47,7 +47,7 @@ def observe_engine(engine: Engine, observer: Observer) -> None:
             observer.changed("", key, after, _CAUSES[cause])
 
     def is_nearly_reaped(record: bytes) -> bool:
-        """Repair hands such a tombstone to nobody."""
+        """Repair does not send such a tombstone."""
         last_s = (observer.node.turn.now_ms + NEAR_MS) // 1000 - engine.store.reaper.grace_s
         return is_tombstone(record) and deleted_s(record) <= last_s
 

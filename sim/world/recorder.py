@@ -1,13 +1,7 @@
-"""What a run leaves behind: the rolling hash of its trace, its global order, and its events.
+"""Records a run's events in a global order, and hashes its trace.
 
-What: ``Recorder`` numbers calls, returns and changes; takes notes, events of machines, tables and traffic; and hashes
-every delivery as it happens.
-
-Invariant: the hash covers the time, the receiver and the bytes of each delivery, and every event that is kept. Two
-runs with one hash have done the same things in the same order.
-
-Why the bytes themselves and not only identifiers: a set that is iterated in the order of its hashes changes bytes long
-before it changes anything that a coarser trace would show.
+The hash covers every event, and the time, receiver and bytes of every delivery. Hashing the bytes reveals
+nondeterminism, such as set iteration order, long before a coarser trace would.
 """
 
 from collections import Counter
@@ -44,7 +38,7 @@ _pack = Struct(">dHHI").pack
 
 @attrs.define(eq=False, repr=False)
 class Recorder:
-    """The memory of one run."""
+    """The recording of one run."""
 
     heap: Heap
     sequence: int = 0
@@ -99,16 +93,16 @@ class Recorder:
         self._update(_pack(self.heap.now_s, receiver, kind, number) + data)
 
     def hashed(self, *what: object) -> None:
-        """Hash something rare."""
+        """Hash a rare event."""
         self._update(repr((self.heap.now_s, *what)).encode())
 
     def machine(self, node_id: str, kind: str, incarnation: int = 0, **detail: Any) -> None:
-        """Keep an event of a machine."""
+        """Record a machine event."""
         self.machines.append(MachineEvent(self.next_sequence(), self.heap.now_s, node_id, kind, incarnation, detail))
         self.hashed(node_id, kind, incarnation)
 
     def note(self, node_id: str, note: Note) -> None:
-        """Keep a node's note; a change of mind about a member also becomes a membership event."""
+        """Record a node's note, and a membership event if it reports a member's new state."""
         now_s = self.heap.now_s
         self.coverage[f"note {note.event}"] += 1
         if note.event == "member.changed":
@@ -123,7 +117,7 @@ class Recorder:
             self.hashed(node_id, note.event)
 
     def phase(self, name: str, repair: Mapping[str, int] = _NOTHING) -> None:
-        """Close the account of the present phase, with what repair did in it, and begin the next."""
+        """Close the current phase's traffic and repair counts, and begin the next phase."""
         now_s = self.heap.now_s
         self.traffic.append(
             Traffic(self._phase, self._phase_began_s, now_s, dict(self.messages), dict(self.wire_bytes), **repair)

@@ -1,14 +1,11 @@
-"""Whether a cluster has come to rest: nothing is under way any more, and the owners of each partition hold the same.
+"""Checks, without changing anything, whether a cluster has converged.
 
-What: ``unfinished`` names the first thing that is still to come, in words, or returns nothing; ``differing`` names two
-owners of a partition whose trees differ although neither has settled a difference there.
+A converged cluster has one member table and one catalogue, and no ring change, hint or request in progress. No
+partition is warming, stale or departing, every clock is trusted and every store is swept. The owners' Merkle trees
+are equal, except where a full store explains the difference.
 
-Invariant: looking changes nothing. A cluster of which ``unfinished`` says nothing has one member table, no change of
-it under way, no hint, no request, no partition that is filled, stale or departing, every clock trusted, one catalogue,
-every store swept, and trees that are equal wherever they are not known to differ for good (a full store).
-
-Why trees as well as records: a judge compares the records; what is forgotten, evicted or deleted shows in trees alone,
-and a tree that differs makes repair work for ever.
+The checkers compare records, but evictions and forgotten deletes show only in the trees, and trees that differ
+would keep anti-entropy busy forever.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -31,10 +28,9 @@ _CHANGING = TRANSITIONS | {MemberState.REMOVING}
 
 
 def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], *, trees: bool = True) -> str:
-    """Return what these nodes, all that run, have not finished; ``trees``: also compare what they hold.
+    """Describe the running nodes' first unfinished work, if any. ``trees`` also compares their data.
 
-    ``refused`` are the keys that each node's full store had no room to merge: what waits for that is no work left, as
-    long as there is no room.
+    ``refused`` holds the keys that each full store could not merge. They do not count while it has no room.
     """
     full = {
         partition_of_key(inside_of(node, key), node.members.placement.shift)
@@ -55,7 +51,7 @@ def unfinished(nodes: Sequence[Node], refused: Mapping[str, Collection[bytes]], 
 
 
 def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], full: set[int]) -> str:
-    """Return what one node has still to do; ``waited_for``: whether each has room now, and what it has refused."""
+    """Describe one node's unfinished work. ``waited_for`` holds whether each node has room, and what it refused."""
     engine, ring = node.engine, node.ring.progress()
     counts = {
         "hints": sum(
@@ -87,20 +83,23 @@ def _own(node: Node, waited_for: Mapping[str, tuple[bool, Collection[bytes]]], f
 
 
 def _waits_for_room(key: bytes, record: bytes, admits: bool, refused: Collection[bytes]) -> bool:
-    """Return whether a hint waits until its target has room. One that has room again will be brought what it refused,
-    when the pause before the hints has passed (seed 673); tombstones have a share of their own, which may be full."""
+    """Return whether a hint is waiting for room at its target.
+
+    A target with room gets what it refused after the replay pause. Tombstones have their own share, which may be
+    full.
+    """
     return key in refused and (not admits or is_tombstone(record))
 
 
 def lasting_entries(node: Node, now_ms: int) -> dict[bytes, tuple[int, bytes]]:
-    """Return a node's catalogue without epochs whose time is over: each node forgets those when it comes to it."""
+    """Return a node's catalogue without expired invalidation markers, which each node drops at its own pace."""
     least = now_ms - node.epochs.retention_ms
     entries = node.catalogue.entries
     return {name: entry for name, entry in entries.items() if name[:1] != EPOCH_PREFIX or entry[0] >> 16 >= least}
 
 
 def _shared_entries(node: Node, nodes: Sequence[Node], now_ms: int) -> dict[bytes, tuple[int, bytes]]:
-    """Return the entries that all nodes must hold. Each node retires epochs by itself."""
+    """Return the entries that all nodes must hold. Each node retires invalidation markers by itself."""
     return {
         name: entry
         for name, entry in lasting_entries(node, now_ms).items()

@@ -1,9 +1,7 @@
-"""An operation while a client carries it out, and the record that it leaves.
+"""An operation in progress, and its record for the checkers.
 
-What: ``Running`` holds its present call; ``record`` turns it into what the judges read.
-
-Invariant: a record says what was really done: a fill that never had a token is a read, and a level that was left to the
-namespace is the one of the receipt.
+The record shows what really happened: a fill that got no token is a read, and a default level is the one in the
+receipt.
 """
 
 from collections.abc import Mapping
@@ -26,7 +24,7 @@ _NOT_RECORDED = ("level", "full", "session", "pipeline")
 OF_A_VERSION = frozenset({
     OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,
 })  # fmt: skip
-"""Operations that name the version which their client saw last."""
+"""Operations that send the version which their client saw last."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -51,16 +49,16 @@ class Running:
     token_sequence: int = 0
     """When a fill was given its token."""
     scan: SimScan | None = None
-    """Of a scan each call runs as a copy of this."""
+    """Each call of a scan runs as a copy of this operation."""
     batch: "Batch | None" = None
 
     def record(
         self, sequence: int | None, now_s: float | None, outcome: Outcome, result: Any, metadata: dict[str, Any]
     ) -> OperationRecord:
-        """Return what the judges see of it; without a moment if it has not ended. Adds to ``metadata``."""
+        """Return the operation's record, without a return time if it is still running. Adds to ``metadata``."""
         operation, kind, session = self.operation, self.kind, self.session
         if kind is OperationKind.FILL and not self.token_sequence:
-            kind = OperationKind.GET  # it found something, or never came to the point of writing
+            kind = OperationKind.GET  # it found a value, or never got to the write
         arguments = {name: value for name, value in operation.arguments.items() if name not in _NOT_RECORDED}
         if kind is OperationKind.GET:
             arguments.clear()
@@ -106,6 +104,6 @@ class Running:
 
 
 def _level(operation: Operation, told: Mapping[str, Any]) -> int:
-    """Return the level of an operation; where it named none, what its receipt says, or if it has none the least."""
+    """Return the operation's level: the requested one, else that in its receipt, else the lowest."""
     level: int = operation.arguments.get("level") or (told.get("r") or {}).get("level") or Level.ONE.value
     return level

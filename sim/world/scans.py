@@ -1,10 +1,4 @@
-"""A scan of the workload, walked by the product's own client.
-
-What: ``SimScan`` is one scan under way: ``step`` returns the calls to make at once, ``ended`` is told of each of them,
-and ``result`` returns the keys of all steps.
-
-Invariant: whom to ask, how many must answer and how their pages are joined is decided by ``client.scanning``.
-"""
+"""Runs a workload scan with the client's own logic, ``client.scanning``."""
 
 from collections.abc import Callable
 from typing import Any
@@ -57,7 +51,7 @@ class SimScan:
         return cls(walk_of(router, now_s, wanted, level))
 
     def step(self, wall_ms: int) -> list[Call[Any]]:
-        """Take what the last step found and return the calls of the next; none when the scan is over or has failed."""
+        """Process the last step's pages and return the next calls, or none if the scan has finished or failed."""
         try:
             if self._calls:
                 self._keys += self.walk.take(self._calls, wall_ms)
@@ -68,12 +62,12 @@ class SimScan:
         return self._calls
 
     def ended(self) -> bool:
-        """Take note that a call has ended; return whether it was the last of its step."""
+        """Record that a call has ended, and return whether it was the last of its step."""
         self._waiting -= 1
         return not self._waiting
 
     def result(self, wall_ms: int) -> list[bytes]:
-        """Return the keys as they came, qualified; raises what ended the scan."""
+        """Return the qualified keys in arrival order, or raise the scan's error."""
         if self._error is not None:
             raise self._error
         return [qualified_prefix(self.walk.wanted.head, key) for key in self._keys]

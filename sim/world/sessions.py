@@ -1,12 +1,7 @@
-"""Users of the cache, each with a session whose token goes from client to client.
+"""Sessions whose tokens move between clients as text, as they would in a cookie.
 
-What: ``SimSessions`` keeps the tokens of a run. An operation that belongs to a session takes it from here as text, as
-another process would from a cookie, and leaves the new one when it has ended.
-
-Invariant: a session does one thing after the other, so that its history has one order. An operation that comes while
-another of its session is under way is done outside of it.
-
-Why at the level of the session: what a session promises holds for calls that leave the choice to it.
+A session runs one operation at a time, so that its history has one order. An overlapping operation runs outside the
+session. Operations use the session's level, because its guarantees hold only then.
 """
 
 from typing import Any
@@ -33,11 +28,11 @@ class SimSession:
     opened: list[Opened] = attrs.field(factory=list)
 
     def begin(self, call: Call[Any]) -> None:
-        """Let the request say what the session has seen."""
+        """Attach the session's state to the request."""
         self.opened = self.memory.begin((call,))
 
     def level(self, kind: OperationKind) -> int:
-        """Return what an operation promises to others than the session: one copy may have answered a read."""
+        """Return the level that the operation guarantees outside the session. One replica may have answered a read."""
         return (Level.ONE if kind is OperationKind.GET else Level.STRICT_QUORUM).value
 
 
@@ -51,7 +46,7 @@ class SimSessions:
     _busy: set[int] = attrs.field(factory=set)
 
     def take(self, operation: Operation) -> SimSession | None:
-        """Return the session of an operation; None if it has none, or that is at something else."""
+        """Return an operation's session, or None if it has none or the session is busy."""
         number = operation.arguments.get("session")
         if number is None or number in self._busy:
             return None
@@ -62,7 +57,7 @@ class SimSessions:
         return SimSession(number, SessionMemory() if token is None else parse_token(token))
 
     def leave(self, session: SimSession, client: int) -> None:
-        """Keep what a session has learnt from the operation that has ended."""
+        """Store the session's token after an operation."""
         session.memory.end(session.opened)
         self._tokens[session.number] = session.memory.token(), client
         self._busy.discard(session.number)

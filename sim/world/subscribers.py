@@ -1,13 +1,8 @@
-"""Subscribers: hosts that follow what happens to keys, over the product's own conversations.
+"""Hosts that subscribe to key events, and record what they receive as ``Told``.
 
-What: ``SimSubscriber`` is a client that begins a `dynacache.client.watching.Conversations` and keeps asking every
-member, with a pause between two questions if it is a slow one. What it hears is kept as ``Told``. Some close their
-subscription every few seconds and begin another.
-
-Invariant: what is asked next, and what an answer means, is decided by ``dynacache.client.watching``; here are only
-streams, timers and the memory of what was told.
-
-Why a host of its own and not an operation of a client: a subscription outlives every call, and has its own connections.
+The protocol comes from ``dynacache.client.watching``, and this module adds only streams and timers. A subscriber is
+a separate host, because a subscription outlives calls and has its own connections. Some are slow, and some
+resubscribe every few seconds.
 """
 
 from typing import Any
@@ -31,9 +26,9 @@ from .running import Running
 __all__ = ["SimSubscriber"]
 
 _LOOK_S = 0.5
-"""How often the members are looked at, as the product's clients do."""
+"""How often the member list is checked, as in the real clients."""
 _AWAY_S = 2.0
-"""Between two subscriptions: nodes have nobody to tell then."""
+"""The gap between two subscriptions, in which nodes have no subscriber."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -44,36 +39,36 @@ class _Following:
     conversations: Conversations[KeyEvent]
     wanted: Watch
     asked: dict[Conversation[KeyEvent], tuple[int, float]] = attrs.field(factory=dict)
-    """When the question under way was asked: number and virtual second."""
+    """The sequence number and time of the poll in progress."""
     quiet_s: dict[str, float] = attrs.field(factory=dict)
-    """By node, when the last question was asked that was answered with nothing."""
+    """When the last empty poll was sent, by node."""
 
 
 @attrs.define(eq=False, repr=False)
 class SimSubscriber(SimClient):
-    """One host that follows keys, with one subscription at a time."""
+    """A host with one subscription at a time."""
 
     pause_s: float = 0.0
-    """What it leaves between two questions to the same node."""
+    """The pause between two polls of the same node."""
     lasts_s: float = 0.0
-    """After so long it closes a subscription and begins another; 0: it stays."""
+    """How long a subscription lasts before it is replaced, or 0 for ever."""
     subscribed: list[Subscriber] = attrs.field(factory=list)
     _following: _Following | None = None
     _number: int = 0
 
     def subscribe(self, operation: Operation) -> None:
-        """Begin, for the rest of the run."""
+        """Start subscribing, for the rest of the run."""
         given = operation.arguments
         head = prefix_of(given.get("namespace", b"").decode())
         self.lasts_s = given.get("lasts_s", 0.0)
         self._begin(Watch(head, head + given["prefix"], KeyChange(given["changes"])))
 
     def settle_down(self) -> None:
-        """Ask without pauses from now on, and stay."""
+        """From now on, poll without pauses and keep the subscription."""
         self.pause_s = self.lasts_s = 0.0
 
     def is_quiet(self, nodes: list[str], since_s: float) -> bool:
-        """Tell whether each of these nodes has had nothing more to tell at some moment since."""
+        """Return whether each of these nodes has answered a poll with nothing since the given time."""
         following = self._following
         return following is None or all(following.quiet_s.get(node, 0.0) >= since_s for node in nodes)
 
@@ -87,7 +82,7 @@ class SimSubscriber(SimClient):
             self.heap.after(self.lasts_s, self._close, self._following)
 
     def _close(self, following: _Following) -> None:
-        """Give the places at the nodes back, and come again later."""
+        """Unsubscribe at every node, and subscribe again later."""
         if following is not self._following or not self.lasts_s:
             return
         self.recorder.coverage["a subscription was closed"] += 1
@@ -111,7 +106,7 @@ class SimSubscriber(SimClient):
             self._ask(following, one)
 
     def _ask(self, following: _Following, one: Conversation[KeyEvent]) -> None:
-        """Put the next question, unless nobody wants to know any more."""
+        """Send the next poll, unless the subscription is closed."""
         if one in following.asked:
             following.asked[one] = (self._call(following, one, one.next_call()), self.heap.now_s)
 
@@ -121,7 +116,7 @@ class SimSubscriber(SimClient):
             self._call(following, one, farewell)
 
     def _call(self, following: _Following, one: Conversation[KeyEvent], call: Call[Any]) -> int:
-        """Send a question; return when, as a number in the order of all that happens."""
+        """Send a request and return its sequence number."""
         call.waiter = following, one
         self._number += 1
         now_s = self.heap.now_s
@@ -163,7 +158,7 @@ class SimSubscriber(SimClient):
             self._ask(following, one)
 
     def _note_answer(self, following: _Following, one: Conversation[KeyEvent], call: Call[Any]) -> None:
-        """Keep what an answer says beside its events."""
+        """Record the fields of an answer other than its events."""
         reply = call.reply if call.error is None else None
         if reply is None:
             return

@@ -1,12 +1,7 @@
-"""What leaves a node: encoded once for all destinations, counted by name, sent.
+"""Encodes, counts and sends a node's output.
 
-What: ``send_effects`` performs the messages and datagrams of one turn's effects; ``count_messages`` adds a batch to the
-recorder's account of the present phase.
-
-Invariant: as in the product's loop, a message that several connections share is encoded once, and stands behind the
-connection's own messages in its frame. Messages between nodes are counted; what clients hear is counted in bytes alone.
-
-Why counted here: repair must cost as much as there are differences (I11), and capacity is reckoned from messages.
+As in the server, a shared message is encoded once and follows each connection's own messages. Messages between
+nodes are counted for I11 and the capacity model. Replies to clients are counted only in bytes.
 """
 
 from collections.abc import Iterable
@@ -45,7 +40,7 @@ def count_messages(recorder: Recorder, connection: Connection | None, messages: 
 def send_effects(
     name: str, address: Address, connections: Connections, network: Network, recorder: Recorder, effects: Effects
 ) -> None:
-    """Send what one turn of the node ``name`` at ``address`` has to say."""
+    """Send one turn's messages and datagrams."""
     by_number, send = connections.by_number, network.send
     sends = effects.sends
     if effects.shared:

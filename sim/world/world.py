@@ -1,12 +1,7 @@
-"""A whole cluster: machines, clients, network, faults, on one heap.
+"""A simulated cluster: machines, clients, network and faults on one event heap.
 
-What: ``World`` is built from options alone. ``begin`` starts everything; ``advance`` lets time pass; the rest answers
-questions about the state (does everybody serve, are the hints gone) and gathers the evidence.
-
-Invariant: a world is a pure function of its options, operations and faults. Nothing here reads a clock, draws from the
-system, or iterates over a set whose order could differ.
-
-Why phases are not here: ``run`` decides what happens when, and tests may decide otherwise.
+A world is a pure function of its options, operations and faults. The phases of a run are in ``run``, so that tests
+can choose their own.
 """
 
 from collections.abc import Callable, Sequence
@@ -56,12 +51,12 @@ _FIRST_LOADER = 760
 _LISTENING_S = 1.0
 _ClientT = TypeVar("_ClientT", bound=SimClient)
 _FACTOR_OPERATION = -1
-"""The number of the order that gives a namespace its replication factor, before the workload."""
+"""The number of the operation that sets a namespace's replication factor before the workload."""
 
 
 @attrs.define(eq=False, repr=False)
 class World:
-    """Everything there is in one run."""
+    """Everything in one run."""
 
     options: Options
     heap: Heap = attrs.field(factory=Heap)
@@ -69,7 +64,7 @@ class World:
     recorder: Recorder = attrs.field(init=False)
     network: Network = attrs.field(init=False)
     machines: dict[str, Machine] = attrs.field(factory=dict)
-    """Founders first; joiners stand ready and do not run."""
+    """The founders, then the joiners, which are not started yet."""
     clients: list[SimClient] = attrs.field(factory=list)
     subscribers: list[SimSubscriber] = attrs.field(factory=list)
     consensus: Consensus = attrs.field(factory=Consensus)
@@ -153,7 +148,7 @@ class World:
     # Time
 
     def begin(self, faults: Sequence[Fault] = ()) -> None:
-        """Start the founders, a little apart, with the faults of the start-up."""
+        """Start the founders at slightly different times, with the startup faults."""
         for name in node_names(self.options):
             delay_s = self.draws.stream("start", name).uniform(0.0, 0.5)
             self.heap.after(delay_s, self.machines[name].start)
@@ -163,7 +158,7 @@ class World:
         self.heap.after(GAUGE_INTERVAL_S, self._look)
 
     def choose_factor(self) -> Callable[[], bool]:
-        """Have the first namespace given its replication factor; returns what tells whether every founder knows it."""
+        """Set the first namespace's replication factor. Return a test of whether every founder knows it."""
         factor = factor_of(self.options, FIRST_NAMESPACE)
         if factor:
             about = {"level": Level.ALL.value, "namespace": FIRST_NAMESPACE.encode()}
@@ -191,7 +186,7 @@ class World:
                 self.heap.at(now_s + operation.at_s, self.clients[operation.client].start, operation)
 
     def end_faults(self) -> None:
-        """Nothing is wrong from now on: network whole, clocks right, every founder runs."""
+        """End all faults: restore the network and the clocks, and start every founder."""
         self.trouble.end_all()
         self.network.rates.clear()
         self.network.settle()
@@ -220,7 +215,7 @@ class World:
         self.heap.run(self.heap.now_s + seconds)
 
     def advance_until(self, true: Callable[[], bool], limit_s: float, step_s: float = 0.25) -> bool:
-        """Let time pass until something is so, or a limit; returns whether it is."""
+        """Advance time until a condition holds or a limit is reached. Return whether it holds."""
         end_s = self.heap.now_s + limit_s
         while not true():
             if self.heap.now_s >= end_s or self.heap.halted:
@@ -229,25 +224,27 @@ class World:
         return True
 
     def phase(self, name: str) -> None:
-        """Close the account of the present phase and begin another."""
+        """Close the current phase's traffic counts and begin another phase."""
         spent = repair_spent([each.node for each in self.machines.values() if each.node is not None])
-        # What a node had counted that ended meanwhile is missing: an account is right in phases without restarts.
+        # The counts of a node that exited are lost, so the totals are exact only in phases without restarts.
         self.recorder.phase(name, {key: max(0, spent[key] - self._repair_spent.get(key, 0)) for key in spent})
         self._repair_spent = spent
 
     # State
 
     def founders_serve(self) -> bool:
-        """Tell whether every founder, and who joined, has a node that knows a table, but for those that left."""
+        """Return whether every founder and joiner that has not left is serving."""
         return all(machine.node is not None for machine in self.machines.values() if self.is_wanted(machine))
 
     def is_wanted(self, machine: Machine) -> bool:
-        """Tell whether a machine ought to run: it is a founder or was started once, and was not asked to leave."""
+        """Return whether a machine should run: it is a founder or was started once, and was not asked to leave."""
         return (machine.name[0] == "n" or machine.lives > 0) and machine.name not in self.trouble.gone
 
     def is_linked(self) -> bool:
-        """Tell whether every running node reaches every other one of the table and holds it alive, and no stream waits
-        for the rest of a frame (a corrupt length is found out by the frame's deadline only)."""
+        """Return whether all running nodes are connected and see each other as alive.
+
+        No stream may be waiting for the rest of a frame, because only its deadline reveals a corrupt length.
+        """
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
         processes = [machine.process for machine in self.machines.values() if machine.process is not None]
         if any(each.reader.pending_bytes for one in processes for each in one.connections.by_number.values()):
@@ -261,7 +258,7 @@ class World:
         )
 
     def unfinished(self, *, trees: bool = True) -> str:
-        """Return what is not at rest, in words; empty when everything is (``trees``: and all owners hold the same)."""
+        """Describe the unfinished work, or return an empty string. ``trees`` also compares the owners' data."""
         if not self.founders_serve():
             return "not every node serves"
         if not self.is_linked():
@@ -272,17 +269,17 @@ class World:
         return self.consensus.unfinished(running) or unfinished(running, full, trees=trees)
 
     def is_drained(self) -> bool:
-        """Tell whether no hint is kept and no request waits anywhere."""
+        """Return whether no hint is kept and no request waits anywhere."""
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
         return all(not node.hints.targets() and not node.in_flight.pending for node in nodes)
 
     def is_filled(self) -> bool:
-        """Tell whether every node's memory is complete."""
+        """Return whether every replica is complete."""
         nodes = [machine.node for machine in self.machines.values() if machine.node is not None]
         return not any(node.engine.warming or node.engine.stale for node in nodes)
 
     def is_full(self) -> bool:
-        """Tell whether some store may decline what repair brings, for lack of room or because of a watermark."""
+        """Return whether some store may decline what repair brings, for lack of room or because of a watermark."""
         engines = [machine.node.engine for machine in self.machines.values() if machine.node is not None]
         return any(engine.admission.room() is not True or engine.ghosts.watermarks.highest for engine in engines)
 
@@ -292,13 +289,13 @@ class World:
         return repair_spent(nodes)["differences"] + sum(node.exchange.context.counters.verified for node in nodes)
 
     def clients_rest(self) -> bool:
-        """Tell whether every operation has ended."""
+        """Return whether every operation has ended."""
         if any(loader.is_busy for loader in self.loaders):
             return False
         return self.consensus.is_at_rest and not any(client.running for client in self.clients)
 
     def subscribers_know_all(self) -> bool:
-        """Tell whether every subscriber has been told all that happened until the faults ended, and some time later."""
+        """Return whether every subscriber has received all events up to shortly after the faults ended."""
         running = [name for name, machine in self.machines.items() if machine.node is not None]
         return all(each.is_quiet(running, self.faults_end_s + _LISTENING_S) for each in self.subscribers)
 
@@ -384,7 +381,7 @@ class World:
             **more,
         )
 
-    # Inside
+    # Internals
 
     def _clock(self, name: str) -> WallClock:
         options = self.options
