@@ -1,15 +1,8 @@
-"""A simulated cluster for tests of applications: real node cores, real client core, virtual time, faults on demand.
+"""A simulated cluster for application tests: real node and client cores, virtual time, and faults on demand.
 
-What: ``SimulatedCluster.start`` brings a cluster to life. ``client`` gives a cache with the operations of
-`dynacache.Client`; each call lets virtual time run until its answer is there. ``begin`` on a client starts a call and
-leaves it under way, so that several can meet. ``fault`` breaks something, ``faults_from_seed`` draws a whole schedule,
-``heal`` ends all of it, ``settle`` also waits until nothing is left to repair.
-
-Invariant: what happens is a function of the seed and of what the test does, in that order; no real time passes but
-that of computing. An exception that leaves a node's core is raised by whichever call lets time run.
-
-Why the calls block, and the cluster stands still between them: a test reads as one story, and code that was written
-for the synchronous client runs under simulation as it is.
+A run depends only on the seed and on the test's calls. Client calls block while virtual time runs, and the cluster
+stands still between them, so code written for the synchronous client works unchanged. An exception in a node's core
+is raised by the call that is advancing time.
 """
 
 import math
@@ -32,7 +25,7 @@ from .world.world import PORT, World
 __all__ = ["STORY_LIMIT", "SimulatedCluster"]
 
 STORY_LIMIT: Final = 200
-"""Lines of the story that are kept, the latest ones."""
+"""The number of most recent lines kept in the story."""
 _BOOTSTRAP_LIMIT_S = 60.0
 _STEP_S = 0.05
 _DEFAULTS: Final[dict[str, float]] = {
@@ -42,31 +35,30 @@ _DEFAULTS: Final[dict[str, float]] = {
     "after_s": 5.0,
     "apart_s": 5.0,
 }
-"""What a fault is given when the test does not say: it lasts until ``heal``; who is removed was dead for a while."""
+"""Default fault arguments: a fault lasts until ``heal``, and a node is dead for a while before its removal."""
 _OF_WHOLE_RUNS = frozenset({"seed", "page_members", "looked_at_one_in", "compressing"})
-"""Options that a test does not give: the seed stands apart, and nobody takes back what ``replaced`` does when a test
-ends."""
+"""Options that a test cannot set. The seed is separate, and the patches of ``replaced`` would outlast the test."""
 _NAMING = frozenset({"node", "nodes", "first", "second", "sources", "targets", "side"})
 
 
 @attrs.define(eq=False, repr=False)
 class SimulatedCluster:
-    """A cluster under virtual time. ``seed`` decides everything that chance decides."""
+    """A cluster in virtual time. ``seed`` determines every random choice."""
 
     options: Options
     world: World
     story: deque[str] = attrs.field(factory=lambda: deque(maxlen=STORY_LIMIT))
-    """What the test did and what became of it, a line each, with the virtual second."""
+    """A log of the test's calls and their results, with virtual timestamps."""
     _clients: int = 0
     _healed: int = 0
 
     @classmethod
     def start(cls, seed: int = 1, **options: Any) -> "SimulatedCluster":
-        """Return a cluster that has been born and whose nodes know each other.
+        """Return a bootstrapped cluster whose nodes know each other.
 
-        ``options`` are fields of ``sim.options.Options``: ``nodes``, ``zones``, ``replication_factor``,
-        ``storage_limit_bytes``, ``loss_rate``, ... Everything else has its default, which is fair weather. Raises
-        ValueError for a name that is none.
+        ``options`` are fields of ``sim.options.Options``, such as ``nodes``, ``zones``, ``replication_factor``,
+        ``storage_limit_bytes`` and ``loss_rate``. The defaults inject no faults. Raises ValueError for an unknown
+        option.
         """
         names = [field.name for field in attrs.fields(Options) if field.name not in _OF_WHOLE_RUNS]
         unknown = sorted(set(options) - set(names))
@@ -91,22 +83,22 @@ class SimulatedCluster:
 
     @property
     def seed(self) -> int:
-        """What decides everything that chance decides."""
+        """The seed of every random choice."""
         return self.options.seed
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """Every node that there may be: ``n1``, ``n2``, ..., then those that may join, ``j1``, ..."""
+        """All node names: the founders ``n1``, ``n2``, ..., then the nodes that may join, ``j1``, ..."""
         return tuple(self.world.machines)
 
     @property
     def running(self) -> tuple[str, ...]:
-        """The nodes that serve now."""
+        """The nodes that are serving."""
         return tuple(name for name, machine in self.world.machines.items() if machine.node is not None)
 
     @property
     def now_s(self) -> float:
-        """The virtual second."""
+        """The virtual time in seconds."""
         return self.world.heap.now_s
 
     def client(
@@ -117,7 +109,7 @@ class SimulatedCluster:
         timeout: float = 5.0,
         max_staleness: float | None = None,
     ) -> SimulatedClient:
-        """Return another client process; the options mean what they mean to `dynacache.Client`."""
+        """Return a new client. The options are those of `dynacache.Client`."""
         options = ClientOptions(read_level, write_level, timeout, max_staleness)
         world, index = self.world, self._clients
         self._clients += 1
@@ -143,13 +135,13 @@ class SimulatedCluster:
     # Time
 
     def advance(self, seconds: float) -> None:
-        """Let virtual time pass."""
+        """Advance virtual time."""
         end_s = self.now_s + seconds
         while self.now_s < end_s:
             self._run(end_s)
 
     def wait_until(self, true: Callable[[], bool], limit_s: float = 60.0) -> bool:
-        """Let time pass until something is so; False when it is not within ``limit_s``."""
+        """Advance time until a condition holds. Return False if it does not within ``limit_s``."""
         end_s = self.now_s + limit_s
         while not true():
             if self.now_s >= end_s:
@@ -160,11 +152,11 @@ class SimulatedCluster:
     # Faults
 
     def fault(self, kind: str, *, after_s: float = 0.0, **arguments: Any) -> None:
-        """Break something, now or after some virtual seconds.
+        """Inject a fault, now or after some virtual seconds.
 
-        ``kind`` and its arguments are those of ``faults.schedule.FAULT_KINDS``, but ``after_s`` is always the
-        time until it happens. A duration that is left out lasts until ``heal``; who left stays away. Raises ValueError
-        for a kind, argument or name that there is not.
+        ``kind`` and its arguments are those of ``faults.schedule.FAULT_KINDS``, but ``after_s`` is always the delay
+        before the fault. Without a duration, it lasts until ``heal``. A node that left does not return. Raises
+        ValueError for an unknown kind, argument or node.
         """
         defaults = {
             name: _DEFAULTS[name] for name in (FAULT_KINDS | DISK_FAULT_KINDS).get(kind, ()) if name in _DEFAULTS
@@ -184,9 +176,9 @@ class SimulatedCluster:
     def faults_from_seed(
         self, duration_s: float, *, per_minute: float = 20.0, kinds: Iterable[str] = tuple(FAULT_KINDS)
     ) -> tuple[Fault, ...]:
-        """Draw faults from the seed and let them happen over the next virtual seconds; returns what will happen.
+        """Schedule random faults over the next virtual seconds, and return them.
 
-        At most one node loses its memory, however often, so what a quorum acknowledged must survive.
+        At most one node loses its memory, possibly several times, so every quorum write must survive.
         """
         chosen = tuple(kinds)
         unknown = sorted(set(chosen) - set(FAULT_KINDS))
@@ -206,14 +198,13 @@ class SimulatedCluster:
         return faults
 
     def heal(self) -> None:
-        """End every fault, also those still to come: network whole, clocks right, every founder started."""
+        """End all current and scheduled faults: restore the network and the clocks, and start every founder."""
         self._healed += 1
         self._tell("heal")
         self.world.end_faults()
 
     def settle(self, limit_s: float = 120.0) -> None:
-        """Heal, and wait until all nodes know each other, none is being filled and no hint is left; raises
-        UnavailableError if that fails."""
+        """Heal, then wait for gossip, state transfers and hint delivery. Raises UnavailableError if they stall."""
         self.heal()
         world = self.world
 
@@ -223,7 +214,7 @@ class SimulatedCluster:
         if not self.wait_until(settled, limit_s):
             raise UnavailableError(f"the cluster has not settled within {limit_s:g} virtual seconds")
 
-    # Inside
+    # Internals
 
     def _apply(self, fault: Fault, healed: int) -> None:
         if healed == self._healed:
@@ -232,7 +223,7 @@ class SimulatedCluster:
             self.world.trouble.apply(fault)
 
     def _run(self, until_s: float) -> None:
-        """Run until a moment, or until a call has ended."""
+        """Run until a given time, or until a call completes."""
         heap = self.world.heap
         heap.halted = False
         heap.run(until_s)
@@ -253,4 +244,4 @@ class SimulatedCluster:
 
 
 def _no_record(_: object) -> None:
-    """Calls of a test leave a line in the story, and no record for checkers."""
+    """A test's calls are logged in the story, but not recorded for the checkers."""
