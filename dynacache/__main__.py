@@ -1,9 +1,4 @@
-"""Run the command line as a module: ``python -m dynacache``.
-
-What: the same `main` as the installed `dynacache` script.
-
-Why: the demo and the tests start nodes with the interpreter they run under, whether or not a script is installed.
-"""
+"""``python -m dynacache``, with which the demo and the tests start nodes even if no script is installed."""
 
 import sys
 

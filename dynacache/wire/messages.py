@@ -10,7 +10,7 @@ Fields (``clock`` is the sender's hybrid timestamp, ``digest`` that of its membe
 what, ``rid`` a request id that the asking end chose, unique on its connection):
 
 ====================  ==================================================================================================
-first of all
+handshake
 HELLO                 "dynacache", lowest version, highest version, role, cluster id (empty: unknown), node id (empty: a
                       client), nonce, id of a client's token=nil
 WELCOME               version, cluster id, node id, nonce, proof, proofs under further accepted secrets=[]
@@ -40,7 +40,7 @@ HAPPENED              rid, number of the last event sent (nil: no such subscript
 TOPOLOGY              rid=0, member table (wire form), {node id: state; 16 of itself while it serves no clients}, the
                       node's monotonic clock (ms), {namespace: how clients compress large values of it}={},
                       {namespace: its replication factor, if not the cluster's}={}, [strong namespace, ...]=[],
-                      [hash of a hot key, ...]=[]; pushed after the hello and at each change
+                      [hash of a hot key, ...]=[]; pushed after the handshake and at each change
 TIME                  0, the node's monotonic clock (ms); answers a STAMP that asks, and one that made requests late
 node to node
 WRITE                 request_id, clock, digest, remaining_ms, hint_for (node id or nil), [key, record, key, ...],
@@ -56,7 +56,7 @@ FORWARD_REPLY         clock, [reply, ...]
 STALE_TABLE           request_id, clock, member table; the request was refused unread, ask again after merging
 TABLE                 clock, member table, the sender's highest protocol version=1, the cluster's=1
 MEMBERSHIP            payload of the membership protocol (full state exchange, ping over the stream)
-BIRTH                 map of the birth exchange; the only message served before the cluster is known
+BIRTH                 bootstrap map; the only message served before the cluster is known
 FENCE                 request_id, clock, digest; asks whether the answerer holds this member table
 FENCED                request_id, clock, state (see below)
 COMPARE               request_id, clock, digest, state, partitions left out (bitmap), nodes (u32s), the digests
@@ -106,15 +106,15 @@ in a heap (``repair.anti_entropy.tree_nodes``), entries packed by ``repair.anti_
 
 An ``answer`` is: ``bytes`` a record (found or tombstone), ``True`` the same version as asked, ``None`` absent,
 ``False`` unknown (memory incomplete), an ``int`` evicted (its hybrid timestamp, 0 when not remembered), ``[record]``
-found by a copy that is being filled, ``[record, time]`` found by one that may lack deletions of versions older than
+found by a warming replica, ``[record, time]`` found by one that may lack deletions of versions older than
 that hybrid timestamp: both are data that helps, but no answer that counts.
 
-``seen`` is the mark of a session (``versioning.marks``): a GET is answered by one copy if that is the very version that
-the session saw last, else at the level asked for; the answer has another mark. So is a CALL that reads; one that writes
-reads first where this copy is of another version, and so does an INCREMENT.
+``seen`` is a session's mark (``versioning.marks``). One replica answers a GET or a reading CALL if it has the version
+that the session saw last. Otherwise the requested level applies. The answer carries a new mark. A writing CALL or an
+INCREMENT reads first if this replica has another version.
 
 ``metadata`` is a map with short names: ``c`` context, ``t`` last update (ms), ``b`` created (ms), ``e`` expiry (ms, 0
-never), ``n`` bytes of key and record in one copy, ``m`` of a collection its type and how many members it has, ``g``
+never), ``n`` bytes of key and record in one replica, ``m`` of a collection its type and how many members it has, ``g``
 tags, ``f`` of a miss the token for a fill, ``s`` siblings [[flags, payload, time_ms], ...], ``p`` previous [flags,
 payload] or nil, ``v`` a mark for a session, ``r`` receipt (map: ``coordinator``, ``level``, ``asked``, ``stood_in``,
 and of a read also ``answered``, ``unknown``, ``unrepaired``, ``degraded``; nodes by their ids), ``l`` whether the

@@ -10,7 +10,7 @@ from tests.coordinator.read.test_scan import gathered
 
 
 def measure(count: int) -> str:
-    """Scan so many keys of one hash tag, and tell the processor time of each kind of turn."""
+    """Scan this many keys of one hash tag, and print the CPU time of each kind of turn."""
     cluster, partition, _ = gathered(count)
     calm()
     preparing_ms: list[float] = []

@@ -37,7 +37,7 @@ from tests.fake_cluster import FakeCluster
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_what_is_written_before_is_over_and_what_follows_stays_whatever_the_clocks(seed: int) -> None:
+def test_earlier_writes_are_invalidated_and_later_ones_stay_despite_clock_skew(seed: int) -> None:
     random, names = Random(seed), ("n1", "n2", "n3")
     cluster = FakeCluster(3)
     cluster.wall_offset_ms = {name: random.choice([0, 90, 240, 480]) for name in names}

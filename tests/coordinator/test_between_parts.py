@@ -1,4 +1,4 @@
-"""What comes between two parts of an operation: its client hears one answer, no other loses what it was told."""
+"""Faults between two parts of an operation. Its client gets one answer, and no acknowledged write is lost."""
 
 from typing import Any
 
@@ -61,7 +61,7 @@ def shown(cluster: FakeCluster, operation: str) -> list[list[bytes]]:
 
 @pytest.mark.parametrize("event", ENDED)
 @pytest.mark.parametrize("operation", REMOVALS)
-def test_the_collection_has_ended(operation: str, event: str) -> None:
+def test_the_collection_is_removed(operation: str, event: str) -> None:
     cluster, node, rid = begun(operation)
     other = cluster.owners(KEY)[1]
     for request in ENDED[event]:
@@ -85,7 +85,7 @@ def test_the_collection_has_expired(operation: str) -> None:
 @pytest.mark.parametrize("event", ["evicted", "cut"])
 @pytest.mark.parametrize("through", [0, 3], ids=["owner", "forwarded"])
 @pytest.mark.parametrize("operation", REMOVALS)
-def test_a_copy_or_a_link_is_lost(operation: str, through: int, event: str) -> None:
+def test_a_replica_or_a_link_is_lost(operation: str, through: int, event: str) -> None:
     cluster, _, rid = begun(operation, 5, through)
     first, second, *_ = cluster.owners(KEY)
     if event == "cut":
@@ -100,7 +100,7 @@ def test_a_copy_or_a_link_is_lost(operation: str, through: int, event: str) -> N
     assert shown(cluster, operation) == [[b"%d" % number for number in range(COUNT) if number not in gone]] * 5
 
 
-def test_the_way_back_to_the_client_is_lost() -> None:
+def test_the_forwarding_link_is_lost() -> None:
     cluster, node, rid = begun("sorted_set.remove_range", 5, 3)
     (serving,) = [name for name, each in cluster.nodes.items() if each.updater.parts._begun]
     cluster.cut_link(node, serving)

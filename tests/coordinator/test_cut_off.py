@@ -1,4 +1,4 @@
-"""What a node does to a collection that it cannot ask for ends nothing of what the others have of it."""
+"""An isolated node's operations on a collection do not remove what the other replicas hold."""
 
 from collections.abc import Sequence
 
@@ -79,14 +79,14 @@ class Story:
 @example(steps=["add", "empty", "add for a moment"])
 @example(steps=["add", "add for a moment", "wait", "add for a moment"])
 @example(steps=["delete", "others add", "add for a moment"])
-def test_what_others_have_outlives_whatever_is_done_without_asking(place: int, steps: Sequence[str]) -> None:
+def test_members_on_other_replicas_survive_local_operations(place: int, steps: Sequence[str]) -> None:
     story = Story(place)
     for step in steps:
         story.step(step)
     story.end()
 
 
-def test_a_key_that_is_emptied_and_filled_all_day_keeps_the_length_of_its_clock() -> None:
+def test_emptying_and_refilling_a_key_does_not_grow_its_clock() -> None:
     cluster = FakeCluster(3)
     node = cluster.owners(KEY)[0]
     lengths = set()

@@ -1,4 +1,4 @@
-"""Versions that are demanded or invalidated after their values have ended, or where nobody has seen them."""
+"""Conditions on versions, and their invalidation, when the value is gone or the version is unknown."""
 
 from typing import Any
 
@@ -48,7 +48,7 @@ def version_of(cluster: FakeCluster, name: str, level: int = Level.QUORUM, key: 
 
 @pytest.mark.parametrize("before", [False, True])
 @pytest.mark.parametrize("end", ENDS)
-def test_a_version_that_has_ended_is_no_version_to_write_over(end: str, before: bool) -> None:
+def test_a_compare_and_set_on_a_removed_version_fails(end: str, before: bool) -> None:
     cluster = FakeCluster(3)
     if before:
         put(cluster, "n1", b"untagged")
@@ -62,7 +62,7 @@ def test_a_version_that_has_ended_is_no_version_to_write_over(end: str, before: 
         assert get(cluster, name) is None
 
 
-def test_who_has_seen_that_a_value_has_ended_may_write_over_that() -> None:
+def test_a_client_that_saw_the_removal_may_overwrite_it() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"untagged")
     put(cluster, "n1", b"v1", b"t")
@@ -73,7 +73,7 @@ def test_who_has_seen_that_a_value_has_ended_may_write_over_that() -> None:
     assert get(cluster, "n1") == b"anew"
 
 
-def test_what_was_read_and_has_ended_before_the_write_is_decided_is_not_there() -> None:
+def test_a_value_removed_between_read_and_write_counts_as_absent() -> None:
     cluster = FakeCluster(1, copies=1)
     put(cluster, "n1", b"v1")
     node = cluster.nodes["n1"]
@@ -88,7 +88,7 @@ def test_what_was_read_and_has_ended_before_the_write_is_decided_is_not_there() 
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.STRICT_QUORUM])
-def test_a_version_that_its_coordinator_has_never_seen_ends_all_the_same(level: int) -> None:
+def test_a_version_unknown_to_the_coordinator_is_still_invalidated(level: int) -> None:
     cluster = FakeCluster(3, repair=False)
     for other in ("n1", "n2"):
         cluster.cut_link("n3", other)
@@ -106,7 +106,7 @@ def test_a_version_that_its_coordinator_has_never_seen_ends_all_the_same(level: 
     assert {get(cluster, name, Level.ALL) for name in cluster.nodes} == {b"A"}
 
 
-def test_of_a_collection_a_version_ends_the_members_that_it_covers() -> None:
+def test_invalidating_a_collection_version_removes_the_members_it_covers() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "hash.set", [b"old", RAW, b"1", b"changed", RAW, b"1"], key=b"h")
     version = version_of(cluster, "n2", key=b"h")
@@ -117,7 +117,7 @@ def test_of_a_collection_a_version_ends_the_members_that_it_covers() -> None:
             assert set(call(cluster, each, "hash.fields", key=b"h")) == {b"changed", b"new"}
 
 
-def test_of_a_counter_what_a_node_has_added_since_keeps_all_that_it_has_added() -> None:
+def test_a_later_increment_keeps_all_of_that_nodes_increments() -> None:
     cluster = FakeCluster(3, pinned=True)
     for name in ("n1", "n2"):
         cluster.ask(name, [INCREMENT, b"c", 5, Level.ALL])

@@ -40,7 +40,7 @@ def found(cluster: FakeCluster, name: str, key: bytes, level: int = Level.QUORUM
     return bool(cluster.ask(name, [GET, key, level])[0] == VALUE)
 
 
-def test_each_kind_ends_what_it_concerns_and_nothing_else() -> None:
+def test_each_kind_invalidates_only_its_own_scope() -> None:
     for kind, argument, ended in (
         (TAG, b"red", {b"user:1"}),
         (PATTERN, b"user:*", {b"user:1", b"user:2"}),
@@ -81,7 +81,7 @@ def test_a_quorum_read_after_a_quorum_invalidation_is_clean_whoever_is_asked() -
     assert cluster.ask("n3", [GET, b"k", Level.QUORUM], 1.0)[0] == MISS
 
 
-def test_a_cut_off_side_keeps_its_value_until_the_two_meet() -> None:
+def test_a_partitioned_side_keeps_its_value_until_the_partition_heals() -> None:
     cluster = FakeCluster(3)
     put(cluster, "n1", b"k", b"t")
     put(cluster, "n1", b"other")
@@ -122,7 +122,7 @@ def test_an_older_untagged_version_does_not_return_from_a_replica_that_missed_th
         assert not found(cluster, name, b"k")
 
 
-def test_late_hints_do_not_bring_back_what_has_ended() -> None:
+def test_late_hints_do_not_resurrect_invalidated_values() -> None:
     cluster = FakeCluster(3)
     for other in ("n1", "n2"):
         cluster.cut_link("n3", other)
@@ -138,7 +138,7 @@ def test_late_hints_do_not_bring_back_what_has_ended() -> None:
     assert not any(node.hints.counts() for node in cluster.nodes.values())
 
 
-def test_a_restarted_node_learns_epochs_and_is_not_filled_with_what_has_ended() -> None:
+def test_a_restarted_node_learns_markers_and_receives_no_invalidated_values() -> None:
     cluster = FakeCluster(3)
     for number in range(40):
         put(cluster, "n1", b"k%d" % number, b"t%d" % (number % 2))
@@ -178,7 +178,7 @@ def test_repair_is_silent_again_after_the_sweep() -> None:
     assert roots[0] == roots[1] == roots[2]
 
 
-def test_nodes_that_know_different_epochs_do_not_play_ping_pong() -> None:
+def test_nodes_with_different_markers_do_not_repair_each_other_forever() -> None:
     cluster = FakeCluster(3)
     for number in range(30):
         put(cluster, "n1", b"k%d" % number, b"t")
@@ -254,7 +254,7 @@ def test_one_pattern_too_many_is_refused_and_one_known_is_not() -> None:
     assert invalidate(cluster, "n2", PATTERN, b"c*c")[:1] == [DONE], "older patterns have been retired"
 
 
-def test_many_at_once_take_no_more_than_there_is_room_for() -> None:
+def test_concurrent_invalidations_respect_the_limit() -> None:
     cluster = FakeCluster(3, small(pattern_epochs_limit=4))
     messages = [[INVALIDATE, PATTERN, b"", b"*:%d" % number, Level.QUORUM, 900] for number in range(40)]
     replies = cluster.ask_many("n1", messages, 1.0)
@@ -263,7 +263,7 @@ def test_many_at_once_take_no_more_than_there_is_room_for() -> None:
     assert cluster.nodes["n1"].engine.invalidation.epochs.get(FLUSH, b"") == 0
 
 
-def test_a_flush_takes_the_place_of_what_it_includes() -> None:
+def test_a_flush_replaces_the_markers_it_includes() -> None:
     cluster = FakeCluster(3)
     for kind, argument in ((TAG, b"t"), (PATTERN, b"x*"), (FLUSH, b"")):
         cluster.run(0.1)
@@ -274,7 +274,7 @@ def test_a_flush_takes_the_place_of_what_it_includes() -> None:
         assert node.engine.invalidation.epochs.count == 1
 
 
-def test_what_a_wrong_clock_has_dated_is_forgotten_with_the_catalogue() -> None:
+def test_markers_from_a_wrong_clock_are_dropped_with_the_catalogue() -> None:
     cluster = FakeCluster(1, copies=1)
     assert invalidate(cluster, "n1", TAG, b"t")[:1] == [DONE]
     node = cluster.nodes["n1"]

@@ -1,4 +1,4 @@
-"""Key events: numbering and bounds of a queue, long polls, and in whole nodes: every change told once, and by whom."""
+"""Key events: the queue, long polls, and which node emits each event."""
 
 from typing import Any
 from unittest.mock import patch
@@ -57,7 +57,7 @@ def watched(config: Config = SWITCHED_ON, prefix: bytes = b"", changes: int = 15
 
 
 def told(cluster: FakeCluster, numbers: dict[str, int]) -> list[tuple[str, KeyChange, bytes]]:
-    """What every node has to tell by now, and nobody has taken."""
+    """Return the unacknowledged events of every node."""
     found = []
     for name, number in numbers.items():
         reply = cluster.ask(name, [EVENTS, number, 0, 0], 0.0)
@@ -73,7 +73,7 @@ def told(cluster: FakeCluster, numbers: dict[str, int]) -> list[tuple[str, KeyCh
 
 @given(st.lists(st.one_of(st.integers(1, 200), st.none()), max_size=8))
 def test_numbers_and_losses_add_up(steps: list[int | None]) -> None:
-    """However adding, taking and losing alternate, what is sent and what is told as lost is all there was, in order."""
+    """The events that are sent or reported as lost are all events, in order."""
     subscription = Subscription(b"", 15)
     added = seen = lost_total = 0
     for step in steps:
@@ -105,7 +105,7 @@ def test_a_queue_is_bounded_by_count_and_by_bytes() -> None:
     assert long.batch()[1] == 4_000 - kept
 
 
-def test_what_was_never_sent_cannot_be_taken() -> None:
+def test_unsent_events_cannot_be_acknowledged() -> None:
     subscription = Subscription(b"", 15)
     subscription.add((1, b"k", 0))
     subscription.took(1)
@@ -114,7 +114,7 @@ def test_what_was_never_sent_cannot_be_taken() -> None:
             subscription.took(number)
 
 
-# The places of a node.
+# A node's subscriber slots.
 
 
 @attrs.define
@@ -139,8 +139,8 @@ STEPS = st.tuples(st.sampled_from([SUBSCRIBE, EVENTS, UNSUBSCRIBE, None]), st.in
 
 
 @given(st.lists(STEPS, max_size=40))
-def test_a_place_is_taken_from_nobody_who_is_there(steps: list[tuple[int | None, int, int]]) -> None:
-    """Beside a plain model of three places: subscriber to the connection over which he last asked, the latest last."""
+def test_a_connected_subscriber_is_never_displaced(steps: list[tuple[int | None, int, int]]) -> None:
+    """Compares with a model of three slots, which maps each subscriber to its latest connection in order of use."""
     turn = FakeTurn()
     events = KeyEvents(turn, None, None, None, lambda _: True, lambda _: None)  # type: ignore[arg-type]
     places: dict[int, int | None] = {}
@@ -180,7 +180,7 @@ def test_a_place_is_taken_from_nobody_who_is_there(steps: list[tuple[int | None,
 # In whole nodes.
 
 
-def test_whoever_takes_the_last_member_of_a_collection_deletes_it() -> None:
+def test_removing_the_last_member_emits_a_delete() -> None:
     cluster, numbers = watched()
     for name, member in (("set.add", b"a"), ("set.add", b"b"), ("set.remove", b"a"), ("set.remove", b"b")):
         cluster.ask("n1", [CALL, b"tags", NUMBERS[name], [[member]]])
@@ -188,7 +188,7 @@ def test_whoever_takes_the_last_member_of_a_collection_deletes_it() -> None:
     assert [change for _, change, _ in told(cluster, numbers)] == expected
 
 
-def test_sets_and_deletes_are_told_once_by_their_coordinator() -> None:
+def test_sets_and_deletes_are_emitted_once_by_their_coordinator() -> None:
     cluster, numbers = watched()
     cluster.pinned = True
     cluster.ask("n1", [SET, b"a", 0, b"v"])
@@ -205,7 +205,7 @@ def test_sets_and_deletes_are_told_once_by_their_coordinator() -> None:
     ]
 
 
-def test_a_retried_write_is_told_once_and_a_refused_one_not_at_all() -> None:
+def test_a_retried_write_is_emitted_once_and_a_refused_one_never() -> None:
     cluster, numbers = watched()
     for _ in range(2):
         cluster.ask("n1", [SET, b"a", 0, b"v", 0, 0, 0, 0, 0, None, b"operation"])
@@ -213,7 +213,7 @@ def test_a_retried_write_is_told_once_and_a_refused_one_not_at_all() -> None:
     assert told(cluster, numbers) == [("n1", KeyChange.SET, b"a")]
 
 
-def test_only_what_was_asked_for_is_told() -> None:
+def test_only_subscribed_events_are_delivered() -> None:
     cluster, numbers = watched(prefix=b"user:", changes=int(KeyChange.DELETE))
     cluster.ask("n1", [SET, b"user:1", 0, b"v"])
     cluster.ask("n1", [SET, b"other", 0, b"v"])
@@ -222,14 +222,14 @@ def test_only_what_was_asked_for_is_told() -> None:
     assert told(cluster, numbers) == [("n1", KeyChange.DELETE, b"user:1")]
 
 
-def test_without_a_prefix_other_namespaces_are_not_told() -> None:
+def test_an_empty_prefix_excludes_other_namespaces() -> None:
     cluster, numbers = watched()
     for key in (b"\0\x04teamkey", b"\0\0\0own", b"plain"):
         cluster.ask("n1", [SET, key, 0, b"v"])
     assert [key for _, _, key in told(cluster, numbers)] == [b"\0\0\0own", b"plain"]
 
 
-def test_an_expiry_is_told_once_by_the_first_owner_that_can_be_reached() -> None:
+def test_an_expiry_is_emitted_once_by_the_first_reachable_owner() -> None:
     cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
     keys = [b"k%d" % number for number in range(20)]
     for key in keys:
@@ -247,7 +247,7 @@ def test_an_expiry_is_told_once_by_the_first_owner_that_can_be_reached() -> None
     assert sorted(told(cluster, numbers)) == sorted([*(each for each in expected if each[0] != "n2"), *again])
 
 
-def test_evictions_are_told_by_the_first_owner() -> None:
+def test_evictions_are_emitted_by_the_first_owner() -> None:
     storage = attrs.evolve(SWITCHED_ON.storage, limit_bytes=1_600_000)
     cluster, numbers = watched(attrs.evolve(SWITCHED_ON, storage=storage), changes=int(KeyChange.EVICT))
     for number in range(400):
@@ -259,7 +259,7 @@ def test_evictions_are_told_by_the_first_owner() -> None:
     assert all(cluster.owners(key)[0] == name and cluster.record(name, key) is None for name, _, key in events)
 
 
-def test_a_poll_waits_for_news() -> None:
+def test_a_poll_waits_for_events() -> None:
     cluster, numbers = watched()
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 5_000], 1.0) is None
     rid = cluster.next_rid - 1
@@ -272,7 +272,7 @@ def test_a_poll_waits_for_news() -> None:
     assert cluster.replies[rid] == [[HAPPENED, rid, 1, 0, []]]
 
 
-def test_what_was_not_taken_is_sent_again() -> None:
+def test_unacknowledged_events_are_sent_again() -> None:
     cluster, numbers = watched()
     cluster.ask("n1", [SET, b"a", 0, b"v"])
     first = cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])
@@ -280,7 +280,7 @@ def test_what_was_not_taken_is_sent_again() -> None:
     assert cluster.ask("n1", [EVENTS, numbers["n1"], first[2], 0])[4] == []
 
 
-def test_a_lost_connection_loses_nothing_but_the_question() -> None:
+def test_a_lost_connection_loses_only_the_poll() -> None:
     cluster, numbers = watched()
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 9_000]) is None
     rid = cluster.next_rid - 1
@@ -291,7 +291,7 @@ def test_a_lost_connection_loses_nothing_but_the_question() -> None:
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[4][1] == b"a"
 
 
-def test_who_asks_no_more_is_forgotten_and_nothing_is_done_for_nobody() -> None:
+def test_an_idle_subscriber_is_dropped_and_then_costs_nothing() -> None:
     cluster, numbers = watched()
     node = cluster.nodes["n1"]
     assert (not node.observed.key_events, node.engine.store.on_change is None) == (False, False)
@@ -301,7 +301,7 @@ def test_who_asks_no_more_is_forgotten_and_nothing_is_done_for_nobody() -> None:
     assert cluster.ask("n1", [EVENTS, numbers["n1"], 0, 0])[2:] == [None, 0, []]
 
 
-def test_whoever_unsubscribes_frees_the_place_at_once_and_may_do_so_again() -> None:
+def test_unsubscribing_frees_the_slot_at_once_and_is_idempotent() -> None:
     cluster, numbers = watched()
     node, number = cluster.nodes["n1"], numbers["n1"]
     assert cluster.ask("n1", [EVENTS, number, 0, 9_000], 0.0) is None
@@ -314,7 +314,7 @@ def test_whoever_unsubscribes_frees_the_place_at_once_and_may_do_so_again() -> N
     assert len(cluster.nodes["n2"].observed.key_events) == 1
 
 
-def test_whoever_asks_twice_to_subscribe_has_one_place_and_misses_nothing() -> None:
+def test_a_repeated_subscribe_uses_one_slot_and_misses_nothing() -> None:
     cluster = FakeCluster(config=SWITCHED_ON)
     for _ in range(2):
         assert cluster.ask("n1", [SUBSCRIBE, b"", 15, 77], 0.0)[2] == 77
@@ -323,7 +323,7 @@ def test_whoever_asks_twice_to_subscribe_has_one_place_and_misses_nothing() -> N
     assert len(cluster.ask("n1", [EVENTS, 77, 0, 0])[4]) == 2 * 3
 
 
-def test_a_full_node_gives_the_place_of_whoever_lost_the_connection() -> None:
+def test_a_full_node_reuses_a_disconnected_subscribers_slot() -> None:
     cluster = FakeCluster(config=SWITCHED_ON)
     for number in range(SUBSCRIPTIONS_LIMIT):
         cluster.ask("n1", [SUBSCRIBE, b"a", 15, number], 0.0)
@@ -343,7 +343,7 @@ def test_events_are_off_until_switched_on_and_subscribers_are_limited() -> None:
     assert cluster_error(cluster, [SUBSCRIBE, b""]) == (Overloaded.code, "64 clients already subscribe")
 
 
-def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
+def test_namespace_settings_override_the_default() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "team", "options": {"key_events": True}}], 1.0)
     assert cluster.ask("n2", [SUBSCRIBE, b"\0\x04teamuser:"])[0] == SUBSCRIBED
@@ -374,7 +374,7 @@ def test_the_settings_of_a_namespace_decide_where_there_are_some() -> None:
         ([EVENTS, 1], "expected a subscription id"),
     ],
 )
-def test_malformed_questions_are_refused(message: list[object], text: str) -> None:
+def test_malformed_requests_are_refused(message: list[object], text: str) -> None:
     assert cluster_error(FakeCluster(1, SWITCHED_ON), message) == (InvalidRequest.code, text)
 
 

@@ -12,7 +12,7 @@ from tests.fake_cluster import FakeCluster
 
 
 @pytest.mark.parametrize("end", ["expired", "invalidated"])
-def test_a_change_does_not_apply_to_a_collection_that_is_over_and_still_stored(end: str) -> None:
+def test_a_delta_does_not_apply_to_an_expired_but_stored_collection(end: str) -> None:
     """The copy would hold what was changed, and nothing of the rest."""
     cluster, key = FakeCluster(3, repair=False), b"key"
     add = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")

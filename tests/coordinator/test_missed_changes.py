@@ -1,4 +1,4 @@
-"""A node that has missed a change of a collection, and has no member left, does not take the key for a free one."""
+"""A node that missed a change of a collection, and holds no member, does not treat the key as absent."""
 
 from typing import Any
 
@@ -52,12 +52,12 @@ def healed(cluster: FakeCluster) -> set[bytes]:
     return members(cluster, "n1", level=Level.ALL)
 
 
-def test_it_asks_before_it_takes_the_last_member(cluster: FakeCluster) -> None:
+def test_a_lagging_node_reads_before_removing_the_last_member(cluster: FakeCluster) -> None:
     assert change(cluster, "n2", "set.remove", [b"first", b"last"]) == 2
     assert held(cluster).pages.count == 1
 
 
-def test_it_asks_before_it_writes_where_others_took_its_last_member(cluster: FakeCluster) -> None:
+def test_a_lagging_node_reads_before_writing_to_a_collection_that_others_emptied(cluster: FakeCluster) -> None:
     assert change(cluster, "n3", "set.remove", [b"first", b"last"]) == 2
     assert held(cluster).pages.count == 0
     assert cluster.ask("n2", [INCREMENT, KEY, 1], 0.02)[2] == WrongType.code
@@ -65,7 +65,7 @@ def test_it_asks_before_it_writes_where_others_took_its_last_member(cluster: Fak
 
 
 @pytest.mark.parametrize("end", ["tag", "life"])
-def test_what_it_has_missed_keeps_its_tags_and_its_life(cluster: FakeCluster, end: str) -> None:
+def test_missed_members_keep_their_tags_and_ttl(cluster: FakeCluster, end: str) -> None:
     empty_alone(cluster)
     assert change(cluster, "n2", "set.add", [b"new"], Level.ONE, 500) == 1
     assert healed(cluster) == {b"missed", b"new"}
@@ -76,7 +76,7 @@ def test_what_it_has_missed_keeps_its_tags_and_its_life(cluster: FakeCluster, en
     assert members(cluster, "n1", level=Level.ALL) == set()
 
 
-def test_it_gives_the_key_no_other_type(cluster: FakeCluster) -> None:
+def test_a_lagging_node_does_not_change_the_keys_type(cluster: FakeCluster) -> None:
     empty_alone(cluster)
     assert change(cluster, "n2", "list.push_right", [b"a"], Level.ONE, 500) == WrongType.code
     assert cluster.ask("n2", [INCREMENT, KEY, 1, Level.ONE, 500], 0.6)[2] == NotEnoughReplicas.code

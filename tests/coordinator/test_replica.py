@@ -87,7 +87,7 @@ def test_a_message_from_the_future_is_not_merged() -> None:
     assert _clock(cluster) < ahead
 
 
-def test_a_clock_that_runs_ahead_drags_this_one_no_further_than_the_bound() -> None:
+def test_a_fast_peer_clock_advances_ours_only_up_to_the_bound() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
     digest = cluster.nodes["n2"].cluster.digest
@@ -112,7 +112,7 @@ def test_a_message_that_waited_too_long_is_dropped_unacknowledged() -> None:
     assert cluster.nodes["n2"].counters.old_messages == 1
 
 
-def test_the_shortest_true_answer() -> None:
+def test_a_replica_sends_the_shortest_correct_answer() -> None:
     cluster = FakeCluster(3)
     record = _record(cluster)
     digest = cluster.nodes["n2"].cluster.digest
@@ -155,7 +155,7 @@ def test_clocks_that_are_too_long_together_are_pruned_in_replicas_and_hints() ->
 
 
 def test_what_an_evicted_version_superseded_does_not_come_back() -> None:
-    """Found by the simulator (seeds 70, 1147): a late hint brought an overwritten value back."""
+    """A late hint must not bring back an overwritten value."""
     cluster = FakeCluster(3)
     old = _record(cluster)
     cluster.ask("n1", [SET, b"key", RAW, b"new", Level.ALL])
@@ -176,8 +176,8 @@ def test_what_an_evicted_version_superseded_does_not_come_back() -> None:
 
 
 @pytest.mark.parametrize("late", [0, 1])
-def test_a_late_change_of_a_collection_is_no_news_for_hints(late: int) -> None:
-    """Found by the simulator (seed 3550): a hint that knew nothing of its successor took it for one of today."""
+def test_a_late_collection_delta_does_not_change_a_hint(late: int) -> None:
+    """A hint that does not know its successor must not treat it as current."""
     cluster = FakeCluster(3, repair=False)
     for member in (b"a", b"b", b"c", b"d"):
         cluster.ask("n1", [CALL, b"key", SET_ADD, [[member]], Level.ALL])
@@ -190,7 +190,7 @@ def test_a_late_change_of_a_collection_is_no_news_for_hints(late: int) -> None:
     assert [hint.record for _, hint in node.hints.of_key(b"key")] == [changes[3]]
 
 
-def test_what_stale_copies_take_is_named_by_position_or_as_a_whole() -> None:
+def test_writes_to_stale_replicas_are_reported_by_position_or_as_a_group() -> None:
     cluster = FakeCluster(3, repair=False)
     record = _record(cluster)
     node = cluster.nodes["n2"]
@@ -204,7 +204,7 @@ def test_what_stale_copies_take_is_named_by_position_or_as_a_whole() -> None:
     assert exceptions == [[WHOLE_GROUP, TAKEN_UNCOUNTED]]
 
 
-def test_an_incomplete_copy_answers_with_data_that_does_not_count() -> None:
+def test_an_incomplete_replica_answers_with_data_that_does_not_count() -> None:
     cluster = FakeCluster(3, repair=False)
     record = _record(cluster)
     node = cluster.nodes["n2"]
@@ -219,7 +219,7 @@ def test_an_incomplete_copy_answers_with_data_that_does_not_count() -> None:
     assert answers == [[record, (node.turn.now_ms - node.local.stale_after_ms) << 16], None]
 
 
-def test_in_quarantine_a_replica_takes_nothing_and_knows_nothing() -> None:
+def test_a_quarantined_replica_accepts_nothing_and_answers_unknown() -> None:
     cluster = FakeCluster(3, repair=False)
     record = _record(cluster)
     node = cluster.nodes["n2"]

@@ -1,4 +1,4 @@
-"""A key that is written again after its value has ended, and before clean-up has come to it."""
+"""A key that is rewritten after its value expired or was invalidated, and before the cleanup."""
 
 from typing import Any
 
@@ -19,7 +19,7 @@ def created_and_updated_ms(cluster: FakeCluster) -> tuple[int, int]:
 
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
 @pytest.mark.parametrize("message", [[SET, b"k", RAW, b"new"], [DELETE, b"k"], [INCREMENT, b"k", 1]])
-def test_its_expiry_is_told_once(name: str, message: list[Any]) -> None:
+def test_the_expiry_of_a_rewritten_value_is_emitted_once(name: str, message: list[Any]) -> None:
     cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
     cluster.ask("n1", [SET, b"k", RAW, b"replaced in time", Level.ALL, 500, 50], 0.02)
     cluster.ask("n1", [SET, b"k", RAW, b"old", Level.ALL, 500, 50], 0.02)
@@ -30,7 +30,7 @@ def test_its_expiry_is_told_once(name: str, message: list[Any]) -> None:
     assert [key for _, _, key in told(cluster, numbers)] == [b"k"]
 
 
-def test_the_expiry_of_a_counter_is_told_as_well() -> None:
+def test_the_expiry_of_a_counter_is_emitted_too() -> None:
     cluster, numbers = watched(changes=int(KeyChange.EXPIRE))
     first = cluster.owners(b"k")[0]
     cluster.ask(first, [INCREMENT, b"k", 1, Level.ALL, 500, 50], 0.02)
@@ -40,7 +40,7 @@ def test_the_expiry_of_a_counter_is_told_as_well() -> None:
     assert told(cluster, numbers) == [(first, KeyChange.EXPIRE, b"k")]
 
 
-def test_it_is_created_anew_after_a_flush() -> None:
+def test_a_key_gets_a_new_creation_time_after_a_flush() -> None:
     cluster = FakeCluster(1)
     node = cluster.nodes["n1"]
     cluster.ask("n1", [SET, b"k", RAW, b"old"])

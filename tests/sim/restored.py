@@ -1,7 +1,7 @@
-"""Bugs of the past, to be switched on again: each stored regression must still be able to fail.
+"""Fixed bugs that can be enabled again, to prove that each stored regression can still fail.
 
-What: ``RESTORED`` gives, by the name of a file in `regressions/`, the behaviour of before the fix: of the product, or
-of a judge that was too strict. When something newer makes an old bug harmless, its entry goes, and with it the proof.
+``RESTORED`` maps a file in `regressions/` to the old behavior of the product, or of a checker that was too strict.
+An entry is removed when a later change makes its bug harmless.
 """
 
 from collections.abc import Callable

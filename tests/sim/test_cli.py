@@ -44,13 +44,13 @@ def test_the_schedule_can_be_printed(capsys: pytest.CaptureFixture[str]) -> None
 
 
 @pytest.mark.parametrize("setting", ["unheard_of=1", "keys=many", "startup_faults=perhaps"])
-def test_an_option_that_is_none_is_refused_by_name(setting: str) -> None:
+def test_an_unknown_option_is_refused_by_name(setting: str) -> None:
     with pytest.raises(InvalidOption, match=setting.split("=")[0]):
         app(["--seed", "1", "--set", setting], result_action="return_value")
 
 
 @pytest.mark.parametrize("arguments", [("--sed", "1"), ("run",), ("--seed", "1", "--set", "unheard_of=1")])
-def test_a_mistake_is_one_sentence_and_no_verdict(
+def test_a_usage_error_is_one_line_and_no_verdict(
     arguments: tuple[str, ...], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit, match="2"):

@@ -106,7 +106,7 @@ def test_an_outside_node_joins() -> None:
         ("cut", {"sources": ["n1"], "targets": ["nobody"]}, "got targets 'nobody'"),
     ],
 )
-def test_a_fault_that_there_is_not(
+def test_an_unknown_fault_is_refused(
     cluster: SimulatedCluster, kind: str, arguments: dict[str, Any], complaint: str
 ) -> None:
     with pytest.raises(ValueError, match=complaint):
@@ -173,7 +173,7 @@ def test_the_story_keeps_its_last_lines(cluster: SimulatedCluster) -> None:
     assert len(cluster.story[-1]) < 200
 
 
-def test_what_leaves_a_core_is_raised(cluster: SimulatedCluster) -> None:
+def test_an_exception_in_a_core_is_raised(cluster: SimulatedCluster) -> None:
     node = cluster.world.machines["n1"].node
     assert node is not None
     node.handle = _broken  # type: ignore[assignment, method-assign]
@@ -199,5 +199,5 @@ def test_options_are_checked_and_fit_together() -> None:
         SimulatedCluster.start(1, nodez=3)
 
 
-def test_it_prints_as_what_it_is(cluster: SimulatedCluster) -> None:
+def test_repr(cluster: SimulatedCluster) -> None:
     assert repr(cluster) == "<simulated cluster, seed 3, 5 of 5 nodes serving>"

@@ -53,7 +53,7 @@ def test_a_namespace_has_settings_and_keys_of_its_own(cluster: SimulatedCluster)
     assert sessions.get("k") is None
 
 
-def test_a_session_goes_on_at_another_client(cluster: SimulatedCluster) -> None:
+def test_a_session_continues_at_another_client(cluster: SimulatedCluster) -> None:
     ada = cluster.client(write_level="one").session()
     ada.set("k", 1)
     ada.namespace("web").set("k", 2)
@@ -96,7 +96,7 @@ def test_collections_are_used_as_with_the_client(cluster: SimulatedCluster) -> N
         cache.begin.set_of("tags").union("more")
 
 
-def test_calls_under_way_meet(cluster: SimulatedCluster) -> None:
+def test_pending_calls_overlap(cluster: SimulatedCluster) -> None:
     first, second = cluster.client(), cluster.client()
     before_s = cluster.now_s
     pending = [client.begin.increment("visits") for client in (first, second) for _ in range(10)]
@@ -108,7 +108,7 @@ def test_calls_under_way_meet(cluster: SimulatedCluster) -> None:
 
 
 def test_concurrent_writes_are_kept_as_siblings(cluster: SimulatedCluster) -> None:
-    """The reason for `begin`: on either side of a split, both writers are told yes."""
+    """Both sides of a network partition acknowledge their writes."""
     first, second = cluster.client(), cluster.client()
     owners = first.owners("k")["owners"]
     cluster.fault("split", side=[owners[0], "client0"])
@@ -138,7 +138,7 @@ def test_the_clients_operations_are_all_there() -> None:
     assert operations <= set(dir(SimulatedClient))
 
 
-def test_it_prints_as_what_it_is(cluster: SimulatedCluster) -> None:
+def test_repr(cluster: SimulatedCluster) -> None:
     cache = cluster.client()
     assert repr(cache) == "<simulated client client0>"
     pending = cache.begin.get("k")
@@ -146,6 +146,6 @@ def test_it_prints_as_what_it_is(cluster: SimulatedCluster) -> None:
     assert repr(pending.wait()) == "<client0 get('k'): done>"
 
 
-def test_long_values_are_cut() -> None:
+def test_long_values_are_truncated() -> None:
     assert short("tea") == "'tea'"
     assert len(short("x" * 1000)) == TEXT_LIMIT

@@ -50,7 +50,7 @@ def test_a_test_gets_a_cluster(pytester: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(["*test_a_crash[[]seed1[]] PASSED*"])
 
 
-def test_a_failure_tells_its_seed_and_its_story(pytester: pytest.Pytester) -> None:
+def test_a_failure_prints_its_seed_and_story(pytester: pytest.Pytester) -> None:
     result = ran(pytester, FAILS, "--sim-seed", "17")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(
@@ -70,7 +70,7 @@ def test_a_seed_repeats_its_story_and_another_seed_differs(pytester: pytest.Pyte
     assert len(first) == 4
 
 
-def test_a_test_that_passes_tells_nothing(pytester: pytest.Pytester) -> None:
+def test_a_passing_test_prints_nothing(pytester: pytest.Pytester) -> None:
     ran(pytester, HOLDS, "-rA").stdout.no_fnmatch_line("*simulated cluster*")
 
 

@@ -1,4 +1,4 @@
-"""Names of epochs: given back as made, different for different things, and nothing else is one."""
+"""Names of invalidation markers round-trip and are distinct, and malformed ones are refused."""
 
 import pytest
 from hypothesis import given
@@ -15,9 +15,7 @@ parts = st.one_of(
 
 
 @given(parts, parts)
-def test_names_are_given_back_and_differ_where_things_differ(
-    one: tuple[int, bytes, bytes], other: tuple[int, bytes, bytes]
-) -> None:
+def test_names_round_trip_and_are_distinct(one: tuple[int, bytes, bytes], other: tuple[int, bytes, bytes]) -> None:
     assert parse_epoch_name(epoch_name(*one)) == one
     assert epoch_name(*one)[:1] == EPOCH_PREFIX
     assert (epoch_name(*one) == epoch_name(*other)) == (one == other)

@@ -20,7 +20,7 @@ def cut(stream: bytes, places: list[int]) -> list[bytes]:
 
 
 @given(st.lists(batches, max_size=5), st.lists(st.integers(0, 10**6), max_size=12))
-def test_any_cutting_gives_the_same_messages(frames: list[list[list[object]]], places: list[int]) -> None:
+def test_any_split_of_the_stream_gives_the_same_messages(frames: list[list[list[object]]], places: list[int]) -> None:
     stream = b"".join(map(frame_of_messages, frames))
     reader = FrameReader()
     received = [message for piece in cut(stream, places) for message in reader.feed(piece)]
@@ -47,7 +47,7 @@ def test_any_bytes_are_messages_or_a_protocol_error(pieces: list[bytes]) -> None
         pass
 
 
-def test_pending_bytes_tell_a_frame_that_is_not_complete() -> None:
+def test_pending_bytes_reveal_an_incomplete_frame() -> None:
     frame = frame_of_messages([[7, b"x" * 100]])
     reader = FrameReader()
     assert reader.feed(frame + frame[:10]) == [[7, b"x" * 100]]

@@ -1,4 +1,4 @@
-"""Both ends of the hello against each other, and against everything a stranger might say."""
+"""Both ends of the handshake, against each other and against malformed messages."""
 
 from collections.abc import Callable
 from typing import Any
@@ -116,7 +116,7 @@ def test_a_replayed_proof_is_refused() -> None:
         again.receive(proof)
 
 
-def test_a_proof_is_not_its_own_answer() -> None:
+def test_a_reflected_proof_is_refused() -> None:
     """The acceptor's proof sent back as the initiator's does not pass."""
     first, second = initiator(), acceptor()
     (welcome,) = second.receive(first.first())
@@ -135,7 +135,7 @@ def test_nothing_but_the_proof_is_accepted_before_it() -> None:
         second.receive([32, 1, b"key"])
 
 
-def test_two_clusters_never_meet() -> None:
+def test_different_clusters_are_refused() -> None:
     first, second = initiator(), acceptor(cluster_id=OTHER_CLUSTER)
     with pytest.raises(ClusterMismatch, match=OTHER_CLUSTER.hex()):
         second.receive(first.first())

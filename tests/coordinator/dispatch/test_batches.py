@@ -1,4 +1,4 @@
-"""Batches: all or nothing at the coordinator, at each replica, and for whoever reads one copy."""
+"""Batches are atomic at the coordinator, at each replica, and for a reader of one replica."""
 
 from typing import Any
 
@@ -55,7 +55,7 @@ def batch(cluster: FakeCluster, *requests: list[Any], name: str = "n1", level: i
 
 
 def held(cluster: FakeCluster, name: str) -> list[bool]:
-    """Tell which of the three keys a node has a value of."""
+    """Return which of the three keys a node holds."""
     records = [cluster.record(name, key) for key in (A, B, C)]
     return [record is not None and record[1] == packed.VALUE for record in records]
 
@@ -77,7 +77,7 @@ def test_every_kind_is_done_and_answered_in_order() -> None:
     assert (read(cluster, A), read(cluster, B)) == (None, b"back")
 
 
-def test_a_condition_that_does_not_hold_stops_everything() -> None:
+def test_a_failed_condition_applies_nothing() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", put(A, b"1"))
     context = cluster.ask("n1", [GET, A, Level.QUORUM, 0, FLAG_METADATA])[4]["c"]
@@ -95,7 +95,7 @@ def test_a_condition_that_does_not_hold_stops_everything() -> None:
     assert (read(cluster, A), read(cluster, B)) == (b"2", b"2")
 
 
-def test_what_cannot_be_minted_stops_everything() -> None:
+def test_an_invalid_write_applies_nothing() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", put(C, b"no number"))
     reply = batch(cluster, put(A, b"x"), [INCREMENT, C, 1])
@@ -141,7 +141,7 @@ def test_malformed_batches_are_refused(fields: list[Any]) -> None:
     assert reply[:1] + reply[2:3] == [ERROR, InvalidRequest.code], reply
 
 
-def test_the_level_is_one_for_all() -> None:
+def test_a_batch_has_one_consistency_level() -> None:
     cluster = FakeCluster()
     assert batch(cluster, put(A, b"x"), level=Level.STRONG)[2] == LevelNotAvailable.code
     owners = cluster.owners(A)
@@ -184,7 +184,7 @@ def test_a_replica_without_room_for_one_record_takes_none() -> None:
     assert held(cluster, third) == [False] * 3, "repair may bring single ones later"
 
 
-def test_a_stand_in_takes_all_or_none() -> None:
+def test_a_fallback_stores_all_or_none() -> None:
     hints = HintConfig(target_limit_count=2)
     cluster = FakeCluster(4, Config(hints=hints))
     cluster.run(3.0)
@@ -197,7 +197,7 @@ def test_a_stand_in_takes_all_or_none() -> None:
     assert sorted(cluster.nodes[stand_in].hints.keys(owners[2])) == [A, B]
 
 
-def test_a_stand_in_takes_none_when_one_must_grow_before_another_shrinks() -> None:
+def test_a_fallback_stores_none_when_one_record_must_grow_before_another_shrinks() -> None:
     cluster = FakeCluster(4)
     cluster.run(3.0)
     owners = cluster.owners(A)
@@ -227,7 +227,7 @@ def test_what_the_coordinator_lacks_is_read_first() -> None:
     assert read(cluster, B) == read(cluster, C) == b"new"
 
 
-def test_of_two_batches_at_once_the_same_wins_for_every_key() -> None:
+def test_concurrent_batches_have_the_same_winner_for_every_key() -> None:
     cluster = FakeCluster()
     cluster.run(3.0)
     one, other, _ = cluster.owners(A)
@@ -242,7 +242,7 @@ def test_of_two_batches_at_once_the_same_wins_for_every_key() -> None:
         assert len({read(cluster, key, level=Level.QUORUM) for key in keys}) == 1
 
 
-def test_two_sides_may_both_apply_theirs() -> None:
+def test_both_sides_of_a_network_partition_may_apply_their_batches() -> None:
     cluster = FakeCluster()
     cluster.run(3.0)
     one, other, third = cluster.owners(A)
@@ -310,7 +310,7 @@ def test_a_replica_that_evicts_the_collection_to_make_room_takes_nothing_before_
     assert packed.same(cluster.record(first, B), cluster.record(second, B))
 
 
-def test_a_session_learns_the_time_of_its_batch_and_the_node_that_of_the_session() -> None:
+def test_a_batch_and_a_session_exchange_timestamps() -> None:
     cluster = FakeCluster()
     ahead = cluster.nodes["n1"].turn.clock.last + (50 << 16)
     for name in cluster.nodes:
@@ -321,7 +321,7 @@ def test_a_session_learns_the_time_of_its_batch_and_the_node_that_of_the_session
     assert cluster.ask("n1", [BATCH, [put(A, b"x")], 0, 0, b"no mark"])[2] == InvalidRequest.code
 
 
-def test_a_batch_in_a_namespace_with_copies_of_its_own() -> None:
+def test_a_batch_in_a_namespace_with_its_own_replication_factor() -> None:
     cluster = FakeCluster(5)
     cluster.run(3.0)
     cluster.ask("n1", [COMMAND, "namespace_set", {"name": "wide", "options": {"replication_factor": 5}}], 2.0)

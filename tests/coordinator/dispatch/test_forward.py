@@ -45,7 +45,7 @@ def test_a_read_goes_to_the_next_node_when_the_link_ends() -> None:
     assert cluster.replies[max(cluster.replies)][0][:1] == [VALUE]
 
 
-def test_an_increment_of_unknown_fate_is_not_repeated() -> None:
+def test_an_increment_with_an_unknown_outcome_is_not_retried() -> None:
     cluster = FakeCluster(5)
     outsider = _outsider(cluster)
     owners = cluster.owners(KEY)
@@ -77,7 +77,7 @@ def test_without_any_owner_a_fallback_coordinates() -> None:
     assert cluster.ask(outsider, [SET, KEY, RAW, b"value", Level.ONE, 100], 0.3)[0] == DONE
 
 
-def test_requests_are_not_passed_in_circles() -> None:
+def test_forwarding_does_not_loop() -> None:
     cluster = FakeCluster(5)
     outsider = cluster.nodes[_outsider(cluster)]
     hops = outsider.config.coordination.forward_hops
@@ -85,7 +85,7 @@ def test_requests_are_not_passed_in_circles() -> None:
         outsider.forwarder.forward(1, [GET, 1, KEY, Level.QUORUM], 100, hops)
 
 
-def test_nobody_left_is_a_definite_error() -> None:
+def test_no_reachable_node_is_a_definite_error() -> None:
     cluster = FakeCluster(3)
     cluster.join("n4")
     cluster.run(1.0)
@@ -130,7 +130,7 @@ def test_a_table_that_never_agrees_ends_in_one_answer(operation: list[object]) -
 
 
 def test_a_write_that_may_have_been_applied_is_never_called_refused() -> None:
-    """The first try reaches an owner, whose link then ends; what the second try meets cannot make it definite."""
+    """The first attempt reaches an owner whose link then closes. The second cannot make the failure definite."""
     for refuse in (True, False):
         cluster = FakeCluster(5)
         outsider = _outsider(cluster)
@@ -149,7 +149,7 @@ def test_a_write_that_may_have_been_applied_is_never_called_refused() -> None:
         assert reply[0] == DONE or (reply[0] == ERROR and not error_from_code(reply[2], "").definite)
 
 
-def test_an_owner_that_serves_nobody_is_passed_over() -> None:
+def test_an_owner_that_is_not_serving_is_skipped() -> None:
     cluster = FakeCluster(5)
     outsider = _outsider(cluster)
     first = cluster.owners(KEY)[0]

@@ -1,4 +1,4 @@
-"""The gate: every message gets one answer, and nothing it carries can break the node."""
+"""Every message gets one answer, and no field can break the node."""
 
 from typing import Any
 
@@ -87,7 +87,7 @@ def test_an_undrained_node_serves_again_unless_its_clock_is_in_doubt() -> None:
     assert cluster.ask("n1", [SET, b"key", RAW, b"value"], 0.0)[::2] == [ERROR, ClockUnsafe.code]
 
 
-def test_an_order_is_taken_from_clients_and_never_from_a_forward() -> None:
+def test_admin_commands_are_accepted_from_clients_but_not_forwarded() -> None:
     cluster = FakeCluster(3)
     assert cluster.ask("n1", [COMMAND, "repair"])[0] == REPORTED
     node = cluster.nodes["n1"]
@@ -119,7 +119,7 @@ def _send(cluster: FakeCluster, *messages: Any) -> list[Any]:
     return [list(each) for each in effects.sends.get(CLIENT, [])]
 
 
-def test_what_was_sent_too_long_ago_is_refused_until_the_next_stamp() -> None:
+def test_old_requests_are_refused_until_the_next_stamp() -> None:
     cluster = FakeCluster(1)
     now_ms = int(cluster.now_s * 1000)
     replies = _send(
@@ -169,15 +169,15 @@ def test_a_node_tells_its_time_when_it_is_asked() -> None:
     assert _send(cluster, [STAMP, 0, None, True]) == [[TIME, 0, now_ms]]
 
 
-def test_a_stamp_without_sense_dates_nothing() -> None:
+def test_a_malformed_stamp_is_ignored() -> None:
     cluster = FakeCluster(1)
     for stamp in ([STAMP], [STAMP, 0], [STAMP, 0, "x"], [STAMP, 0, -(2**70), 0], [STAMP, 0, 2**63, 0]):
         replies = _send(cluster, stamp, [SET, 1, b"key", RAW, b"value"])
         assert replies[0][0] == (ERROR if stamp[2:3] == [-(2**70)] else DONE)
 
 
-def test_a_write_that_lay_in_a_connection_does_not_undo_what_came_after_it() -> None:
-    """Found by the simulator: a client gave a set up, sent it elsewhere, and wrote again; then the first one came."""
+def test_a_delayed_write_does_not_undo_a_later_one() -> None:
+    """A client abandons a set, retries it elsewhere and writes again. Then the first attempt arrives."""
     cluster = FakeCluster(3)
     stamp = [STAMP, 0, int(cluster.now_s * 1000), False]
     cluster.run(6.0)
@@ -187,8 +187,8 @@ def test_a_write_that_lay_in_a_connection_does_not_undo_what_came_after_it() -> 
     assert cluster.ask("n3", [GET, b"key", Level.ALL])[3] == b"later"
 
 
-def test_a_write_that_was_sent_again_elsewhere_does_not_come_back_when_its_first_attempt_comes_out() -> None:
-    """Found by the simulator (seed 153): a session wrote, read what came after, and then read its own value again."""
+def test_a_delayed_first_attempt_does_not_revive_a_retried_write() -> None:
+    """Otherwise a session could write, read a later value, and then read its own value again."""
     cluster = FakeCluster(3)
     stamp = [STAMP, 0, int(cluster.now_s * 1000), False]
     message = [SET, 1, b"key", RAW, b"earlier", Level.ALL.value, 1_000, 0, 0, 0, None, b"operation"]

@@ -33,7 +33,7 @@ def test_blocked_and_down_peers_are_not_asked() -> None:
     assert links.usable("a")
 
 
-def test_consecutive_failures_avoid_a_peer_for_a_while_that_doubles() -> None:
+def test_consecutive_failures_back_off_exponentially() -> None:
     links = _linked()
     link = links.by_node["a"]
     pauses = []
@@ -65,7 +65,7 @@ def test_the_epoch_grows_exactly_when_reachability_changes() -> None:
     assert links.epoch == before + 1
 
 
-def test_a_new_connection_forgives() -> None:
+def test_a_new_connection_resets_the_backoff() -> None:
     links = _linked()
     for _ in range(3):
         links.failed(links.by_node["a"], 0.0)

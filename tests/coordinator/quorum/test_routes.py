@@ -73,7 +73,7 @@ def test_partitions_with_the_same_owners_share_a_route() -> None:
     assert all(len(each) == 1 for each in by_owners.values())
 
 
-def test_a_fallback_stands_in_for_each_owner_that_is_away() -> None:
+def test_a_fallback_replaces_each_unreachable_owner() -> None:
     partition = _partition(0)
     owners = PLACEMENT.owners(partition)
     spare = [name for name in PLACEMENT.preference(partition) if name not in owners]
@@ -84,7 +84,7 @@ def test_a_fallback_stands_in_for_each_owner_that_is_away() -> None:
     assert [route.write_needed[level] for level in (1, 2, 3, 4)] == [0, 1, 1, -1]
 
 
-def test_alone_only_level_one_is_left() -> None:
+def test_an_isolated_node_offers_only_level_one() -> None:
     route = _routes().route(_partition(1))
     assert [route.write_needed[level] for level in (1, 2, 3, 4)] == [0, -1, -1, -1]
 
@@ -183,7 +183,7 @@ def test_a_level_must_be_reachable_in_every_set_of_owners() -> None:
     assert route.write_needed[Level.ONE] == 0
 
 
-def test_a_copy_that_is_being_filled_is_not_complete_but_counts_for_writes() -> None:
+def test_a_warming_replica_is_incomplete_but_counts_for_writes() -> None:
     copies = _Copies()
     routes = _in(PLACEMENT, "a", copies, "b", "c", "d", "e")
     partition = _partition(0)
@@ -198,7 +198,7 @@ def test_a_copy_that_is_being_filled_is_not_complete_but_counts_for_writes() -> 
     assert routes.route(partition).complete
 
 
-def test_a_stale_copy_counts_for_writes_at_level_one_alone() -> None:
+def test_a_stale_replica_counts_for_writes_only_at_level_one() -> None:
     copies = _Copies(stale=BitMap(range(64)))
     partition = _partition(0)
     route = _in(PLACEMENT, "a", copies, "b", "c", "d", "e").route(partition)

@@ -44,7 +44,7 @@ def test_a_write_needs_its_quorum_in_every_owner_set() -> None:
 
 
 @given(st.lists(st.tuples(st.sampled_from("abcdefgh"), st.sampled_from("abc")), max_size=12), st.integers(1, 4))
-def test_won_means_that_many_distinct_owners_by_distinct_machines(answers: list[tuple[str, str]], level: int) -> None:
+def test_a_quorum_needs_distinct_owners_on_distinct_machines(answers: list[tuple[str, str]], level: int) -> None:
     tally = Tally.at_level(level, [OWNERS])
     first: dict[str, str] = {}
     was_won = False

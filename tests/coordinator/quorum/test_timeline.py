@@ -32,7 +32,7 @@ def test_every_id_comes_up_once_at_or_after_its_time(added: list[tuple[float, in
     assert timeline.next_due(due_at) == float("inf")
 
 
-def test_nobody_wakes_for_what_has_been_answered() -> None:
+def test_answered_requests_cause_no_wakeup() -> None:
     timeline = Timeline()
     for request_id, delay_ms in enumerate((100, 200, 100, 200)):
         timeline.add(float(request_id), delay_ms, request_id)

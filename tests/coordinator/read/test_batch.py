@@ -1,4 +1,4 @@
-"""Batches of questions: every item is answered once, whatever becomes of the peer."""
+"""Batched reads: every item is answered once, even if the peer fails."""
 
 from dynacache.coordinator.read.batch import ReadBatch
 from dynacache.types import Level
@@ -62,8 +62,8 @@ def test_a_late_answer_changes_nothing() -> None:
     assert all(len(cluster.replies[rid]) == 1 for rid in rids)
 
 
-def test_a_machine_that_is_owner_of_one_key_and_stand_in_for_another_is_repaired_as_owner() -> None:
-    """Found by the simulator (seed 1147): the repair went out as a hint for a node that does not own the key."""
+def test_a_node_that_is_both_owner_and_fallback_is_repaired_as_an_owner() -> None:
+    """The repair must not be sent as a hint for a node that does not own the key."""
     cluster = FakeCluster(5)
     keys = [b"key %d" % index for index in range(200)]
     away, reader, peer = "n5", "n1", "n2"

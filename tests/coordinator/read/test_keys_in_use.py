@@ -1,4 +1,4 @@
-"""Keys in use regain the copies that their owners have evicted, and a read keeps a copy that it could not confirm."""
+"""Keys in use regain evicted replicas, and a read keeps a replica that it could not confirm."""
 
 import pytest
 
@@ -136,7 +136,7 @@ def with_an_owner_away():
     return cluster
 
 
-def test_a_read_keeps_a_copy_that_an_absent_owner_may_confirm_later():
+def test_a_read_keeps_a_replica_that_an_absent_owner_may_confirm_later():
     cluster = with_an_owner_away()
     assert [cluster.ask(name, [GET, KEY, Level.QUORUM])[0] for name in ("n1", "n3")] == [MISS] * 2
     assert cluster.holders(KEY) == ["n1", "n2"]
@@ -145,12 +145,12 @@ def test_a_read_keeps_a_copy_that_an_absent_owner_may_confirm_later():
     assert cluster.ask("n3", [GET, KEY, Level.QUORUM])[0] == VALUE
 
 
-def test_an_update_does_not_build_on_a_copy_that_its_read_could_not_confirm():
+def test_an_update_does_not_build_on_a_replica_that_its_read_could_not_confirm():
     cluster = with_an_owner_away()
     assert cluster.ask("n1", [INCREMENT, KEY, 1, Level.STRICT_QUORUM])[2] == 1
 
 
-def test_a_copy_that_all_other_owners_abstain_on_is_evicted():
+def test_a_replica_that_all_other_owners_abstain_on_is_evicted():
     cluster = without_copies("n2", "n3")
     assert cluster.ask("n1", [GET, KEY, Level.QUORUM])[0] == MISS
     assert cluster.holders(KEY) == []

@@ -1,10 +1,10 @@
-"""The memory of reads that found nothing: the latest of a key, and bounded."""
+"""The bounded memory of each key's latest miss."""
 
 from dynacache.coordinator.read.misses import MISSES_LIMIT, MissMemory
 from dynacache.types import Level, MissReason
 
 
-def test_the_latest_miss_of_a_key_is_told() -> None:
+def test_the_latest_miss_of_a_key_is_reported() -> None:
     misses = MissMemory()
     misses.fresh.append((b"key", 1_000, Level.QUORUM, MissReason.NEVER_WRITTEN, "n1", "n2"))
     misses.fresh.append((b"key", 2_000, Level.ONE, MissReason.EVICTED, "n1", {"n1": "evicted", "n3": "silent"}))
@@ -21,7 +21,7 @@ def test_the_latest_miss_of_a_key_is_told() -> None:
     assert misses.last(b"never read") is None
 
 
-def test_it_keeps_a_named_number() -> None:
+def test_the_number_of_remembered_misses_is_bounded() -> None:
     misses = MissMemory()
     for number in range(MISSES_LIMIT + 5):
         misses.fresh.append((b"%d" % number, number, Level.ONE, MissReason.NEVER_WRITTEN, "n1", "n2"))

@@ -66,7 +66,7 @@ def test_concurrent_writes_are_siblings_with_one_winner_everywhere() -> None:
     assert [node.counters.conflicts_seen for node in cluster.nodes.values()] == [1, 1, 1]
 
 
-def test_a_stand_in_alone_answers_no_strict_read() -> None:
+def test_a_fallback_alone_answers_no_strict_read() -> None:
     cluster = FakeCluster(3, copies=1)
     placement = cluster.nodes["n1"].members.placement
     owner, stand_in, _ = placement.preference(key_hash(b"key") >> placement.shift)
@@ -78,7 +78,7 @@ def test_a_stand_in_alone_answers_no_strict_read() -> None:
         assert cluster.ask(stand_in, [GET, b"key", level])[2] == NotEnoughReplicas.code
 
 
-def test_with_one_copy_a_strict_read_during_a_join_waits_until_the_new_owner_holds_it_too() -> None:
+def test_with_one_replica_a_strict_read_during_a_join_waits_until_the_new_owner_holds_it_too() -> None:
     cluster = FakeCluster(3, copies=1, repair=False)
     cluster.join("n4")
     cluster.run(0.2)
@@ -137,7 +137,7 @@ def test_a_version_older_than_an_evicted_one_is_not_returned() -> None:
     assert (reply[0], reply[2]) == (MISS, MissReason.EVICTED)
 
 
-def test_everything_evicted_is_a_miss_that_says_so() -> None:
+def test_a_fully_evicted_key_misses_with_reason_evicted() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     for name in cluster.nodes:
@@ -145,7 +145,7 @@ def test_everything_evicted_is_a_miss_that_says_so() -> None:
     assert cluster.ask("n1", [GET, b"key", Level.QUORUM])[2] == MissReason.EVICTED
 
 
-def test_a_node_with_incomplete_memory_says_unknown_and_is_filled_by_reads() -> None:
+def test_a_warming_node_answers_unknown_and_is_repaired_by_reads() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.kill("n3")
@@ -158,8 +158,8 @@ def test_a_node_with_incomplete_memory_says_unknown_and_is_filled_by_reads() -> 
 
 
 @pytest.mark.parametrize("level", [Level.STRICT_QUORUM, Level.ALL])
-def test_a_read_that_cannot_reach_its_level_still_fills_a_node_that_lost_its_memory(level: int) -> None:
-    """Found by the simulator, seed 21: nothing ever brought such a node the value."""
+def test_a_failed_read_still_repairs_a_restarted_node(level: int) -> None:
+    """Nothing else would send the value to such a node."""
     cluster = FakeCluster(2, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.kill("n2")
@@ -174,7 +174,7 @@ def test_a_read_that_cannot_reach_its_level_still_fills_a_node_that_lost_its_mem
 
 
 @pytest.mark.parametrize("asked", ["n1", "n2"])
-def test_what_a_copy_that_is_being_filled_has_found_is_returned_but_does_not_count(asked: str) -> None:
+def test_a_warming_replicas_value_is_returned_but_does_not_count(asked: str) -> None:
     cluster = FakeCluster(2, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.nodes["n2"].engine.warming.update(range(1024))
@@ -186,7 +186,7 @@ def test_what_a_copy_that_is_being_filled_has_found_is_returned_but_does_not_cou
     assert cluster.ask(asked, [GET, b"key", Level.ONE])[3] == b"value"
 
 
-def test_what_a_copy_that_is_being_filled_knows_more_is_merged_and_spread() -> None:
+def test_a_warming_replicas_newer_value_is_merged_and_spread() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"old", Level.ALL])
     _write_at(cluster, "n3", b"key", b"new")
@@ -197,7 +197,7 @@ def test_what_a_copy_that_is_being_filled_knows_more_is_merged_and_spread() -> N
 
 
 def _stale(cluster: FakeCluster, *names: str) -> None:
-    """Let copies be stale, and everything that was written before be older than what a stale copy may believe in."""
+    """Mark replicas as stale, with all earlier writes too old to be trusted."""
     cluster.run(3.0)
     for name in names:
         cluster.nodes[name].engine.stale.update(range(1024))
@@ -207,7 +207,7 @@ def _stale(cluster: FakeCluster, *names: str) -> None:
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL])
 @pytest.mark.parametrize("asked", ["n1", "n3"])
-def test_a_stale_copy_does_not_bring_back_what_was_deleted_and_forgotten(level: int, asked: str) -> None:
+def test_a_stale_replica_does_not_resurrect_a_forgotten_delete(level: int, asked: str) -> None:
     cluster = FakeCluster(3, repair=False)
     _write_at(cluster, "n3", b"key", b"zombie")
     _stale(cluster, "n3")
@@ -216,7 +216,7 @@ def test_a_stale_copy_does_not_bring_back_what_was_deleted_and_forgotten(level: 
     assert cluster.holders(b"key") == ["n3"]
 
 
-def test_what_a_stale_copy_took_lately_is_believed() -> None:
+def test_a_stale_replicas_recent_writes_are_trusted() -> None:
     cluster = FakeCluster(3, repair=False)
     _stale(cluster, "n3")
     _write_at(cluster, "n3", b"key", b"young")
@@ -225,7 +225,7 @@ def test_what_a_stale_copy_took_lately_is_believed() -> None:
     assert cluster.ask("n1", [GET, b"key", Level.STRICT_QUORUM])[3] == b"young"
 
 
-def test_where_all_copies_are_stale_a_read_has_what_they_hold_and_says_so() -> None:
+def test_a_read_of_only_stale_replicas_returns_their_value_and_says_so() -> None:
     cluster = FakeCluster(3, repair=False)
     _write_at(cluster, "n3", b"key", b"value")
     _stale(cluster, "n1", "n2", "n3")
@@ -235,7 +235,7 @@ def test_where_all_copies_are_stale_a_read_has_what_they_hold_and_says_so() -> N
     assert cluster.ask("n1", [GET, b"nothing", Level.QUORUM])[2] == MissReason.UNREPAIRED
 
 
-def test_a_read_under_which_the_owners_change_begins_again() -> None:
+def test_a_read_restarts_when_the_owners_change() -> None:
     cluster = FakeCluster(4)
     cluster.join("n5")
     cluster.run(0.2)
@@ -273,7 +273,7 @@ def test_only_answers_of_incomplete_owners_are_a_miss_of_reason_unrepaired(level
 
 
 @pytest.mark.parametrize("level", [Level.STRICT_QUORUM, Level.ALL])
-def test_only_unknown_answers_are_an_error_where_the_level_promises_more(level: int) -> None:
+def test_only_unknown_answers_are_an_error_at_higher_levels(level: int) -> None:
     cluster = _two_restarted()
     reply = cluster.ask("n2", [GET, b"nothing", level, 300], 0.5)
     assert (reply[0], reply[2]) == (ERROR, NotEnoughReplicas.code)

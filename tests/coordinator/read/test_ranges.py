@@ -27,7 +27,7 @@ TEXT = msgpack.packb("größer")
 ADD = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
 
 
-def test_every_node_answers_with_the_part_alone() -> None:
+def test_every_node_returns_only_the_range() -> None:
     cluster = FakeCluster(5)
     cluster.ask("n1", [SET, b"text", 0, TEXT, Level.ALL])
     cluster.ask("n1", [SET, b"raw", RAW, b"x" * 1000, Level.ALL])
@@ -68,7 +68,7 @@ def test_a_map_that_python_cannot_hold_is_an_error_and_ends_no_connection() -> N
     assert not [note for _, note in cluster.notes if note.event == "message.malformed"]
 
 
-def test_a_session_is_told_which_version_a_part_is_of() -> None:
+def test_a_session_learns_the_version_of_a_range() -> None:
     cluster = FakeCluster()
     cluster.ask("n1", [SET, b"raw", RAW, b"abc"])
     mark = make_mark(0)

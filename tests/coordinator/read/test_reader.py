@@ -34,7 +34,7 @@ def _loaded(config: Config | None = None) -> FakeCluster:
     return cluster
 
 
-def test_level_one_is_answered_from_the_own_copy() -> None:
+def test_level_one_is_answered_from_the_local_replica() -> None:
     cluster = _loaded()
     assert cluster.ask("n2", [GET, b"key 1", Level.ONE])[3] == b"value 1"
     assert [content for *_, content in cluster.seen if content[0] == READ] == []
@@ -74,14 +74,14 @@ def test_plain_and_flagged_reads_agree(level: int) -> None:
         assert plain[2:] == flagged[2 : len(plain)]
 
 
-def test_a_miss_of_everyone() -> None:
+def test_a_key_that_every_replica_misses() -> None:
     cluster = _loaded()
     reply = cluster.ask("n1", [GET, b"nothing", Level.QUORUM])
     assert (reply[0], reply[2]) == (MISS, MissReason.NEVER_WRITTEN)
 
 
 @pytest.mark.parametrize("is_owner", [True, False])
-def test_what_nodes_answer_each_other_fits_a_frame(is_owner: bool) -> None:
+def test_replies_between_nodes_fit_a_frame(is_owner: bool) -> None:
     cluster = FakeCluster(4)
     keys = [qualify("", b"{large}%d" % number) for number in range(3)]
     owners = cluster.owners(keys[0])
@@ -122,7 +122,7 @@ def test_a_frame_full_of_reads_of_large_values_is_bounded(flags: int) -> None:
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.STRICT_QUORUM, Level.ALL])
-def test_a_node_whom_nobody_can_help_tells_of_a_miss_what_an_operation_would(level: int) -> None:
+def test_a_sole_owner_reports_the_same_miss_on_both_read_paths(level: int) -> None:
     cluster = FakeCluster(1, copies=1)
     node = cluster.nodes["n1"]
     cluster.ask("n1", [SET, b"deleted", RAW, b"", Level.ONE])

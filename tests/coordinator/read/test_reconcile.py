@@ -1,10 +1,10 @@
-"""Reads on behalf of repair: one of a key at a time, and not too many; `test_calls` shows what they achieve."""
+"""Reads on behalf of repair are bounded, and run one at a time for each key."""
 
 from dynacache.coordinator.read.reconcile import LIMIT, Reconciler
 from tests.fake_cluster import FakeCluster
 
 
-def test_a_key_is_brought_together_once_at_a_time_and_not_too_many_keys() -> None:
+def test_reconciliation_runs_once_per_key_and_is_bounded() -> None:
     cluster = FakeCluster(3)
     node = cluster.nodes["n1"]
     reconciler = Reconciler(node.turn, node.cluster, node.local, node.reader)

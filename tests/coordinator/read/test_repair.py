@@ -1,4 +1,4 @@
-"""Read repair brings the merged version to those who have less, and to nobody else."""
+"""Read repair sends the merged version only to the replicas that are behind."""
 
 import pytest
 
@@ -33,7 +33,7 @@ def test_a_replica_that_missed_a_write_gets_it_from_a_read_at_all() -> None:
     assert cluster.nodes["n1"].counters.read_repairs == 1
 
 
-def test_a_read_at_the_replica_that_missed_it_repairs_its_own_copy() -> None:
+def test_a_read_at_the_replica_that_missed_it_repairs_its_own_replica() -> None:
     cluster = FakeCluster(3)
     _n3_missed(cluster)
     assert cluster.ask("n3", [GET, b"key", Level.QUORUM])[3] == b"value"
@@ -70,7 +70,7 @@ def test_a_delete_that_cannot_be_brought_to_a_quorum_is_a_miss_that_may_not_last
     assert told["unrepaired"] == sum(told.values()) == 1
 
 
-def test_equal_copies_cause_no_repair() -> None:
+def test_equal_replicas_cause_no_repair() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     cluster.seen.clear()
@@ -96,8 +96,8 @@ def test_of_a_large_collection_an_owner_gets_what_it_lacks_and_a_stand_in_all(st
     assert packed.is_partial(sent[6][1]) is (stands_for == "n2")
 
 
-def test_a_read_that_ends_after_its_node_gave_the_partition_away_leaves_nothing_there() -> None:
-    """Seed 358: no later delete came to that copy."""
+def test_a_read_that_ends_after_a_handoff_stores_nothing_locally() -> None:
+    """No later delete would reach that replica."""
     cluster = FakeCluster(4)
     asked, _, silent = cluster.owners(b"key")
     cluster.ask(asked, [SET, b"key", 1, b"old", Level.ALL])

@@ -1,4 +1,4 @@
-"""Scans: bounded pages, no state, and whoever was there throughout is returned, whatever happens meanwhile."""
+"""Scans are stateless, have bounded pages, and return every key that exists throughout."""
 
 import struct
 from collections import Counter
@@ -101,7 +101,7 @@ def test_a_large_partition_is_passed_in_pieces(pattern: bytes | None) -> None:
     assert scan(cluster, "n1", b"", pattern, 500) == [key for key in keys if pattern is None or b"7" in key]
 
 
-def test_a_call_that_finds_nothing_ends_all_the_same() -> None:
+def test_a_scan_call_without_matches_terminates() -> None:
     cluster, partition, keys = gathered(20_000)
     cursor, found = page(cluster, "n1", pack_cursor(partition), b"", b"*none")
     assert found == []
@@ -116,7 +116,7 @@ def test_a_later_scan_of_a_large_partition_sees_what_came_and_went() -> None:
     assert scan(cluster, "n1") == [*keys[1:], b"\0\0{tag}new"]
 
 
-def test_who_cannot_wait_for_the_order_gets_an_empty_page_and_goes_on() -> None:
+def test_a_scan_that_cannot_wait_for_sorting_gets_an_empty_page_and_continues() -> None:
     cluster, partition, keys = gathered(20_000)
     pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(5)]
     assert pages[0] == (pack_cursor(partition), [])
@@ -149,7 +149,7 @@ def test_pages_are_bounded_in_count_and_bytes() -> None:
     assert len(keys) == -(-PAGE_LIMIT_BYTES // 1_004)
 
 
-def test_looking_marks_nothing_as_used() -> None:
+def test_a_scan_marks_nothing_as_used() -> None:
     cluster = FakeCluster(1)
     fill(cluster, [b"a", b"b"], Level.ONE)
     engine = cluster.nodes["n1"].engine
@@ -158,7 +158,7 @@ def test_looking_marks_nothing_as_used() -> None:
     assert (engine.hits, engine.misses) == before
 
 
-def test_one_partition_of_a_complete_copy_alone() -> None:
+def test_scanning_one_partition_of_a_complete_replica() -> None:
     cluster = FakeCluster()
     fill(cluster, [b"k%d" % number for number in range(200)])
     partition = cluster.partition(b"k7")
@@ -172,7 +172,7 @@ def test_one_partition_of_a_complete_copy_alone() -> None:
     assert b"k7" in page(cluster, "n2", pack_cursor(partition))[1]
 
 
-def test_a_partition_of_which_no_copy_is_complete_is_an_error() -> None:
+def test_a_partition_of_which_no_replica_is_complete_is_an_error() -> None:
     cluster = FakeCluster()
     fill(cluster, [b"key"])
     for node in cluster.nodes.values():
@@ -196,7 +196,7 @@ def test_a_partition_of_which_no_copy_is_complete_is_an_error() -> None:
         ([SCAN, b"", b"", None, 0, 0, 0, 0], "got 9 fields"),
     ],
 )
-def test_malformed_questions_are_refused(message: list[Any], text: str) -> None:
+def test_malformed_scans_are_refused(message: list[Any], text: str) -> None:
     reply = FakeCluster(1).ask("n1", message, 0.0)
     assert (reply[0], reply[2]) == (ERROR, InvalidRequest.code)
     assert text in reply[3]
@@ -287,7 +287,7 @@ class _Trouble:
 
 @settings(max_examples=5, suppress_health_check=[HealthCheck.too_slow])
 @given(seed=st.integers(0, 2**32), steps=_STEPS)
-def test_who_was_there_throughout_is_returned(seed: int, steps: list[str]) -> None:
+def test_keys_present_throughout_the_scan_are_returned(seed: int, steps: list[str]) -> None:
     config = attrs.evolve(Config(), coordination=attrs.evolve(Config().coordination, read_timeout_ms=500))
     cluster = FakeCluster(5, config)
     staying = set(crowded("stays", 100))

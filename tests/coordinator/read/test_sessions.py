@@ -1,4 +1,4 @@
-"""Sessions at the coordinator: who answers, and what the clocks have to do with it."""
+"""Sessions at the coordinator: which replicas answer, and the effect of clock skew."""
 
 from typing import Any
 
@@ -37,7 +37,7 @@ def asked(cluster: FakeCluster) -> int:
     return sum(node.counters.replica_reads for node in cluster.nodes.values())
 
 
-def test_the_copy_that_has_what_the_session_saw_answers_alone() -> None:
+def test_a_replica_with_the_sessions_version_answers_alone() -> None:
     cluster = FakeCluster(3)
     written = put(cluster, "n1", b"value")
     assert written[0] == DONE
@@ -54,7 +54,7 @@ def test_a_session_that_remembers_nothing_of_a_key_asks_a_strict_quorum() -> Non
     assert (alone(cluster), asked(cluster)) == (0, 2), "the write and the read"
 
 
-def test_a_copy_that_is_behind_or_ahead_does_not_answer_alone() -> None:
+def test_a_replica_that_is_behind_or_ahead_does_not_answer_alone() -> None:
     cluster = FakeCluster(3, repair=False)
     old = put(cluster, "n1", b"old")[3]["v"]
     cluster.cut_link("n1", "n3")
@@ -96,7 +96,7 @@ def test_every_write_answers_with_a_mark_and_a_refused_one_with_no_version() -> 
     assert parse_mark(refused[3]["v"])[1] == 0
 
 
-def test_a_longer_life_that_the_session_gave_is_not_missed_at_a_copy_without_it() -> None:
+def test_a_session_sees_its_ttl_extension_at_a_replica_that_missed_it() -> None:
     cluster = FakeCluster(3, repair=False)
     put(cluster, "n1", b"value", ttl_ms=1_000)
     cluster.cut_link("n1", "n3")
@@ -107,7 +107,7 @@ def test_a_longer_life_that_the_session_gave_is_not_missed_at_a_copy_without_it(
     assert get(cluster, "n3", touched)[3] == b"value"
 
 
-def test_what_a_session_writes_shows_over_what_it_read_though_the_clock_was_behind() -> None:
+def test_a_sessions_write_supersedes_its_read_despite_a_slow_clock() -> None:
     """The second coordinator has neither got the first write yet nor heard of its time: both are kept."""
     cluster = FakeCluster(3, wall_offset_ms={"n1": 400})
     cluster.paused = {"n3"}
@@ -117,7 +117,7 @@ def test_what_a_session_writes_shows_over_what_it_read_though_the_clock_was_behi
     assert [get(cluster, name, seen)[3] for name in cluster.nodes] == [b"second"] * 3
 
 
-def test_a_value_whose_end_the_session_has_seen_elsewhere_is_over_here_too() -> None:
+def test_a_value_that_the_session_saw_expire_is_expired_everywhere() -> None:
     cluster = FakeCluster(1, copies=1)
     put(cluster, "n1", b"value", ttl_ms=1_000)
     cluster.run(0.5)
@@ -126,7 +126,7 @@ def test_a_value_whose_end_the_session_has_seen_elsewhere_is_over_here_too() -> 
     assert get(cluster, "n1", make_mark((now_ms + 400) << 16))[0] == MISS
 
 
-def test_a_time_that_no_clock_can_have_is_refused_and_changes_nothing() -> None:
+def test_an_impossible_timestamp_is_refused_and_changes_nothing() -> None:
     cluster = FakeCluster(3)
     far = make_mark((WALL_MS + 10**9) << 16)
     for reply in (get(cluster, "n1", far), put(cluster, "n1", b"value", far)):
@@ -148,7 +148,7 @@ def call(cluster: FakeCluster, name: str, mark: bytes, operation: str, *argument
     return reply[2], reply[3]["v"]
 
 
-def test_the_copy_whose_collection_a_session_saw_answers_alone() -> None:
+def test_a_replica_with_the_sessions_collection_answers_alone() -> None:
     cluster = FakeCluster(3)
     _, mark = call(cluster, "n1", NEW, "set.add", [b"a"])
     assert parse_mark(mark)[1] == 0, "the whole of it was brought to nobody"
@@ -164,7 +164,7 @@ def test_the_copy_whose_collection_a_session_saw_answers_alone() -> None:
 
 
 @pytest.mark.parametrize("in_batch", [False, True])
-def test_what_a_session_has_replaced_does_not_count_again_where_that_was_missed(in_batch: bool) -> None:
+def test_a_replica_that_missed_a_sessions_overwrite_does_not_count_the_old_value(in_batch: bool) -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n3", [INCREMENT, b"key", 5, Level.ALL])
     cluster.cut_link("n1", "n3")
@@ -183,7 +183,7 @@ def test_what_a_session_has_replaced_does_not_count_again_where_that_was_missed(
 
 
 @pytest.mark.parametrize("in_batch", [False, True])
-def test_a_session_takes_out_what_it_has_seen_where_that_was_missed(in_batch: bool) -> None:
+def test_a_session_removes_what_it_saw_at_a_replica_that_missed_it(in_batch: bool) -> None:
     cluster = FakeCluster(3, repair=False)
     call(cluster, "n1", NEW, "set.add", [b"a"])
     cluster.cut_link("n1", "n3")

@@ -1,4 +1,4 @@
-"""A read renews a sliding life, coarsely and behind its back; nothing that ended comes back by it."""
+"""A read renews a sliding TTL coarsely and in the background, and never revives a removed value."""
 
 import pytest
 
@@ -60,7 +60,7 @@ def slid(cluster: FakeCluster) -> int:
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.ALL])
 @pytest.mark.parametrize("flags", [0, FLAG_METADATA])
-def test_a_value_that_is_read_in_time_lives_on_at_every_owner(level: int, flags: int) -> None:
+def test_a_read_renews_the_ttl_at_every_owner(level: int, flags: int) -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     for _ in range(6):
@@ -72,14 +72,14 @@ def test_a_value_that_is_read_in_time_lives_on_at_every_owner(level: int, flags:
     assert get(cluster, level)[0] == MISS
 
 
-def test_a_value_that_is_not_read_ends_when_its_life_is_over() -> None:
+def test_an_unread_value_expires() -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     cluster.run(TTL_MS / 1000 + 1)
     assert get(cluster)[0] == MISS
 
 
-def test_reads_within_an_eighth_of_the_life_renew_nothing() -> None:
+def test_reads_within_an_eighth_of_the_ttl_renew_nothing() -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     before = ends_ms(cluster)
@@ -88,7 +88,7 @@ def test_reads_within_an_eighth_of_the_life_renew_nothing() -> None:
     assert slid(cluster) == 0
     assert ends_ms(cluster) == before
     for _ in range(100):
-        get(cluster)  # twenty seconds of reads, fifty in each life
+        get(cluster)  # twenty seconds of reads, fifty per TTL
     assert 15 <= slid(cluster) <= 21
 
 
@@ -110,7 +110,7 @@ def test_looking_at_a_value_without_reading_it_renews_nothing() -> None:
 
 @pytest.mark.parametrize("ttl_ms", [0, NEVER_MS])
 @pytest.mark.parametrize("condition", [0, 1])
-def test_asking_for_a_sliding_life_without_a_time_to_live_is_refused(ttl_ms: int, condition: int) -> None:
+def test_sliding_without_a_ttl_is_refused(ttl_ms: int, condition: int) -> None:
     cluster = FakeCluster(3)
     reply = cluster.ask("n1", [SET, KEY, PAYLOAD_RAW | PAYLOAD_SLIDING, b"v", Level.ALL, 0, ttl_ms, 0, condition])
     assert reply[0] == ERROR
@@ -118,7 +118,7 @@ def test_asking_for_a_sliding_life_without_a_time_to_live_is_refused(ttl_ms: int
     assert cluster.holders(KEY) == []
 
 
-def test_a_namespaces_default_is_a_time_to_live_to_slide_by() -> None:
+def test_a_sliding_write_uses_the_namespaces_default_ttl() -> None:
     cluster = FakeCluster(3)
     settings_of_default(cluster, default_ttl_ms=TTL_MS)
     set_sliding(cluster, ttl_ms=0)
@@ -127,7 +127,7 @@ def test_a_namespaces_default_is_a_time_to_live_to_slide_by() -> None:
     assert slid(cluster) == 1
 
 
-def test_a_value_without_an_end_and_a_fixed_one_are_not_renewed() -> None:
+def test_values_without_a_ttl_or_with_a_fixed_one_are_not_renewed() -> None:
     cluster = FakeCluster(3)
     settings_of_default(cluster, sliding=True)
     cluster.ask("n1", [SET, KEY, PAYLOAD_RAW, b"v", Level.ALL])
@@ -189,7 +189,7 @@ def test_what_was_overwritten_during_its_renewal_does_not_come_back(*, evicted: 
     assert get(cluster, Level.ALL)[0] == MISS
 
 
-def test_a_newer_value_is_not_given_the_life_of_an_older_one() -> None:
+def test_a_newer_value_does_not_get_an_older_ones_ttl() -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     name = owner(cluster)
@@ -203,7 +203,7 @@ def test_a_newer_value_is_not_given_the_life_of_an_older_one() -> None:
     assert ends_ms(cluster) == before
 
 
-def test_a_life_is_never_made_shorter() -> None:
+def test_a_renewal_never_shortens_the_ttl() -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     cluster.run(4)
@@ -237,7 +237,7 @@ def test_a_read_waits_for_no_renewal_and_one_that_fails_is_left_alone_for_a_whil
     assert not node.slider._under_way
 
 
-def test_renewals_under_way_are_bounded_and_what_is_left_out_is_counted() -> None:
+def test_renewals_are_bounded_and_skipped_ones_are_counted() -> None:
     cluster = FakeCluster(3)
     set_sliding(cluster)
     node = cluster.nodes[owner(cluster)]
@@ -248,7 +248,7 @@ def test_renewals_under_way_are_bounded_and_what_is_left_out_is_counted() -> Non
     assert slid(cluster) == 0
 
 
-def test_a_namespace_makes_what_is_written_in_it_slide_up_to_its_maximum() -> None:
+def test_a_sliding_namespace_renews_up_to_its_maximum_ttl() -> None:
     cluster = FakeCluster(3)
     options = {"sliding": True, "default_ttl_ms": TTL_MS, "maximum_ttl_ms": 2 * TTL_MS}
     assert cluster.ask("n1", [COMMAND, "namespace_set", {"name": "", "options": options}], 1.0)[0] == REPORTED

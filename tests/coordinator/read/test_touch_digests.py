@@ -22,7 +22,7 @@ RAW = 1
 
 @attrs.define
 class FakeStore:
-    """Reads to be told of, and what was told."""
+    """Holds the reads to report, and those that were reported."""
 
     reads: list[tuple[bytes, deque[int]]] = attrs.field(factory=list)
     touched: list[tuple[bytes, list[int]]] = attrs.field(factory=list)
@@ -168,8 +168,8 @@ def test_digests_follow_the_pace_of_evictions() -> None:
     assert sent_in(100, 0.0) == 10
 
 
-def test_what_was_read_much_is_told_in_slices() -> None:
-    """All in one turn took ten milliseconds, at the node that tells it and at each that is told."""
+def test_large_digests_are_sent_in_slices() -> None:
+    """Sending or applying them all in one turn would stall the node."""
     cluster = FakeCluster(3)
     cluster.run(3.0)
     digests, store = digests_of(cluster)

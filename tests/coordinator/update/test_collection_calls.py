@@ -61,7 +61,7 @@ def test_what_one_node_adds_every_node_reads(level: Level) -> None:
     assert members(cluster, "n4", level=level) == {b"b", b"c"}
 
 
-def test_only_what_changed_travels() -> None:
+def test_only_the_delta_is_replicated() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "set.add", [b"member %d" % number for number in range(2_000)])
     cluster.seen.clear()
@@ -72,7 +72,7 @@ def test_only_what_changed_travels() -> None:
     assert call(cluster, "n3", "set.size", level=Level.ALL) == 2_001
 
 
-def test_a_copy_that_evicted_the_collection_is_sent_the_whole() -> None:
+def test_a_replica_that_evicted_the_collection_is_sent_the_whole() -> None:
     cluster = FakeCluster(3, repair=False)
     call(cluster, "n1", "set.add", [b"a", b"b"], level=Level.ALL)
     partition = cluster.partition(KEY)
@@ -85,8 +85,8 @@ def test_a_copy_that_evicted_the_collection_is_sent_the_whole() -> None:
         assert members(cluster, name, level=Level.ONE) == {b"a", b"b", b"c", b"d"}
 
 
-def test_what_a_stale_copy_keeps_is_read_where_nobody_has_the_rest() -> None:
-    """Seed 1948: it was kept as a change, which no reader is shown without the collection that it belongs to."""
+def test_a_stale_replica_is_read_when_no_other_has_the_collection() -> None:
+    """Stored as a delta, it would be hidden from readers without the rest of the collection."""
     cluster = FakeCluster(3, repair=False)
     call(cluster, "n1", "set.add", [b"old"], level=Level.ALL)
     cluster.run(2.0)
@@ -100,7 +100,7 @@ def test_what_a_stale_copy_keeps_is_read_where_nobody_has_the_rest() -> None:
         assert members(cluster, name, level=Level.ALL) == {b"young"}
 
 
-def test_both_sides_of_a_cut_keep_what_they_added() -> None:
+def test_both_sides_of_a_network_partition_keep_their_additions() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "set.add", [b"old", b"gone"], level=Level.ALL)
     for other in ("n1", "n2"):
@@ -115,7 +115,7 @@ def test_both_sides_of_a_cut_keep_what_they_added() -> None:
 
 
 @pytest.mark.parametrize("is_batch", [False, True])
-def test_who_takes_the_last_member_it_knows_leaves_what_it_has_missed(is_batch: bool) -> None:
+def test_removing_the_last_known_member_leaves_missed_ones(is_batch: bool) -> None:
     cluster = FakeCluster(3, pinned=True)
     call(cluster, "n1", "set.add", [b"a"], level=Level.ALL)
     cluster.cut_link("n1", "n2")
@@ -142,7 +142,7 @@ def test_a_node_that_is_cut_off_may_take_the_last_member_at_level_one() -> None:
     assert call(cluster, "n1", "set.remove", [b"a"], level=Level.ONE) == 1
 
 
-def test_who_alone_writes_a_collection_asks_nobody_before_it_ends() -> None:
+def test_a_sole_writer_empties_a_collection_without_a_read() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "list.push_right", [b"a"], level=Level.ALL)
     cluster.seen.clear()
@@ -158,7 +158,7 @@ def test_no_argument_of_a_client_costs_a_peer_its_connection() -> None:
     assert call(cluster, "n2", "bitmap.positions", 0, 2**62)[2] == InvalidRequest.code
 
 
-def test_a_collection_grows_no_larger_than_one_message_may_bring() -> None:
+def test_a_collection_never_outgrows_one_message() -> None:
     cluster = FakeCluster(1)
     replies = [call(cluster, "n1", "list.push_right", [bytes(1 << 20)] * 5) for _ in range(4)]
     assert replies[:3] == [5, 10, 15]
@@ -174,7 +174,7 @@ def test_a_turn_promises_no_more_than_its_limit() -> None:
     assert [reply[0] for reply in replies] == [RESULT, RESULT, ERROR, ERROR]
 
 
-def test_a_node_that_lost_its_memory_is_filled_again() -> None:
+def test_a_restarted_node_receives_the_collection_again() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "sorted_set.add", [2.0, b"two", 1.0, b"one"], level=Level.ALL)
     cluster.kill("n2")
@@ -200,7 +200,7 @@ def test_a_key_has_one_type() -> None:
     assert members(cluster, "n1") == {b"b"}
 
 
-def test_who_asks_for_metadata_is_told_the_type_and_no_value() -> None:
+def test_a_metadata_read_returns_the_type_and_no_value() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "hash.set", [b"a", 1, b"x", b"b", 1, b"y"])
     reply = cluster.ask("n2", [GET, KEY, Level.QUORUM, 0, FLAG_METADATA])
@@ -221,7 +221,7 @@ def test_a_collection_that_was_deleted_or_emptied_is_a_miss_and_begins_anew() ->
     assert call(cluster, "n3", "hash.set", [b"field", 0, b"\x01"]) == 1
 
 
-def test_the_life_is_that_of_the_whole() -> None:
+def test_the_ttl_applies_to_the_whole_collection() -> None:
     cluster = FakeCluster(3)
     call(cluster, "n1", "set.add", [b"a"], ttl_ms=10_000)
     call(cluster, "n2", "set.add", [b"b"])
@@ -236,7 +236,7 @@ def test_the_life_is_that_of_the_whole() -> None:
     assert not cluster.holders(KEY) or call(cluster, "n2", "set.size") == 0
 
 
-def test_large_copies_that_differ_tell_each_other_the_difference() -> None:
+def test_large_replicas_exchange_only_their_difference() -> None:
     cluster = FakeCluster(3)
     many = [b"member %05d" % number for number in range(6_000)]
     call(cluster, "n1", "set.add", many, level=Level.ALL)
@@ -271,7 +271,7 @@ def test_a_read_of_a_large_collection_under_way_costs_its_difference() -> None:
     assert max(len(str(message)) for _, _, _, message in cluster.seen) < 40_000
 
 
-def test_reads_renew_the_life_of_a_collection_in_a_namespace_that_slides() -> None:
+def test_reads_renew_a_collections_ttl_in_a_sliding_namespace() -> None:
     cluster = FakeCluster(3)
     settings = {"name": "web", "options": {"default_ttl_ms": 8_000, "sliding": True}}
     assert cluster.ask("n1", [COMMAND, "namespace_set", settings])[0] == REPORTED
@@ -285,7 +285,7 @@ def test_reads_renew_the_life_of_a_collection_in_a_namespace_that_slides() -> No
     assert members(cluster, "n2", key=key) == set()
 
 
-def test_an_invalidated_tag_ends_the_collection_and_what_it_had() -> None:
+def test_invalidating_a_tag_removes_the_collection_and_its_members() -> None:
     cluster = FakeCluster(3)
     fields = [Level.ALL, 500, 0, [b"shoes"]]
     assert cluster.ask("n1", [CALL, KEY, NUMBERS["set.add"], [[b"old"]], *fields])[2] == 1
@@ -325,7 +325,7 @@ REFUSED: list[tuple[str, list[Any]]] = [
 
 @pytest.mark.parametrize("place", [0, 3], ids=["owner", "stand-in"])
 @pytest.mark.parametrize(("operation", "arguments"), ADDITIONS)
-def test_what_only_adds_needs_one_node_at_level_one(place: int, operation: str, arguments: list[Any]) -> None:
+def test_additions_need_one_node_at_level_one(place: int, operation: str, arguments: list[Any]) -> None:
     cluster = FakeCluster(5)
     names = [*cluster.owners(KEY), *sorted(set(cluster.nodes) - set(cluster.owners(KEY)))]
     cut_off(cluster, names[place])
@@ -336,14 +336,14 @@ def test_what_only_adds_needs_one_node_at_level_one(place: int, operation: str, 
 
 
 @pytest.mark.parametrize(("operation", "arguments"), REFUSED)
-def test_what_depends_on_what_is_there_is_refused(operation: str, arguments: list[Any]) -> None:
+def test_operations_that_need_the_current_value_are_refused(operation: str, arguments: list[Any]) -> None:
     cluster = FakeCluster(3)
     cut_off(cluster, "n1")
     cluster.run(3.0)
     assert call(cluster, "n1", operation, *arguments, level=Level.ONE)[:1] == [ERROR]
 
 
-def test_what_was_added_without_looking_joins_the_rest() -> None:
+def test_blind_additions_merge_with_the_rest() -> None:
     cluster = FakeCluster(5)
     owners = cluster.owners(KEY)
     lonely = min(set(cluster.nodes) - set(owners))
@@ -380,7 +380,7 @@ def sum_of(cluster: FakeCluster, name: str, kind: str) -> Any:
 
 @pytest.mark.parametrize("place", [0, 3], ids=["owner", "stand-in"])
 @pytest.mark.parametrize("kind", ["counter", "hash", "sorted_set"])
-def test_what_is_counted_alone_counts_once_whatever_was_forgotten(kind: str, place: int) -> None:
+def test_blind_increments_count_once_even_after_eviction(kind: str, place: int) -> None:
     """A node counts alone, hands over what it counted, counts alone again, and once more after a loss of memory."""
     cluster = FakeCluster(5)
     names = [*cluster.owners(KEY), *sorted(set(cluster.nodes) - set(cluster.owners(KEY)))]

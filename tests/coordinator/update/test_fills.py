@@ -66,7 +66,7 @@ def test_a_fill_does_not_hide_what_was_written_evicted_and_forgotten_meanwhile()
     assert fill(cluster, "n1", b"new", miss(cluster, "n1", b"new"))[2] is True
 
 
-def test_a_fill_that_was_begun_in_a_cluster_before_this_one_is_refused() -> None:
+def test_a_fill_token_from_an_earlier_cluster_is_refused() -> None:
     cluster = FakeCluster(1)
     founded = cluster.nodes["n1"].fill_limits.founded_ms << 16
     before, since = (make_fill_token(None, fingerprint(b"k"), time) for time in (founded - 1, founded))
@@ -103,7 +103,7 @@ def test_a_fill_that_was_begun_before_something_happened_is_refused(after: list[
 @pytest.mark.parametrize(
     "after", [[DELETE, b"k", Level.ONE], [SET, b"k", RAW, b"newer", Level.ONE], [INVALIDATE, TAG, b"", b"t", Level.ONE]]
 )
-def test_a_slow_fill_on_the_other_side_of_a_cut_dies_when_the_two_meet(after: list[Any]) -> None:
+def test_a_slow_fill_across_a_network_partition_is_dropped_when_it_heals(after: list[Any]) -> None:
     cluster = FakeCluster(3)
     token = miss(cluster, "n1", b"k")
     cluster.run(1.0)
@@ -120,7 +120,7 @@ def test_a_slow_fill_on_the_other_side_of_a_cut_dies_when_the_two_meet(after: li
         assert cluster.holders(b"k") == [], "nobody holds it any more"
 
 
-def test_a_token_grows_old_and_is_bound_to_its_key() -> None:
+def test_a_token_expires_and_is_bound_to_its_key() -> None:
     cluster = FakeCluster(3, Config(coordination=CoordinationConfig(fill_lifetime_ms=2_000)))
     token = miss(cluster, "n1", b"k")
     assert fill(cluster, "n1", b"other", token)[:1] == [ERROR]

@@ -36,7 +36,7 @@ def begin(cluster: FakeCluster, request: list[Any]) -> int:
 
 
 @pytest.mark.parametrize("size", [1, 3, 5])
-def test_the_client_is_told_the_sum_and_all_copies_agree(size: int) -> None:
+def test_the_client_gets_the_total_and_all_replicas_agree(size: int) -> None:
     cluster = filled(size)
     for name, expected in (("n1", 5_000), (f"n{size}", 1_000)):
         reply = cluster.ask(name, list(REMOVAL), 1.0)
@@ -47,7 +47,7 @@ def test_the_client_is_told_the_sum_and_all_copies_agree(size: int) -> None:
         assert not cluster.nodes[name].updater.parts._begun
 
 
-def test_no_turn_of_any_node_takes_many_pages_apart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_turn_decodes_many_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     cluster, counts = filled(), list[int]()
     call(cluster, "n1", "sorted_set.rank", b"1")
     with pages_taken_apart(monkeypatch) as taken:
@@ -83,7 +83,7 @@ def test_many_readers_of_as_many_large_collections_are_all_answered() -> None:
     assert [reply[2] for reply in cluster.ask_many("n1", requests, 1.0)] == [[b"0", 0.0]] * len(keys)
 
 
-def test_a_member_that_cannot_be_read_is_an_error_in_whatever_turn_it_is_met() -> None:
+def test_an_undecodable_member_is_an_error_in_any_turn() -> None:
     cluster = filled(1)
     node, partition = cluster.nodes["n1"], cluster.partition(KEY)
     collection = opened(cluster.record("n1", KEY) or b"")
@@ -100,7 +100,7 @@ def test_a_member_that_cannot_be_read_is_an_error_in_whatever_turn_it_is_met() -
         assert "cannot be read" in reply[3]
 
 
-def test_who_does_not_wait_any_longer_is_told_so_and_forgotten() -> None:
+def test_a_timed_out_call_is_answered_and_dropped() -> None:
     cluster = filled(1)
     for request in (
         [*REMOVAL[:3], [0, 100], Level.ONE, 1],
@@ -113,7 +113,7 @@ def test_who_does_not_wait_any_longer_is_told_so_and_forgotten() -> None:
     assert call(cluster, "n1", "sorted_set.size") == COUNT
 
 
-def test_what_ends_it_early_is_uncertain() -> None:
+def test_an_interrupted_call_has_an_unknown_outcome() -> None:
     cluster = filled()
     cluster.pinned = True
     rid = begin(cluster, REMOVAL)

@@ -107,7 +107,7 @@ def test_a_condition_that_cannot_be_read_is_refused_and_changes_nothing() -> Non
 
 
 def test_a_blind_delete_at_a_coordinator_that_does_not_hold_the_key_deletes() -> None:
-    """Must show 9: the coordinator lost its memory and reaches nobody in time; its tombstone competes by time."""
+    """The coordinator lost its memory and reaches no peer in time, so its tombstone competes by timestamp."""
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"1"))
     cluster.kill("n3")
@@ -134,7 +134,7 @@ def test_a_delete_at_a_coordinator_that_does_not_hold_the_key_reads_first() -> N
 
 
 def test_a_touch_never_undoes_a_concurrent_set() -> None:
-    """Must show 9: one client sets at a node while another touches the old value elsewhere."""
+    """One client sets the key while another touches the old value at another node."""
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"old", Level.ALL, 0, 60_000])
     for other in ("n2", "n3"):
@@ -181,7 +181,7 @@ def test_a_touch_of_nothing_is_not_applied() -> None:
     assert cluster.holders(b"key") == []
 
 
-def test_increments_at_two_sides_of_a_cut_are_all_counted() -> None:
+def test_increments_on_both_sides_of_a_network_partition_are_counted() -> None:
     cluster = FakeCluster(3)
     assert cluster.ask("n1", [INCREMENT, b"key", 10, Level.ALL])[0] == NUMBER
     for other in ("n2", "n3"):
@@ -213,7 +213,7 @@ def test_a_retried_delete_under_one_operation_id_is_applied_once() -> None:
     assert cluster.record("n1", b"key") == record
 
 
-def test_a_cut_off_replica_does_not_touch_so_what_a_dead_value_replaced_stays_dead() -> None:
+def test_an_isolated_replica_does_not_touch_so_replaced_values_stay_deleted() -> None:
     """The old value must not outlive its successor, which expires without a tombstone."""
     cluster = FakeCluster(3)
     assert cluster.ask("n1", [SET, b"key", RAW, b"old", Level.ALL, 0, 3_000])[0] == DONE
@@ -243,7 +243,7 @@ def test_a_touch_of_what_was_overwritten_and_evicted_during_its_read_renews_noth
     assert touched == [[DONE, cluster.next_rid - 1, False]]
 
 
-def test_a_touch_that_asks_for_what_is_so_already_writes_nothing_new() -> None:
+def test_a_touch_to_the_current_ttl_writes_nothing() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", _set(b"key", b"value"))
     before = cluster.record("n2", b"key")
@@ -252,7 +252,7 @@ def test_a_touch_that_asks_for_what_is_so_already_writes_nothing_new() -> None:
 
 
 @pytest.mark.parametrize("count", [3, 300])
-def test_a_touch_that_asks_a_collection_for_the_life_it_has_is_applied(count: int) -> None:
+def test_a_touch_of_a_collection_to_its_current_ttl_is_applied(count: int) -> None:
     cluster = FakeCluster(3)
     add = next(number for number, operation in OPERATIONS.items() if operation.name == "set.add")
     cluster.ask("n1", [CALL, b"key", add, [[b"%d" % number for number in range(count)]]])
@@ -272,7 +272,7 @@ def test_a_delete_and_its_retry_succeed_without_room_for_a_tombstone() -> None:
         assert [_read(cluster, name, b"key") for name in cluster.nodes] == [None] * 3
 
 
-def test_a_fallback_whose_owner_came_back_while_it_read_mints_nothing() -> None:
+def test_a_fallback_whose_owner_returned_during_its_read_writes_nothing() -> None:
     cluster = FakeCluster(6)
     owners = cluster.owners(b"key")
     others = sorted(set(cluster.nodes) - set(owners))
@@ -318,7 +318,7 @@ def test_a_fallback_that_read_a_value_elsewhere_deletes_that_value() -> None:
     assert [_read(cluster, name, b"key") for name in cluster.nodes] == [None] * 6
 
 
-def test_a_strict_delete_at_a_copy_that_is_behind_deletes_what_a_quorum_holds() -> None:
+def test_a_strict_delete_at_a_replica_that_is_behind_deletes_what_a_quorum_holds() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.ask("n1", [SET, b"key", RAW, b"old", Level.STRICT_QUORUM])
     cluster.cut_link("n1", "n3")

@@ -1,4 +1,4 @@
-"""The writes of a batch on their way: never apart, whatever a replica says, and started again as one."""
+"""The writes of a batch are replicated, refused and restarted together."""
 
 from dynacache.cluster.placement.table import MemberState
 from dynacache.coordinator.write.batch_group import BatchGroup
@@ -12,7 +12,7 @@ A, B = (qualify("", b"{cart}:" + name) for name in (b"a", b"b"))
 REQUEST = [BATCH, [[SET, A, 1, b"x"], [SET, B, 1, b"x"]], Level.QUORUM]
 
 
-def test_an_exception_to_one_record_is_one_to_all() -> None:
+def test_an_error_for_one_record_applies_to_the_whole_batch() -> None:
     """A replica of another release may refuse a single key."""
     cluster = FakeCluster()
     cluster.run(3.0)

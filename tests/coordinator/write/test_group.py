@@ -1,4 +1,4 @@
-"""Groups of writes: acknowledged at the level, stood in for, hinted, refused by position."""
+"""Groups of writes: acknowledgements, fallback nodes, hints, and errors by position."""
 
 import attrs
 import pytest
@@ -52,7 +52,7 @@ def test_a_batch_is_one_message_to_each_owner_and_one_acknowledgement() -> None:
     assert kinds.count(WRITE_ACK) == 2
 
 
-def test_a_fallback_stands_in_for_an_owner_that_is_away_and_hands_the_write_over() -> None:
+def test_a_fallback_accepts_a_write_for_an_unreachable_owner_and_hands_it_off() -> None:
     cluster = FakeCluster(5)
     owners, others = _split(cluster, b"key")
     away = owners[1]
@@ -79,7 +79,7 @@ def test_two_owners_away_still_make_a_sloppy_quorum_but_no_strict_one() -> None:
     assert cluster.ask(owners[0], [GET, b"key", Level.ONE])[3] == b"value", "a definite refusal changes nothing"
 
 
-def test_a_silent_owner_is_stood_in_for_after_the_replica_timeout() -> None:
+def test_a_fallback_replaces_a_silent_owner_after_the_replica_timeout() -> None:
     cluster = FakeCluster(5)
     owners, _ = _split(cluster, b"key")
     cluster.paused = set(owners[1:])
@@ -88,7 +88,7 @@ def test_a_silent_owner_is_stood_in_for_after_the_replica_timeout() -> None:
     assert reply[0] == DONE
 
 
-def test_a_link_that_ends_is_stood_in_for_at_once() -> None:
+def test_a_fallback_replaces_a_lost_link_at_once() -> None:
     cluster = FakeCluster(5, delay_s=0.05)
     owners, _ = _split(cluster, b"key")
     cluster.ask(owners[0], _set(b"key", b"value"), 0.01)
@@ -111,7 +111,7 @@ def test_a_level_not_reached_by_the_deadline_is_maybe_applied() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 3])
-def test_full_replicas_are_no_timeout_and_what_was_kept_is_not_called_failed(count: int) -> None:
+def test_full_replicas_report_neither_a_timeout_nor_a_definite_failure(count: int) -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
     for name in ("n2", "n3"):
         cluster.nodes[name].engine.store.set_limit(1)
@@ -137,7 +137,7 @@ def test_full_replicas_take_deletes() -> None:
     assert cluster.ask("n3", [GET, b"key", Level.ONE])[0] == MISS
 
 
-def test_one_full_replica_of_three_is_nobodys_concern_unless_the_level_needs_it() -> None:
+def test_one_full_replica_of_three_matters_only_if_the_level_needs_it() -> None:
     cluster = FakeCluster(3, Config(storage=StorageSettings(eviction="noeviction")))
     cluster.nodes["n2"].engine.store.set_limit(1)
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE
@@ -146,7 +146,7 @@ def test_one_full_replica_of_three_is_nobodys_concern_unless_the_level_needs_it(
     assert cluster.ask("n1", _set(b"key", b"value", timeout_ms=200), 0.3)[2] == TimedOut.code, "n3 may have taken it"
 
 
-def test_whoever_did_not_acknowledge_by_the_deadline_has_a_hint_at_the_coordinator() -> None:
+def test_the_coordinator_keeps_hints_for_replicas_that_miss_the_deadline() -> None:
     cluster = FakeCluster(3)
     cluster.paused = {"n3"}
     assert cluster.ask("n1", _set(b"key", b"value", Level.QUORUM, 200), 0.3)[0] == DONE
@@ -158,7 +158,7 @@ def test_whoever_did_not_acknowledge_by_the_deadline_has_a_hint_at_the_coordinat
 
 
 def test_a_hint_is_as_old_as_its_write() -> None:
-    """Made after a standstill, it would outlive what has deleted or invalidated its record (seed 50091)."""
+    """A hint dated after a pause would outlive the delete or invalidation of its record."""
     cluster = FakeCluster(3)
     cluster.paused = {"n3"}
     began_ms = cluster.nodes["n1"].turn.now_ms
@@ -169,7 +169,7 @@ def test_a_hint_is_as_old_as_its_write() -> None:
     assert hint.stored_ms < began_ms + 100
 
 
-def test_a_replica_without_room_is_excepted_alone() -> None:
+def test_only_the_full_replica_reports_an_error() -> None:
     cluster = FakeCluster(3)
     full = cluster.nodes["n3"].engine
     full.store.set_limit(full.store.usage().total_bytes + 20_000)
@@ -191,7 +191,7 @@ def test_large_values_travel_on_the_bulk_connection() -> None:
     assert cluster.ask("n2", [GET, b"key", Level.ALL])[0] == VALUE
 
 
-def test_what_a_stale_copy_takes_does_not_count_and_is_not_hinted() -> None:
+def test_a_write_to_a_stale_replica_is_neither_counted_nor_hinted() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.nodes["n3"].engine.stale.update(range(1024))
     assert cluster.ask("n1", _set(b"key", b"value"))[0] == DONE, "n1 and n2 make the quorum"
@@ -223,7 +223,7 @@ def test_a_stale_coordinator_does_not_count_itself() -> None:
     assert cluster.ask("n2", [GET, b"key", Level.ONE])[3] == b"value", "nothing was changed"
 
 
-def test_a_copy_that_is_being_filled_counts() -> None:
+def test_a_warming_replica_counts() -> None:
     cluster = FakeCluster(3, repair=False)
     cluster.kill("n3")
     cluster.restart("n3")
@@ -231,7 +231,7 @@ def test_a_copy_that_is_being_filled_counts() -> None:
     assert cluster.ask("n1", _set(b"key", b"value", Level.ALL))[0] == DONE
 
 
-def test_a_node_that_refuses_for_its_clock_is_stood_in_for() -> None:
+def test_a_fallback_replaces_a_node_with_an_unsafe_clock() -> None:
     cluster = FakeCluster(5)
     owners, _ = _split(cluster, b"key")
     for name in owners[1:]:
@@ -239,7 +239,7 @@ def test_a_node_that_refuses_for_its_clock_is_stood_in_for() -> None:
     assert cluster.ask(owners[0], _set(b"key", b"value", timeout_ms=300), 0.05)[0] == DONE
 
 
-def test_a_write_under_which_the_owners_change_starts_again_with_the_present_ones() -> None:
+def test_a_write_restarts_when_the_owners_change() -> None:
     """Acknowledged under two member tables it might have a quorum in neither."""
     cluster = FakeCluster(4, repair=False)
     cluster.join("n5")

@@ -1,4 +1,4 @@
-"""Minting: nothing is minted that cannot be kept and replicated."""
+"""A coordinator creates no version that it cannot store and replicate."""
 
 import pytest
 
@@ -15,7 +15,7 @@ from tests.fake_cluster import FakeCluster
 RAW = 1
 
 
-def test_the_coordinators_copy_knows_its_base_and_the_others_do_not() -> None:
+def test_only_the_coordinators_replica_knows_its_base() -> None:
     cluster = FakeCluster(3)
     cluster.ask("n1", [SET, b"key", RAW, b"value", Level.ALL])
     own, other = cluster.record("n1", b"key"), cluster.record("n2", b"key")
@@ -25,7 +25,7 @@ def test_the_coordinators_copy_knows_its_base_and_the_others_do_not() -> None:
     assert own[1:] == other[1:]
 
 
-def test_a_level_out_of_reach_mints_nothing() -> None:
+def test_an_unreachable_level_writes_nothing() -> None:
     cluster = FakeCluster(3)
     for name in ("n2", "n3"):
         cluster.kill(name)
@@ -100,7 +100,7 @@ def test_a_write_after_a_delete_wins() -> None:
     assert [cluster.ask(name, [GET, b"key", Level.ALL])[3] for name in cluster.nodes] == [b"2"] * 3
 
 
-def test_a_condition_on_a_key_that_never_was_leaves_no_tombstone_when_it_expires() -> None:
+def test_a_conditional_write_to_a_new_key_leaves_no_tombstone_on_expiry() -> None:
     cluster = FakeCluster(3)
     only_if_absent = [SET, b"key", RAW, b"1", Level.ALL, 500, 1_000, 0, WriteCondition.IF_ABSENT, None]
     assert cluster.ask("n1", [*only_if_absent])[:3:2] == [DONE, True]
@@ -118,8 +118,8 @@ def test_a_condition_on_a_key_that_never_was_leaves_no_tombstone_when_it_expires
     assert held[2] & packed.MAY_BE_OUTLIVED, "what was evicted here may live on elsewhere"
 
 
-def test_what_is_given_up_ends_uncertain_also_what_this_turn_has_gathered() -> None:
-    """A node whose clock had run ahead removes what it has minted: none of it may leave later or be acknowledged."""
+def test_abandoned_writes_have_an_unknown_outcome_including_this_turns() -> None:
+    """A node whose clock ran ahead removes its versions. None may be sent or acknowledged afterwards."""
     cluster = FakeCluster(3)
     cluster.run(1.0)
     cluster.paused.update(("n2", "n3"))
@@ -142,8 +142,8 @@ def test_what_is_given_up_ends_uncertain_also_what_this_turn_has_gathered() -> N
 
 @pytest.mark.parametrize("tags", [[], [b"tag"]], ids=["plain", "tagged"])
 @pytest.mark.parametrize("place", [0, 3], ids=["owner", "stand-in"])
-def test_what_was_added_without_looking_ends_alone(place: int, tags: list[bytes]) -> None:
-    """A collection lives on though a node that could not ask for it began one with a short life, which is over."""
+def test_a_blind_addition_expires_on_its_own(place: int, tags: list[bytes]) -> None:
+    """A collection survives the expiry of one that an isolated node created with a short TTL."""
     numbers = {operation.name: number for number, operation in OPERATIONS.items()}
     cluster = FakeCluster(5)
     owners = cluster.owners(b"key")

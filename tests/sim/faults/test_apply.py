@@ -1,4 +1,4 @@
-"""Faults at work: what each does to a world, and that its end takes exactly that back."""
+"""Each fault's effect on a world, and that its end undoes exactly that."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def _apply(world: World, kind: str, **arguments: object) -> None:
     world.trouble.apply(Fault(0.0, kind, arguments))
 
 
-def test_cuts_add_up_and_are_taken_back_one_by_one(world: World) -> None:
+def test_network_partitions_add_up_and_are_undone_one_by_one(world: World) -> None:
     _apply(world, "cut", sources=["n1"], targets=["n2"], duration_s=1.0)
     _apply(world, "isolate", node="n2", duration_s=2.0)
     assert world.network.cuts["n1", "n2"] == 2
@@ -110,7 +110,7 @@ def _states(world: World) -> dict[str, str]:
     return {name: entry.state.name for name, entry in node.members.table.entries.items()}
 
 
-def test_who_joins_becomes_an_owner_and_who_leaves_is_gone_until_it_is_back(world: World) -> None:
+def test_a_joiner_becomes_an_owner_and_a_leaver_stays_away_until_restarted(world: World) -> None:
     _apply(world, "join", node="j1")
     assert world.advance_until(lambda: _states(world).get("j1") == "NORMAL", 30.0)
     _apply(world, "leave", node="j1", down_s=20.0)

@@ -26,7 +26,7 @@ def test_one_machine_alone_loses_its_memory() -> None:
     assert losing == set(victims_of(OPTIONS, Draws(1)))
 
 
-def test_clocks_stay_within_the_skew_that_is_promised_but_for_one_kind() -> None:
+def test_only_clock_wrong_exceeds_the_allowed_skew() -> None:
     offsets = [abs(fault.arguments["offset_ms"]) for fault in draw(OPTIONS, Draws(1)) if fault.kind == "clock_offset"]
     assert max(offsets) <= CLOCK_LIMIT_MS < 250
 
@@ -51,7 +51,7 @@ def test_names() -> None:
     assert client_names(OPTIONS) == ("client0", "client1")
 
 
-def test_losses_of_memory_fall_beside_other_trouble() -> None:
+def test_memory_losses_coincide_with_other_faults() -> None:
     faults = draw(OPTIONS, Draws(1))
     (victim,) = victims_of(OPTIONS, Draws(1))
     crashes = [fault for fault in faults if fault.kind == "crash"]

@@ -5,7 +5,7 @@ import pytest
 from sim.faults.schedule import FAULT_KINDS, Fault, from_json, to_json
 
 
-def test_json_there_and_back() -> None:
+def test_json_round_trip() -> None:
     faults = (Fault(1.5, "pause", {"node": "n1", "duration_s": 2.0}), Fault(-1.0, "join", {"node": "j1"}))
     assert from_json(to_json(faults)) == faults
 
@@ -19,6 +19,6 @@ def test_a_malformed_fault_is_refused(kind: str, arguments: dict[str, object], n
         Fault(0.0, kind, arguments)
 
 
-def test_every_kind_that_lasts_says_how_long() -> None:
+def test_every_lasting_fault_has_a_duration() -> None:
     lasting = {kind for kind, arguments in FAULT_KINDS.items() if {"duration_s", "down_s"} & set(arguments)}
     assert set(FAULT_KINDS) - lasting == {"reset", "join", "repair_now"}

@@ -21,7 +21,7 @@ def test_there_are_enough_of_them_for_every_family() -> None:
     assert all(bug.description[0].islower() and not bug.description.endswith(".") for bug in BUGS.values())
 
 
-def test_a_hunt_tells_what_it_took() -> None:
+def test_a_hunt_reports_the_seeds_it_took() -> None:
     caught = hunt(BUGS["growth is not accounted"], limit=5)
     assert caught.directed
     assert caught.seed == caught.seeds >= 1

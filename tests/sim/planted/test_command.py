@@ -18,7 +18,7 @@ def test_a_bug_is_hunted_and_reported(capsys: pytest.CaptureFixture[str]) -> Non
     assert "1 planted bugs: 1 caught by scenario, 0 rare" in capsys.readouterr().out
 
 
-def test_a_name_that_is_none_is_refused() -> None:
+def test_an_unknown_name_is_refused() -> None:
     with pytest.raises(ValueError, match="no such bug"):
         planted(only=("no such bug",))
 
@@ -56,6 +56,6 @@ def test_an_interrupt_prints_what_was_done(capsys: pytest.CaptureFixture[str], m
     assert "interrupted" in printed
 
 
-def test_fewer_seeds_than_none_are_refused() -> None:
+def test_a_negative_seed_count_is_refused() -> None:
     with pytest.raises(ValueError, match="got -1"):
         planted(seeds=-1)

@@ -1,4 +1,4 @@
-"""The hunt: whatever the order in which chunks end, the first seed that shows a bug is the one that is told."""
+"""The search reports the first seed that shows a bug, whatever the order in which chunks finish."""
 
 import random
 from collections.abc import Collection
@@ -27,7 +27,7 @@ def answer(chunk: Chunk, showing: Collection[int] = ()) -> Searched:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_the_first_seed_is_told_in_whatever_order_chunks_end(seed: int) -> None:
+def test_the_first_seed_is_reported_whatever_the_chunk_order(seed: int) -> None:
     order = random.Random(seed)
     showing = {EASY.name: {37, 38, 51}, OTHER.name: {3}}
     hunts = Hunts([EASY, OTHER], 1, 200)
@@ -55,7 +55,7 @@ def test_no_more_seeds_are_given_to_a_bug_that_was_caught() -> None:
     assert hunts.known()[1].found == "rare: none in 100"
 
 
-def test_what_was_interrupted_tells_only_what_is_sure() -> None:
+def test_an_interrupted_hunt_reports_only_certain_results() -> None:
     hunts = Hunts([EASY], 1, 100)
     chunks = list(islice(hunts.chunks(), 4))
     hunts.take(answer(chunks[3], {20}))  # seeds 17 to 24; those before have not ended

@@ -3,7 +3,7 @@
 from sim.recording.history import OperationKind, OperationRecord, Outcome
 
 
-def test_without_an_answer_the_fate_is_unknown() -> None:
+def test_an_unanswered_operation_has_an_unknown_outcome() -> None:
     record = OperationRecord(1, 0, OperationKind.SET, b"k", 2, 5, 1.0)
     assert (record.outcome, record.return_sequence) == (Outcome.UNKNOWN, None)
 

@@ -1,4 +1,4 @@
-"""Changes of place in the model, without faults."""
+"""Ring changes in the model, without faults."""
 
 import pytest
 
@@ -24,14 +24,14 @@ def states(made: Changes, name: str) -> set[MemberState]:
 
 
 @pytest.mark.parametrize(("name", "wanted", "end"), [("X", S.JOINING, S.NORMAL), ("B", S.LEAVING, S.LEFT)])
-def test_a_change_comes_to_its_end(name: str, wanted: MemberState, end: MemberState) -> None:
+def test_a_change_completes(name: str, wanted: MemberState, end: MemberState) -> None:
     made = world()
     made.nodes[name].wants = wanted
     made.play(120.0)
     assert states(made, name) == {end}
 
 
-def test_of_two_changes_one_makes_way() -> None:
+def test_one_of_two_changes_yields() -> None:
     made = world()
     for name, state in (("X", S.JOINING), ("C", S.LEAVING)):
         made.change(made.nodes[name], state)
@@ -51,7 +51,7 @@ def test_a_dead_node_is_removed_level_by_level() -> None:
     assert not made.nodes["E"].warming
 
 
-def test_who_was_removed_comes_back_in_a_new_place() -> None:
+def test_a_removed_node_rejoins_with_a_new_membership() -> None:
     made = world()
     made.learn(made.nodes["C"], put(first_view(), "C", Entry(1, 3, 1, 1, S.NORMAL)))
     made.play(200.0)
@@ -59,7 +59,7 @@ def test_who_was_removed_comes_back_in_a_new_place() -> None:
     assert {node.view[NODES.index("C")].place for node in made.nodes.values()} == {2}
 
 
-def test_what_stands_in_the_way() -> None:
+def test_which_changes_block_another() -> None:
     made = world()
     joining = put(first_view(), "X", Entry(1, 0, 1, 2, S.JOINING))
     assert made.blocking(joining, "C") == ["X"]

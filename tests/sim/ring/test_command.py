@@ -17,7 +17,7 @@ def test_figures_of_the_rules_and_of_a_mutation(capsys: pytest.CaptureFixture[st
     assert left_out["runs"] == left_out["first_seed"]
 
 
-def test_a_table_for_people(capsys: pytest.CaptureFixture[str]) -> None:
+def test_text_output(capsys: pytest.CaptureFixture[str]) -> None:
     assert model(runs=3) == 0
     assert "quorum reads" in capsys.readouterr().out
 

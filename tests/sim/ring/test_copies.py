@@ -1,4 +1,4 @@
-"""Copies in the model: refusal, warming, filling, handing over."""
+"""Replicas in the model: refusal, warming, state transfer and handoff."""
 
 from dynacache.cluster.placement.table import MemberState
 from sim.ring.copies import Copies
@@ -16,7 +16,7 @@ def world(mutation: str = "") -> Copies:
     return made
 
 
-def test_what_is_gained_is_incomplete_until_the_displaced_one_was_copied() -> None:
+def test_a_gained_replica_is_incomplete_until_copied_from_the_displaced_owner() -> None:
     made = world()
     made.learn(made.nodes["X"], JOINING)
     assert made.nodes["X"].warming
@@ -55,7 +55,7 @@ def test_a_sender_with_an_older_table_is_not_served() -> None:
     assert made.serves(made.nodes["B"], JOINING), "who is behind itself learns, and serves"
 
 
-def test_what_is_owned_no_longer_goes_when_enough_owners_have_it() -> None:
+def test_a_former_owner_drops_its_data_once_enough_owners_have_it() -> None:
     made = world()
     normal = put(first_view(), "X", Entry(1, 0, 1, 4, MemberState.NORMAL))
     for node in made.nodes.values():

@@ -1,4 +1,4 @@
-"""The model of ring changes holds, and every rule that is left out is missed."""
+"""The ring model holds, and omitting any rule breaks it."""
 
 import pytest
 

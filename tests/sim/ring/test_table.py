@@ -26,7 +26,7 @@ def test_merge_is_a_join(one: table.View, two: table.View, three: table.View) ->
     assert merge(one, one) == one
 
 
-def test_a_joiner_takes_the_place_of_the_third() -> None:
+def test_a_joiner_displaces_the_third_owner() -> None:
     view = first_view()
     assert table.old_owners(view) == table.read_owners(view) == table.new_owners(view) == {"A", "B", "C"}
     for state, expected in (

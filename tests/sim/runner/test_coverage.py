@@ -3,7 +3,7 @@
 from sim.runner.coverage import EXPECTED, unreached
 
 
-def test_what_was_never_reached_is_named_with_its_meaning() -> None:
+def test_unreached_branches_are_listed_with_descriptions() -> None:
     everything = dict.fromkeys(EXPECTED, 1)
     assert unreached(everything) == []
     assert unreached(everything | {"store evict": 0}) == ["store evict (eviction)"]

@@ -1,4 +1,4 @@
-"""Garbage between runs: none is looked for during a run, and what it has left is gone after it."""
+"""Garbage is collected after a run, and not during it."""
 
 import gc
 import weakref

@@ -1,4 +1,4 @@
-"""What was once violated holds: every file of `regressions/` is replayed, and some seeds are run whole."""
+"""Replays every file in `regressions/`, and some seeds that once failed."""
 
 import json
 from pathlib import Path
@@ -71,7 +71,7 @@ def made_up() -> Regression:
     return Regression("I1", "A write is lost.", "", Scenario(options, operations, faults))
 
 
-def test_a_regression_survives_its_text() -> None:
+def test_a_regression_round_trips() -> None:
     assert loads(dumps(made_up())) == made_up()
     drawn = attrs.evolve(made_up(), scenario=draw_scenario(17))
     assert loads(dumps(drawn)) == drawn
@@ -102,7 +102,7 @@ def test_an_option_that_is_newer_than_the_text_has_its_default() -> None:
         ("remark", "none", "expected an object of invariant, found"),
     ],
 )
-def test_a_text_that_is_none_is_refused(part: str, value: object, message: str) -> None:
+def test_malformed_text_is_refused(part: str, value: object, message: str) -> None:
     read = json.loads(dumps(made_up())) | {part: value}
     with pytest.raises(ValueError, match=message):
         loads(json.dumps(read))

@@ -1,4 +1,4 @@
-"""What a run replaces: pages are small, every request is looked at, frames are ours; and only in runs that ask."""
+"""A run's patches apply only within it, and only if its options ask for them."""
 
 from typing import Any
 
@@ -55,7 +55,7 @@ def test_pages_are_as_they_were_after_an_error_too() -> None:
     assert constants() == before
 
 
-def test_nodes_look_at_as_many_requests_as_asked_for() -> None:
+def test_the_sampling_rate_is_replaced() -> None:
     messages = [[GET, 1, b"k"]] * 32
     for one_in, expected in ((1, 32), (16, None)):
         with replaced(Options(looked_at_one_in=one_in)):
@@ -75,7 +75,7 @@ def test_frames_are_those_of_the_simulator_where_values_are_compressed() -> None
     assert vars(compression)["zstandard"] is before
 
 
-def test_collections_of_many_pages_are_told_by_difference_and_lose_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_collections_exchange_differences_and_lose_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     gained = []
 
     def counted(theirs: bytes, merged: bytes) -> bytes:

@@ -1,4 +1,4 @@
-"""Runs: the same in every process, fast enough, able to tell good from bad, and honest about what left a core."""
+"""Runs are deterministic, cheap enough, and report violations and exceptions."""
 
 import cProfile
 import subprocess
@@ -27,9 +27,10 @@ FAIR: dict[str, Any] = {
     "startup_faults": False,
 }
 CALLS_LIMIT = 32_000
-"""Function calls for a virtual second of a cluster of five, judges included. A core makes a million or two in a second,
-so that some fifty virtual seconds pass in one. Calls, as time depends on what else the machine does; that is measured
-by hand, with ``python -m sim speed``."""
+"""Function calls per virtual second of five nodes, including the checkers.
+
+Calls are counted because time depends on the machine's load. ``python -m sim speed`` measures time.
+"""
 
 
 @pytest.mark.timeout(300)
@@ -82,7 +83,7 @@ def test_a_virtual_second_of_five_nodes_takes_few_calls() -> None:
     assert calls / result.virtual_s < CALLS_LIMIT
 
 
-def test_fair_weather_answers_everything() -> None:
+def test_every_request_is_answered_without_faults() -> None:
     result = run(5, keep=True, duration_s=10.0, nodes=5, joiners=0, storage_limit_bytes=64 * 2**20, **FAIR)
     assert result.verdict == "held"
     assert result.evidence is not None
@@ -110,7 +111,7 @@ def test_faults_of_a_scenario_are_applied_and_end() -> None:
     assert sorted(result.evidence.snapshots) == ["n1", "n2", "n3"]
 
 
-def test_a_judge_decides_the_verdict() -> None:
+def test_a_checker_decides_the_verdict() -> None:
     violation = Violation("I1", b"k", "made up")
     seen: list[Evidence] = []
 
@@ -123,7 +124,7 @@ def test_a_judge_decides_the_verdict() -> None:
     assert result.line == f"seed 5 trace {result.trace_hash} violated"
 
 
-def test_what_leaves_a_core_is_a_violation_and_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_in_a_core_is_a_violation_and_ends_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
     original = Node.handle
 
     def broken(self: Node, *arguments: object) -> object:
@@ -137,7 +138,7 @@ def test_what_leaves_a_core_is_a_violation_and_ends_the_run(monkeypatch: pytest.
     assert "ZeroDivisionError" in result.violations[0].text
 
 
-def test_a_cluster_that_is_never_born_is_unknown() -> None:
+def test_a_cluster_that_never_forms_has_an_unknown_verdict() -> None:
     forever = Fault(-4.9, "split", {"side": ["n1"], "duration_s": 1e6})
     result = run_scenario(_scenario(faults=(forever,)))
     assert (result.verdict, result.reason) == ("unknown", "the cluster was not born in time")
@@ -177,7 +178,7 @@ def test_a_search_that_gives_up_makes_the_verdict_unknown(
     assert result.reason == (doubt if verdict == "unknown" else "")
 
 
-def test_a_violation_outweighs_a_doubt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_violation_outweighs_an_unknown_result(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checkers, "undecided", lambda evidence: "in doubt")
     monkeypatch.setattr(checkers, "check_all", lambda evidence: [Violation("I1", None, "made up")])
     result = run_scenario(_scenario())

@@ -69,7 +69,7 @@ def test_a_budget_ends_the_search() -> None:
     assert fake(shrunk.scenario).violations
 
 
-def test_a_minimal_part_loses_its_point_with_any_item() -> None:
+def test_no_item_can_be_removed_from_a_minimal_subset() -> None:
     assert minimal(range(100), lambda left: {5, 50, 99} <= set(left)) == (5, 50, 99)
     assert minimal(range(10), lambda left: True) == ()
     assert minimal((), lambda left: False) == ()

@@ -33,7 +33,7 @@ def test_a_story_names_versions_in_order_of_minting() -> None:
         assert part.replace("get  at", "get at") in text, part
 
 
-def test_faults_and_machines_stand_between_and_other_keys_do_not() -> None:
+def test_a_timeline_includes_faults_and_machines_but_not_other_keys() -> None:
     tale = told()
     tale.set("a", b"other", key=b"k9")
     evidence = tale.evidence(
@@ -49,7 +49,7 @@ def test_faults_and_machines_stand_between_and_other_keys_do_not() -> None:
     assert lines == [line.text for line in sorted(timeline(evidence, KEY))]
 
 
-def test_a_violation_without_a_key_has_its_faults_told() -> None:
+def test_a_violation_without_a_key_lists_the_faults() -> None:
     evidence = told().evidence(faults=(Fault(0.01, "reset", {"first": "a", "second": "b"}),))
     text = story(evidence, Violation("I8", None, "nobody noticed"))
     assert text.splitlines()[-1] == "I8 violated: nobody noticed"

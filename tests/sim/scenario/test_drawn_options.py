@@ -34,7 +34,7 @@ def test_the_replication_factor_follows_the_nodes() -> None:
     assert draw(1, nodes=3, replication_factor=5).replication_factor == 3
 
 
-def test_an_option_that_is_none_is_refused() -> None:
+def test_an_unknown_option_is_refused() -> None:
     with pytest.raises(TypeError, match="unheard_of"):
         draw(1, unheard_of=1)
 

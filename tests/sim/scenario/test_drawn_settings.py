@@ -10,7 +10,7 @@ from sim.scenario.draws import Draws
 WIDE = Options(last_write_wins=True, unnamed_share=0.3, compressing=True, ttl_share=0.5)
 
 
-def test_changes_are_as_they_were_but_for_what_is_new() -> None:
+def test_optional_settings_do_not_change_other_draws() -> None:
     draws, plain = Draws(3), Options(ttl_share=0.5)
     new: set[str] = set()
     for number in range(60):

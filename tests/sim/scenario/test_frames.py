@@ -17,6 +17,6 @@ def test_a_frame_holds_what_was_compressed(head: bytes, dots: int) -> None:
 
 
 @pytest.mark.parametrize("frame", [b"", b"12:......", b"\x00SIM"])
-def test_what_is_no_frame_is_refused(frame: bytes) -> None:
+def test_a_malformed_frame_is_refused(frame: bytes) -> None:
     with pytest.raises(FrameError, match="expected a frame"):
         unframed(frame)

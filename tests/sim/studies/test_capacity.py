@@ -18,7 +18,7 @@ def test_the_mean_of_a_day() -> None:
     assert Workload().mean_per_s == pytest.approx(57_870, abs=1)
 
 
-def test_computing_of_a_node() -> None:
+def test_cpu_use_of_a_node() -> None:
     # 0.8 x (20 + 2 x 10) + 0.2 x (80 + 4 x 10) = 56 microseconds, 100,000 times a second, over 16 nodes.
     found = plan(16, WORKLOAD, MACHINE, COSTS, COSTS, 200.0)
     assert found.core_use == pytest.approx(0.35)
@@ -27,7 +27,7 @@ def test_computing_of_a_node() -> None:
     assert found.loss.core_use_busiest == pytest.approx(0.4375 * 16 / 15)
 
 
-def test_memory_holds_three_copies() -> None:
+def test_memory_holds_three_replicas() -> None:
     found = plan(16, WORKLOAD, MACHINE, COSTS, COSTS, 200.0)
     assert found.entry_bytes == 1_200
     assert found.entries == pytest.approx(16 * 48e9 / 1_200 / 3)
@@ -52,7 +52,7 @@ def test_hints_fill_by_bytes_or_by_number() -> None:
     assert found.loss.hints_full_after_s == pytest.approx(15_000_000 / (3_750 * 1_400))
 
 
-def test_hints_do_not_outlive_their_life() -> None:
+def test_hints_do_not_outlive_their_ttl() -> None:
     endless = HintConfig(target_limit_bytes=2**50, limit_bytes=2**50, target_limit_count=2**40, lifetime_ms=60_000)
     assert plan(16, WORKLOAD, MACHINE, COSTS, COSTS, 200.0, hints=endless).loss.hints_full_after_s == 60.0
 
@@ -64,6 +64,6 @@ def test_nodes_for_data_and_for_the_peak() -> None:
     assert nodes_for(1.0, Workload(peak_per_s=1.0), MACHINE, COSTS, 200.0) == (1, 4)
 
 
-def test_a_cluster_has_more_nodes_than_copies() -> None:
+def test_a_cluster_has_more_nodes_than_replicas() -> None:
     with pytest.raises(ValueError, match="nodes: got 3, expected more than the 3 copies"):
         plan(3, WORKLOAD, MACHINE, COSTS, COSTS, 200.0)

@@ -87,7 +87,7 @@ def test_a_crashed_node_is_silent_and_found_dead() -> None:
     assert held.state is NodeState.DEAD
 
 
-def test_a_blocked_node_handles_what_waited_when_it_comes_to() -> None:
+def test_a_blocked_node_handles_its_backlog_on_waking() -> None:
     world = settled(10)
     world.run(1.0)
     node = world.nodes[2]
@@ -112,7 +112,7 @@ def test_a_full_socket_loses_datagrams() -> None:
     assert world.lost_in_sockets > 0
 
 
-def test_loss_loses() -> None:
+def test_datagram_loss_drops_datagrams() -> None:
     world = settled(6, loss=1.0)
     world.run(5.0)
     assert sum(node.swim.statistics().counters.datagrams_received for node in world.nodes) == 0
@@ -137,7 +137,7 @@ def one_deaf_view(world: GossipWorld) -> tuple[GossipNode, GossipNode]:
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("is_blocked", [False, True])
-def test_a_view_that_missed_a_refutation_does_not_bury_the_node(seed: int, is_blocked: bool) -> None:
+def test_a_missed_refutation_does_not_declare_the_node_dead(seed: int, is_blocked: bool) -> None:
     world = settled(60, seed)
     viewer, subject = one_deaf_view(world)
     buried: list[GossipNode] = []
@@ -152,7 +152,7 @@ def test_a_view_that_missed_a_refutation_does_not_bury_the_node(seed: int, is_bl
     assert held.state is NodeState.ALIVE
 
 
-def test_a_view_that_buried_a_living_node_is_set_right_at_the_next_reminder() -> None:
+def test_a_false_death_is_corrected_at_the_next_reminder() -> None:
     world = GossipWorld(1, MembershipConfig(push_pull_interval_s=1e6))
     world.found(60)
     viewer, subject = one_deaf_view(world)
@@ -166,7 +166,7 @@ def test_a_view_that_buried_a_living_node_is_set_right_at_the_next_reminder() ->
     assert viewer.swim.statistics().counters.reminders == 1
 
 
-def test_a_burial_that_is_told_around_is_objected_to_at_once() -> None:
+def test_a_gossiped_false_death_is_refuted_at_once() -> None:
     world = settled(60)
     viewer, subject = one_deaf_view(world)
     stale = attrs.evolve(subject.swim.own, incarnation=0, state=NodeState.DEAD)

@@ -1,4 +1,4 @@
-"""Lives of small clusters: every death is found, the load is flat, the same seed gives the same figures."""
+"""Small clusters detect every crash, have a flat load, and give the same figures for the same seed."""
 
 import math
 
@@ -26,11 +26,11 @@ def test_all_join_in_a_small_cluster(lives: list[Life]) -> None:
     assert all(life.join_s < 5.0 for life in lives)
 
 
-def test_a_life_lasts_120_seconds_after_joining(lives: list[Life]) -> None:
+def test_a_run_lasts_120_seconds_after_joining(lives: list[Life]) -> None:
     assert [life.virtual_s for life in lives] == pytest.approx([120.0, 120.0])
 
 
-def test_fair_weather_accuses_nobody(lives: list[Life]) -> None:
+def test_no_node_is_suspected_without_faults(lives: list[Life]) -> None:
     assert [life.false_deaths_fair for life in lives] == [0, 0]
     assert [life.false_deaths_healthy for life in lives] == [0, 0]
 
@@ -62,7 +62,7 @@ def test_the_plain_protocol_has_neither_lifeguard_nor_last_calls() -> None:
     assert plain.holdups > 5
 
 
-def test_slow_nodes_are_accused_and_cost_packets(lives: list[Life]) -> None:
+def test_slow_nodes_are_suspected_and_cost_packets(lives: list[Life]) -> None:
     assert sum(life.false_suspicions_slow for life in lives) > 0
     assert all(life.slow.datagrams > life.quiet.datagrams for life in lives)
 
@@ -116,5 +116,5 @@ def test_percentile() -> None:
     assert math.isnan(percentile([], 0.5))
 
 
-def test_small_clusters_live_more_often() -> None:
+def test_small_clusters_get_more_runs() -> None:
     assert [repeats(nodes) for nodes in (10, 100, 1_000)] == [20, 10, 1]

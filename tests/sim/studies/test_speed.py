@@ -41,7 +41,9 @@ def test_as_json(capsys: pytest.CaptureFixture[str]) -> None:
     assert told["fair"]["virtual_s_per_cpu_s"] == told["fair"]["virtual_s"] / told["fair"]["cpu_s"]
 
 
-def test_a_run_that_does_not_hold_is_told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_run_with_a_violation_is_reported(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     def run(seed: int, **fixed: object) -> Result:
         return Result(seed, "unknown" if seed == 2 and "joiners" not in fixed else "held", "", (), {}, 10.0, 5, 100)
 

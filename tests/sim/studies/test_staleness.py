@@ -1,4 +1,4 @@
-"""Staleness: what must hold by reason, and what others have measured."""
+"""The staleness model's properties, and its agreement with published figures."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""Real nodes under drawn delays agree with the drawing."""
+"""Real nodes agree with the staleness model."""
 
 import pytest
 

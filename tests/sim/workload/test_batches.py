@@ -11,7 +11,7 @@ from sim.workload.batches import draw, keys_touched, records_of, writes_of
 OPTIONS = Options(seed=3, batches_per_s=10.0, duration_s=20.0)
 
 
-def test_batches_and_what_goes_on_beside_them() -> None:
+def test_batches_and_single_operations_on_their_keys() -> None:
     operations = draw(OPTIONS, Draws(3))
     assert len(operations) == 200
     assert {each.kind for each in operations} == {OperationKind.BATCH, OperationKind.GET, OperationKind.SET}
@@ -31,7 +31,7 @@ def test_batches_and_what_goes_on_beside_them() -> None:
         assert len(set(keys)) == len(keys)
 
 
-def test_nothing_else_is_drawn_another_way_for_them() -> None:
+def test_batches_do_not_change_other_draws() -> None:
     with_batches, without = draw_scenario(5, batches_per_s=5.0), draw_scenario(5, batches_per_s=0.0)
     single = tuple(each for each in with_batches.operations if each.number < 700_000 or each.number >= 800_000)
     assert single == without.operations

@@ -43,7 +43,7 @@ def test_a_key_has_the_type_that_all_its_calls_have() -> None:
         assert final.arguments["call"] not in WRITING_CALLS
 
 
-def test_nothing_else_is_drawn_another_way_for_them() -> None:
+def test_collections_do_not_change_other_draws() -> None:
     fixed = {"collection_types": ("set", "list"), "collections": 1}
     with_calls = draw_scenario(5, **fixed)
     without = draw_scenario(5, collection_types=(), collections=0)

@@ -51,7 +51,7 @@ def test_an_invalidation_names_what_it_concerns(
     assert first(kind, **argument) == [INVALIDATE, 0, *expected, 2, 0]
 
 
-def test_tags_stand_behind_the_operation_id() -> None:
+def test_tags_follow_the_operation_id() -> None:
     message = first(OperationKind.SET, value=b"v", tags=[b"a", b"b"])
     assert (message[0], message[12], len(message)) == (SET, [b"a", b"b"], 13)
     assert len(first(OperationKind.SET, value=b"v")) <= 12
@@ -79,7 +79,7 @@ def test_a_fill_is_a_read_and_after_a_pause_a_write_with_the_token_of_its_miss()
     assert following(requests(), filling, step[0]) is None
 
 
-def test_settings_are_ordered_of_the_namespace_named() -> None:
+def test_settings_are_sent_to_the_named_namespace() -> None:
     changing = operation(OperationKind.CONFIGURE, b"", settings={"sliding": True}, namespace=b"s1")
     call = first_call(requests(), changing, OperationKind.CONFIGURE, None)
     assert call.message[0] == COMMAND

@@ -61,7 +61,7 @@ def test_a_condition_on_a_version_never_seen_reads_instead(session: Session) -> 
     assert session.ask(OperationKind.SET_IF_VERSION, b"fresh", value=b"x").kind is OperationKind.GET
 
 
-def test_a_request_in_error_is_failed_for_sure(session: Session) -> None:
+def test_an_invalid_request_fails_definitely(session: Session) -> None:
     session.ask(OperationKind.SET, b"text", value=b"word")
     record = session.ask(OperationKind.INCREMENT, b"text", delta=1)
     assert (record.outcome, record.metadata["error"][0]) == (Outcome.FAILED, "WrongType")
@@ -78,7 +78,7 @@ def test_a_dead_coordinator_is_replaced_within_the_call() -> None:
     assert session.ask(OperationKind.GET).result == b"2:"
 
 
-def test_silence_ends_in_an_unknown_fate_by_the_deadline() -> None:
+def test_silence_ends_in_an_unknown_outcome_by_the_deadline() -> None:
     session = Session()
     session.ask(OperationKind.SET, value=b"1:")
     for name in ("n1", "n2", "n3"):

@@ -20,7 +20,7 @@ def test_a_change_of_drift_makes_no_jump() -> None:
     assert clock.now_ms(START_S + 200) == pytest.approx(before + 100_000 - 50, abs=1)
 
 
-def test_set_right() -> None:
+def test_a_clock_can_be_corrected() -> None:
     clock = WallClock(offset_ms=100, drift_ppm=500)
     clock.correct(START_S + 10)
     assert clock.now_ms(START_S + 20) == WALL_START_MS + 20_000

@@ -110,7 +110,7 @@ def test_an_end_is_reported_once_on_both_sides() -> None:
     assert pair.a.turns == 1
 
 
-def test_a_stranger_that_says_nothing_is_dropped() -> None:
+def test_a_silent_unauthenticated_connection_is_dropped() -> None:
     pair = Pair()
     pair.network.dial(pair.a, ("b", 1), "silent", lambda _: None)
     pair.advance(HELLO_TIMEOUT_S - 0.5)

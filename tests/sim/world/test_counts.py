@@ -1,4 +1,4 @@
-"""Counts: what a node was really asked, beside what it tells."""
+"""The true counts of a node's requests, next to its reports."""
 
 from sim.options import Options
 from sim.recording.history import OperationKind
@@ -30,7 +30,7 @@ def test_reads_misses_and_requests_are_counted_beside_the_reports_of_a_process()
     assert (evidence.misses_heard, evidence.reads_unheard) == ({0: 2}, 0)
 
 
-def test_what_was_read_weighs_half_when_it_does_so_in_the_node() -> None:
+def test_read_counts_are_halved_with_the_nodes() -> None:
     world = World(Options(seed=3, clients=1))
     world.begin()
     assert world.advance_until(world.founders_serve, 30.0)

@@ -9,7 +9,7 @@ from sim.world.gauges import gauge, snapshot
 from sim.world.world import World
 
 
-def test_looking_is_right_and_changes_nothing() -> None:
+def test_gauges_are_correct_and_change_nothing() -> None:
     world = World(Options(seed=4, nodes=3, clients=1))
     world.begin()
     world.advance_until(world.founders_serve, 20.0)
@@ -30,7 +30,7 @@ def test_looking_is_right_and_changes_nothing() -> None:
     assert gauge(machine, machine.node, 0.0, recount=False).recounted_bytes is None
 
 
-def test_what_is_remembered_is_told_of_keys_that_were_evicted() -> None:
+def test_remembered_evictions_are_reported() -> None:
     world = World(Options(seed=4, nodes=3, clients=1))
     world.begin()
     world.advance_until(world.founders_serve, 20.0)
@@ -50,7 +50,7 @@ def test_what_is_remembered_is_told_of_keys_that_were_evicted() -> None:
     assert told["n2"].remembered == {}
 
 
-def test_only_what_deletes_leave_is_held_against_the_share_of_tombstones() -> None:
+def test_only_tombstones_of_deletes_count_against_their_share() -> None:
     world = World(Options(seed=4, nodes=3, clients=1, storage_limit_bytes=200_000))
     world.begin()
     world.advance_until(world.founders_serve, 20.0)

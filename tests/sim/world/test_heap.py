@@ -13,7 +13,7 @@ def test_calls_come_in_the_order_of_their_time() -> None:
     assert (heap.now_s, heap.calls) == (START_S + 0.25, 3)
 
 
-def test_the_past_is_now() -> None:
+def test_a_call_in_the_past_runs_now() -> None:
     heap = Heap()
     seen: list[float] = []
     heap.at(0.0, lambda: seen.append(heap.now_s))

@@ -1,4 +1,4 @@
-"""Machines: lives, pauses, slow turns, silent deaths; what a process does, seen from its world."""
+"""Machines: restarts, pauses, slow turns and silent crashes."""
 
 from itertools import pairwise
 
@@ -28,7 +28,7 @@ def _machine(world: World, name: str) -> tuple[Machine, Node]:
     return machine, machine.node
 
 
-def test_a_crash_loses_the_memory_and_a_start_is_another_life(world: World) -> None:
+def test_a_crash_loses_the_memory_and_a_restart_is_a_new_incarnation(world: World) -> None:
     world.clients[0].start(Operation(1, 0.0, 0, OperationKind.SET, b"k", {"value": b"1:", "level": 4}))
     world.advance(0.5)
     machine, before = _machine(world, "n1")
@@ -44,7 +44,7 @@ def test_a_crash_loses_the_memory_and_a_start_is_another_life(world: World) -> N
     assert world.is_linked()
 
 
-def test_a_process_that_died_in_silence_is_found_out_by_membership(world: World) -> None:
+def test_gossip_detects_a_silent_crash(world: World) -> None:
     machine, _ = _machine(world, "n1")
     _, other = _machine(world, "n2")
     machine.crash(silent=True)
@@ -109,7 +109,7 @@ def test_a_graceful_stop_announces_itself_and_ends(world: World) -> None:
     assert other.members.states()["n1"] == 3
 
 
-def test_a_stop_during_the_birth_ends_at_once() -> None:
+def test_a_stop_during_bootstrap_exits_at_once() -> None:
     world = World(Options(seed=2, nodes=3))
     machine = world.machines["n1"]
     machine.start()

@@ -1,4 +1,4 @@
-"""The network: order of streams, cuts that hold and release, losses, silence, and the fate of datagrams."""
+"""The network: stream order, partitions, loss, silent hosts and datagram faults."""
 
 from typing import Any
 
@@ -88,7 +88,7 @@ def test_nobody_there_is_refused_at_once_or_found_out_by_waiting() -> None:
     assert waiting == [None]
 
 
-def test_a_cut_holds_back_one_direction_and_lets_go_in_order() -> None:
+def test_a_network_partition_holds_one_direction_and_releases_it_in_order() -> None:
     pair = Pair()
     end = pair.connect()
     pair.network.cut("a", "b")
@@ -108,7 +108,7 @@ def test_a_cut_holds_back_one_direction_and_lets_go_in_order() -> None:
     assert pair.b.streams == [b"1", b"2", b"3"]
 
 
-def test_a_cut_that_lasts_breaks_the_stream() -> None:
+def test_a_long_network_partition_breaks_the_stream() -> None:
     pair = Pair()
     end = pair.connect()
     pair.network.cut("a", "b")
@@ -130,7 +130,7 @@ def test_a_full_stream_says_so_and_says_when_it_has_room() -> None:
     assert pair.a.full == [True, False]
 
 
-def test_a_close_behind_a_cut_is_heard_of_after_it() -> None:
+def test_a_close_during_a_network_partition_arrives_after_it() -> None:
     pair = Pair()
     end = pair.connect()
     pair.network.cut("a", "b")
@@ -142,7 +142,7 @@ def test_a_close_behind_a_cut_is_heard_of_after_it() -> None:
     assert pair.b.streams == [None]
 
 
-def test_a_reset_ends_both_sides_and_what_is_abandoned_tells_nobody() -> None:
+def test_a_reset_closes_both_ends_and_abandoning_notifies_nobody() -> None:
     pair = Pair()
     pair.connect()
     pair.network.reset("a", "b")
@@ -157,7 +157,7 @@ def test_a_reset_ends_both_sides_and_what_is_abandoned_tells_nobody() -> None:
 
 
 @pytest.mark.parametrize("silent", [False, True])
-def test_what_a_cut_kept_back_goes_with_the_kernel_of_its_sender_alone(silent: bool) -> None:
+def test_held_data_is_lost_only_with_the_senders_kernel(silent: bool) -> None:
     pair = Pair()
     end = pair.connect()
     pair.network.cut("a", "b")
@@ -210,7 +210,7 @@ def test_extra_delay_counts_for_both_ends() -> None:
     assert pair.b.packets == [b"late"]
 
 
-def test_a_stream_that_ends_before_it_is_established_is_none() -> None:
+def test_a_stream_that_ends_early_is_never_established() -> None:
     pair = Pair()
     pair.network.extra_s = {"a": 1.0}
     pair.network.settle()

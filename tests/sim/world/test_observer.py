@@ -34,7 +34,7 @@ def test_each_place_has_a_history_of_its_own() -> None:
     assert told.held == {}
 
 
-def test_what_is_refused_in_the_end_was_never_told() -> None:
+def test_a_refused_write_is_never_recorded() -> None:
     told = observer()
     told.changed("", b"k", b"1", StoreCause.PUT)
     with pytest.raises(InvalidRequest), told.unless_refused(b"k"):
@@ -43,7 +43,7 @@ def test_what_is_refused_in_the_end_was_never_told() -> None:
     assert len(told.recorder.store_events) == 1
 
 
-def test_what_comes_into_the_catalogue_is_told() -> None:
+def test_catalogue_entries_are_recorded() -> None:
     told = observer()
     told.catalogued(b"Nx", 5, b"v")
     (event,) = told.recorder.catalogue

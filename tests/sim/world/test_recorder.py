@@ -28,7 +28,7 @@ def test_the_hash_sees_time_receiver_kind_and_bytes() -> None:
     assert len(others | {same}) == 5
 
 
-def test_a_change_of_mind_is_a_membership_event() -> None:
+def test_a_member_state_change_is_a_membership_event() -> None:
     recorder = Recorder(Heap())
     recorder.note("n1", Note("member.changed", {"node": "n2", "state": "dead", "stopped": False, "before": "alive"}))
     recorder.note("n1", Note("refuted", {}, "debug"))

@@ -1,4 +1,4 @@
-"""Rest: the first thing that is still to come is named, and nothing when nothing is."""
+"""The convergence check names the first unfinished work, if any."""
 
 import pytest
 
@@ -74,7 +74,7 @@ def test_owners_that_differ_are_named_until_they_have_compared(world: World) -> 
     assert settled_partitions(node) == set()
 
 
-def test_catalogues_must_be_equal_but_for_what_is_over_and_stores_swept(world: World) -> None:
+def test_catalogues_must_match_except_for_expired_markers_and_stores_be_swept(world: World) -> None:
     node = nodes_of(world)[1]
     now = node.turn.clock.last
     node.catalogue.merge(b"Nx", now, b"v")

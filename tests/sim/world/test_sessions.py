@@ -11,7 +11,7 @@ from sim.workload.operations import draw as draw_workload
 from sim.world.world import World
 
 
-def test_a_session_goes_on_at_another_client_and_does_one_thing_at_a_time() -> None:
+def test_a_session_continues_at_another_client_and_runs_one_operation_at_a_time() -> None:
     world = World(Options(seed=6, clients=2))
     world.begin()
     assert world.advance_until(world.founders_serve, 20.0)

@@ -1,4 +1,4 @@
-"""Subscribers in a world: what is set is heard of, a slow one is told what it lost, a dead node is noticed."""
+"""Subscribers receive events, learn how many they lost, and notice a dead node."""
 
 import attrs
 
@@ -43,7 +43,7 @@ def test_each_set_is_heard_of_once() -> None:
     assert len(world.recorder.happenings) == 12 + 3, "each node also tells that it has a subscriber now"
 
 
-def test_a_slow_one_is_told_how_many_it_lost() -> None:
+def test_a_slow_subscriber_learns_how_many_events_it_lost() -> None:
     world = begun(subscriber_pause_s=3.0, event_queue_limit=2)
     world.advance(8.0)
     told = [each for each in world.recorder.told if each.kind in ("event", "lost")]
@@ -51,7 +51,7 @@ def test_a_slow_one_is_told_how_many_it_lost() -> None:
     assert any(each.kind == "lost" for each in told)
 
 
-def test_one_that_closes_gives_its_places_back_and_comes_again() -> None:
+def test_a_closing_subscriber_frees_its_slots_and_resubscribes() -> None:
     world = begun(lasts_s=1.0)
     listening = [node.observed.key_events for node in nodes_of(world)]
     world.advance(0.9)

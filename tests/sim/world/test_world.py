@@ -1,4 +1,4 @@
-"""The world as a whole: built from options, born, at rest, and able to tell what it sees."""
+"""A world is built from options, bootstraps, converges and gathers evidence."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def _born(**options: object) -> World:
 
 
 @pytest.mark.parametrize("nodes", [1, 3, 9])
-def test_clusters_of_every_size_are_born_and_agree(nodes: int) -> None:
+def test_clusters_of_every_size_bootstrap_and_agree(nodes: int) -> None:
     world = _born(nodes=nodes, replication_factor=min(3, nodes), zones=3)
     tables = {machine.node.members.table.digest for machine in world.machines.values() if machine.node is not None}
     assert len(tables) == 1
@@ -41,7 +41,7 @@ def test_an_operation_goes_through_and_is_recorded() -> None:
     assert all(each.used_bytes == each.recounted_bytes for each in evidence.snapshots.values())
 
 
-def test_an_operation_that_never_ends_is_of_unknown_fate() -> None:
+def test_an_unfinished_operation_has_an_unknown_outcome() -> None:
     world = _born()
     for node in ("n1", "n2", "n3"):
         world.network.cut(node, "client0")
