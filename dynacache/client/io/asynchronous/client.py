@@ -136,12 +136,8 @@ class AsyncOperations(SharedOperations[Awaited]):
         is all. ``timeout`` limits the wait for the subscription to start. Raises Overloaded if a node has too many
         subscribers.
         """
-        return AsyncSubscription(
-            self.carrier,
-            watch(self.requests.head, prefix, changes),
-            self._timeout_s(timeout),
-            self.run,
-        )
+        interest = watch(self.requests.head, prefix, changes)
+        return AsyncSubscription(self.carrier, interest, self._timeout_s(timeout), self.run)
 
     def listen(
         self, *channels: Key, patterns: Iterable[Key] = (), timeout: Duration | None = None
@@ -152,8 +148,7 @@ class AsyncOperations(SharedOperations[Awaited]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        timeout_s = self._timeout_s(timeout)
-        return AsyncSubscription(self.carrier, interest, timeout_s, self.run)
+        return AsyncSubscription(self.carrier, interest, self._timeout_s(timeout), self.run)
 
     def lock(
         self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True

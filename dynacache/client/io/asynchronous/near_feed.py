@@ -1,17 +1,19 @@
 """The task that keeps an asynchronous client's near cache current. It has connections of its own."""
 
+import math
+
 import anyio
 import anyio.abc
 import attrs
 
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.cancellation import move_on_after
+from dynacache.client.io.asynchronous.driver import perform_in_task
 from dynacache.client.io.asynchronous.session import AsyncSession
 from dynacache.client.io.asynchronous.subscription import AsyncSubscription
-from dynacache.client.near import NearStore, Tracking
+from dynacache.client.io.subscription import feed_near_cache
+from dynacache.client.near import NearStore
 from dynacache.client.settings import Settings
-from dynacache.client.watching import RETRY_LONGEST_S, resubscribe_pause_s
-from dynacache.errors import DynacacheError
 
 
 @attrs.define(eq=False)
@@ -22,7 +24,6 @@ class AsyncNearFeed:
     store: NearStore
     _background: Background | None = None
     _settled: anyio.Event = attrs.field(init=False)
-    """Set when every reachable node has sent its first heartbeat, or subscribing has failed."""
 
     def start(self) -> None:
         """Start the task unless it is running."""
@@ -44,20 +45,8 @@ class AsyncNearFeed:
         self.store.reset()
 
     async def _follow(self, _: anyio.abc.TaskGroup) -> None:
-        store, settled, timeout_s = self.store, self._settled, self.settings.options.timeout_s
-        tracking, pause_s = Tracking(store.settings.max_staleness), 0.0
+        settled = self._settled
         async with AsyncSession(attrs.evolve(self.settings, lazy=True, near_cache=None)) as session:
-            while True:
-                try:
-                    async with AsyncSubscription(session, tracking, timeout_s, session.run) as feed:
-                        async for item in feed:
-                            store.take(item)
-                            pause_s = 0.0
-                            if not settled.is_set() and store.heard_s.keys() >= set(feed.nodes):
-                                settled.set()
-                except DynacacheError as error:
-                    pause_s = resubscribe_pause_s(pause_s, error)
-                finally:
-                    store.reset()
-                    settled.set()
-                await anyio.sleep(pause_s or RETRY_LONGEST_S)
+            await perform_in_task(
+                session.run, feed_near_cache(self.store, session, AsyncSubscription, settled, math.inf)
+            )

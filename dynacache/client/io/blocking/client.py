@@ -134,11 +134,8 @@ class Operations(SharedOperations[AtOnce]):
         is all. ``timeout`` limits the wait for the subscription to start. Raises Overloaded if a node has too many
         subscribers.
         """
-        return Subscription(
-            self.carrier,
-            watch(self.requests.head, prefix, changes),
-            self._timeout_s(timeout),
-        )
+        interest = watch(self.requests.head, prefix, changes)
+        return Subscription(self.carrier, interest, self._timeout_s(timeout), self.carrier.run)._started()
 
     def listen(
         self, *channels: Key, patterns: Iterable[Key] = (), timeout: Duration | None = None
@@ -149,7 +146,7 @@ class Operations(SharedOperations[AtOnce]):
         `EventsLost` if some were missed. ``timeout`` limits the wait for the subscription to start.
         """
         interest = listening(self.requests.head, self.requests.codec, channels, patterns)
-        return Subscription(self.carrier, interest, self._timeout_s(timeout))
+        return Subscription(self.carrier, interest, self._timeout_s(timeout), self.carrier.run)._started()
 
     def lock(self, name: Key, ttl: Duration = 30.0, *, timeout: Duration | None = None, renew: bool = True) -> Lock:
         """Return a distributed lock, to use as ``with cache.lock("name") as lock:``. It needs no setup.

@@ -6,36 +6,29 @@ threads. Nothing is requested while nobody waits, so a slow caller makes queues 
 
 import os
 import time
-from collections import deque
-from collections.abc import Iterable
-from types import TracebackType
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self, TypeVar
 
 import attrs
 
+from dynacache.client.bindings import AtOnce, bind
 from dynacache.client.calls import Call
-from dynacache.client.channels import changed_interest
+from dynacache.client.io.blocking.driver import blocking, perform_here
 from dynacache.client.io.blocking.link import poll
-from dynacache.client.io.blocking.pool import BlockingPool, Lease
+from dynacache.client.io.blocking.pool import Lease
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.link import Link
 from dynacache.client.io.patterns.blocking import BlockingRuntime
 from dynacache.client.io.pool import CLOSED
-from dynacache.client.options import Duration
+from dynacache.client.io.subscription import BaseSubscription
 from dynacache.client.results import error_of
-from dynacache.client.values import Key
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
-    SPARE_ATTEMPTS,
     Conversation,
-    Conversations,
     EventsLost,
-    Interest,
-    patience_s,
     rediscovery,
 )
-from dynacache.entropy import draw_random, wall_ms_now
+from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
 ItemT = TypeVar("ItemT")
@@ -58,8 +51,8 @@ class _Line:
         return self.call is not None and self.call.reply is None and self.call.error is None
 
 
-@attrs.define(eq=False)
-class Subscription(Generic[ItemT]):
+@bind(steps=blocking)
+class Subscription(BaseSubscription[AtOnce, ItemT]):
     """A stream of `KeyEvent` items from `Client.subscribe`, or of `Message` items from `Client.listen`.
 
     An `EventsLost` item stands for those that were missed.
@@ -68,83 +61,38 @@ class Subscription(Generic[ItemT]):
     """
 
     _session: BlockingSession
-    _interest: Interest[ItemT]
-    _timeout_s: float
-    _conversations: Conversations[ItemT] = attrs.field(init=False)
-    _lines: dict[Conversation[ItemT], _Line] = attrs.field(init=False, factory=dict)
-    _ready: deque[ItemT | EventsLost] = attrs.field(init=False, factory=deque)
-    _looked_s: float = attrs.field(init=False, default=-LOOK_S)
-    _closed: bool = attrs.field(init=False, default=False)
-    _pool: BlockingPool = attrs.field(init=False)
-    _links: BlockingPool = attrs.field(init=False)
 
-    def __attrs_post_init__(self) -> None:
-        """Wait until every reachable node has accepted the subscription."""
-        self._conversations = Conversations(self._interest, draw_random(), SPARE_ATTEMPTS)
-        self._pool = self._session.pool
-        self._links = BlockingRuntime.of(self._session).subscription_pool
-        until_s = time.monotonic() + self._timeout_s
-        if self._pool.router.table is None:
-            self._session.run((self._session.requests.ping(timeout=self._timeout_s),))
-        try:
-            while not self._conversations.are_settled and time.monotonic() < until_s:
-                self._turn(until_s)
-            self._conversations.require_begun()
-        except BaseException:
-            self.close()
-            raise
+    def _open(self) -> None:
+        self._pool, self._links = self._session.pool, BlockingRuntime.of(self._session).subscription_pool
+        self._lines: dict[Conversation[ItemT], _Line] = {}
+        self._looked_s = -LOOK_S
 
-    @property
-    def nodes(self) -> list[str]:
-        """The nodes that have accepted the subscription."""
-        return self._conversations.subscribed
-
-    def get(self, timeout: Duration | None = None) -> ItemT | EventsLost | None:
-        """Return the next item, or None once ``timeout`` seconds have passed or the subscription is closed."""
-        until_s = time.monotonic() + patience_s(timeout)
-        while not self._ready and not self._closed:
-            self._turn(until_s)
-            if not self._ready and time.monotonic() >= until_s:
-                return None
-        return self._ready.popleft() if self._ready else None
-
-    def change(self, *channels: Key, patterns: Iterable[Key] = ()) -> None:
-        """Replace the channels and patterns of a subscription from ``listen``. Queued messages are still delivered.
-
-        Raises InvalidRequest or Overloaded, and then keeps the previous ones.
-        """
-        before = self._conversations.wanted
-        if refusal := self._change(changed_interest(before, channels, patterns)):
-            self._change(before)
-            raise refusal
-
-    def _change(self, interest: Interest[ItemT]) -> DynacacheError | None:
-        calls = self._conversations.change(interest)
-        self._session.run(list(calls.values()))
-        return self._conversations.changed(calls)
+    def _started(self) -> Self:
+        perform_here(self._run, self._subscribe())
+        return self
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> ItemT | EventsLost:
-        item = self.get()
+        item = self._ready.popleft() if self._ready else self.get()
         if item is None:
             raise StopIteration
         return item
 
     def close(self) -> None:
         """Unsubscribe at every node. Closing again does nothing."""
-        self._closed = True
-        lines, self._lines = list(self._lines.values()), {}
-        if self._pool.process == os.getpid():  # after a fork, the subscription is still the parent's
+        was_open, self._is_open = self._is_open, False
+        if was_open and self._pool.process == os.getpid():  # after a fork, the subscription is still the parent's
+            lines, self._lines = list(self._lines.values()), {}
             self._leave(lines)
+
+    _close = close
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def _turn(self, until_s: float) -> None:
