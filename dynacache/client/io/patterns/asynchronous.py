@@ -7,22 +7,21 @@ import inspect
 import weakref
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from types import TracebackType
-from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
+from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
 import anyio
 import attrs
 
+from dynacache.client.bindings import Awaited, bind
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.cancellation import uninterrupted
-from dynacache.client.io.asynchronous.driver import Run, drive, invoke, perform_in_task, take_step
+from dynacache.client.io.asynchronous.driver import Run, awaited, drive, invoke, perform_in_task, take_step
 from dynacache.client.io.asynchronous.session import AsyncSession
+from dynacache.client.io.patterns.backed import BaseBackedCache
 from dynacache.client.io.patterns.blocking import load_through
 from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.io.patterns.tasks import TaskRuntime, wrap_async
-from dynacache.client.options import Duration
-from dynacache.client.patterns.backing import Backing
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import MISSING, Load, checked_load, peek
 from dynacache.client.patterns.policy import LoadOptions, Policy
@@ -243,21 +242,18 @@ def backed_by(
     Reads load missing rows as `get_or_load` does. Writes go to the store before they return, or through a queue if
     ``write_behind`` is given. A `Store` is called in worker threads.
     """
-    policy = Policy(**options)
-    return AsyncBackedCache(self, Backing(policy.applied_to(self.requests), store, prefix, policy, write_behind))
+    return AsyncBackedCache(self, store, prefix, write_behind, Policy(**options))
 
 
-class AsyncBackedCache(Generic[K, V]):
+@bind(steps=awaited)
+class AsyncBackedCache(BaseBackedCache[Awaited, K, V]):
     """A table behind a cache, from ``backed_by``. A write that has begun is completed even if its task is cancelled."""
 
-    def __init__(self, cache: _Cache, backing: Backing) -> None:
-        """Use the client's ``backed_by`` method instead of calling this."""
-        self._cache, self._backing = cache, backing
+    def _runtime(self) -> AsyncRuntime:
+        return AsyncRuntime.of(self._cache)
 
-    @property
-    def pending(self) -> int:
-        """The number of keys in the write-behind queue."""
-        return self._backing.pending(AsyncRuntime.of(self._cache))
+    def _write(self, key: K, value: V | None) -> Steps[None]:
+        yield Invoke(partial(self._runtime().complete, self._run, super()._write(key, value)))
 
     @overload
     async def get(self, key: K) -> V | None: ...
@@ -265,45 +261,20 @@ class AsyncBackedCache(Generic[K, V]):
     async def get(self, key: K, default: T) -> V | T: ...
     async def get(self, key: K, default: Any = None) -> Any:
         """Return a row's value, or ``default`` if there is no such row."""
-        return await perform_in_task(self._cache.run, self._backing.get(AsyncRuntime.of(self._cache), key, default))
-
-    async def set(self, key: K, value: V) -> None:
-        """Write a row. Raises the store's error with write-through, and Overloaded if a write-behind queue stays full.
-
-        Raises UncertainError if the database has the row but the cache could not be reached.
-        """
-        await self._write(key, value)
-
-    async def delete(self, key: K) -> None:
-        """Delete a row. Raises as `set` does."""
-        await self._write(key, None)
-
-    async def invalidate(self, key: K) -> None:
-        """Remove a row from the cache, after something else has changed it in the database."""
-        await self._cache.carry(self._cache.requests.delete(self._backing.cache_key(key)))
-
-    async def flush(self, timeout: Duration | None = None) -> None:
-        """Wait until the changes made so far are in the database. After TimedOut they stay queued."""
-        await perform_in_task(self._cache.run, self._backing.flush(AsyncRuntime.of(self._cache), timeout))
+        return await perform_in_task(self._run, self._backing.get(self._runtime(), key, default))
 
     async def aclose(self) -> None:
         """Finish all writes, and refuse more. After TimedOut, the rows that were left have gone to ``on_failure``."""
-        runtime = AsyncRuntime.of(self._cache)
+        runtime = self._runtime()
 
         async def close() -> None:
             await runtime.wait_for_writes()
-            await perform_in_task(self._cache.run, self._backing.close(runtime))
+            await perform_in_task(self._run, self._backing.close(runtime))
 
         await uninterrupted(close)
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.aclose()
-
-    async def _write(self, key: K, value: V | None) -> None:
-        runtime = AsyncRuntime.of(self._cache)
-        await runtime.complete(self._cache.run, self._backing.set(runtime, key, value))

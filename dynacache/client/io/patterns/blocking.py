@@ -8,19 +8,18 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
-from types import TracebackType
-from typing import Any, Generic, Protocol, Self, TypeVar, Unpack, overload
+from typing import Any, Protocol, Self, TypeVar, Unpack, overload
 
 import attrs
 
+from dynacache.client.bindings import AtOnce, bind
 from dynacache.client.calls import Call
-from dynacache.client.io.blocking.driver import perform_here
+from dynacache.client.io.blocking.driver import blocking, perform_here
 from dynacache.client.io.blocking.pool import BlockingPool
 from dynacache.client.io.blocking.session import BlockingSession
+from dynacache.client.io.patterns.backed import BaseBackedCache
 from dynacache.client.io.patterns.runtime import LOG, RealRuntime
-from dynacache.client.options import Duration
 from dynacache.client.patterns import cache_aside
-from dynacache.client.patterns.backing import Backing
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import Load
 from dynacache.client.patterns.policy import LoadOptions, Policy
@@ -150,21 +149,15 @@ def backed_by(
     Reads load missing rows as `get_or_load` does. Writes go to the store before they return, or through a queue if
     ``write_behind`` is given.
     """
-    policy = Policy(**options)
-    return BackedCache(self, Backing(policy.applied_to(self.requests), store, prefix, policy, write_behind))
+    return BackedCache(self, store, prefix, write_behind, Policy(**options))
 
 
-class BackedCache(Generic[K, V]):
+@bind(steps=blocking)
+class BackedCache(BaseBackedCache[AtOnce, K, V]):
     """A table behind a cache, from ``backed_by``. Threads can share it."""
 
-    def __init__(self, cache: _Cache, backing: Backing) -> None:
-        """Use the client's ``backed_by`` method instead of calling this."""
-        self._cache, self._backing = cache, backing
-
-    @property
-    def pending(self) -> int:
-        """The number of keys in this process's write-behind queue."""
-        return self._backing.pending(BlockingRuntime.of(self._cache))
+    def _runtime(self) -> BlockingRuntime:
+        return BlockingRuntime.of(self._cache)
 
     @overload
     def get(self, key: K) -> V | None: ...
@@ -172,38 +165,14 @@ class BackedCache(Generic[K, V]):
     def get(self, key: K, default: T) -> V | T: ...
     def get(self, key: K, default: Any = None) -> Any:
         """Return a row's value, or ``default`` if there is no such row."""
-        return self._run(self._backing.get, key, default)
-
-    def set(self, key: K, value: V) -> None:
-        """Write a row. Raises the store's error with write-through, and Overloaded if a write-behind queue stays full.
-
-        Raises UncertainError if the database has the row but the cache could not be reached.
-        """
-        self._run(self._backing.set, key, value)
-
-    def delete(self, key: K) -> None:
-        """Delete a row. Raises as `set` does."""
-        self._run(self._backing.set, key, None)
-
-    def invalidate(self, key: K) -> None:
-        """Remove a row from the cache, after something else has changed it in the database."""
-        self._cache.carry(self._cache.requests.delete(self._backing.cache_key(key)))
-
-    def flush(self, timeout: Duration | None = None) -> None:
-        """Wait until the changes made so far are in the database. After TimedOut they stay queued."""
-        self._run(self._backing.flush, timeout)
+        return perform_here(self._run, self._backing.get(self._runtime(), key, default))
 
     def close(self) -> None:
         """Flush, and refuse further writes. After TimedOut, the rows that were left have gone to ``on_failure``."""
-        self._run(self._backing.close)
+        perform_here(self._run, self._backing.close(self._runtime()))
 
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
-
-    def _run(self, operation: Callable[..., Steps[T]], *arguments: Any) -> T:
-        return perform_here(self._cache.run, operation(BlockingRuntime.of(self._cache), *arguments))
