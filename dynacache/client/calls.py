@@ -79,6 +79,12 @@ class Call(Generic[ResultT]):
         """Whether the current attempt ended without a result."""
         return self.reply is None or self.reply[0] == ERROR
 
+    def put(self, field: str, value: Any) -> None:
+        """Set a field of the message. Omitted fields before it become None, which stands for their default."""
+        message, at = self.message, REQUESTS[self.message[0]].at[field]
+        message += [None] * (at + 1 - len(message))
+        message[at] = value
+
     def for_keys(self, keys: list[bytes]) -> "list[Call[ResultT]]":
         """Return a copy of this new read for each of some keys. Copying costs half as much as building."""
         (kind, _, _, *fields), timeout_at, decode = self.message, self.timeout_position, self.decode

@@ -19,6 +19,7 @@ from dynacache.client.watching import EventsLost, Interest
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import DEFAULT, qualify
 from dynacache.wire.messages import CHANNEL_LIMIT_COUNT, LISTEN, PUBLISH, PUBLISH_LIMIT_BYTES, USER_KEY_LIMIT_BYTES
+from dynacache.wire.requests import build
 
 PUBLISHERS_LIMIT: Final = 4_096
 """The most recent publishers whose order a subscription checks."""
@@ -58,7 +59,8 @@ class Listening(Interest[Message]):
 
     def request(self, number: int) -> list[Any]:
         """Return the LISTEN message."""
-        return [LISTEN, 0, number, self.head, list(self.channels), list(self.patterns)]
+        channels, patterns = list(self.channels), list(self.patterns)
+        return build(LISTEN, subscription=number, namespace_prefix=self.head, channels=channels, patterns=patterns)
 
     def items(self, node: str, fields: list[Any], asked_s: float) -> list[Message | EventsLost]:
         """Decode messages."""

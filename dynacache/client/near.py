@@ -29,14 +29,14 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import namespace_of
 from dynacache.wire.change_codes import EVERYTHING, key_code, prefix_code, prefix_length, tag_code, unpack
 from dynacache.wire.messages import FLAG_NEAR, GET, MISS, PAYLOAD_COMPRESSED, TRACK, VALUE
-from dynacache.wire.requests import FLAGS_AT
+from dynacache.wire.requests import build, position
 
 _ENTRY_BYTES: Final = 800
 """The memory of an entry without its key, value and tags."""
 _TAG_BYTES: Final = 320
 _UNDECODED: Final = object()
 _IMMUTABLE: Final = frozenset({bytes, str, int, float, bool, type(None)})
-_FLAGS_AT: Final = FLAGS_AT[GET]
+_KEY_AT, _FLAGS_AT = position(GET, "key"), position(GET, "flags")
 
 
 def _staleness_s(given: Duration) -> float:
@@ -107,7 +107,7 @@ class Tracking(Interest[Heartbeat]):
 
     def request(self, number: int) -> list[Any]:
         """Return the TRACK message."""
-        return [TRACK, 0, number]
+        return build(TRACK, subscription=number)
 
     def items(self, node: str, fields: list[Any], asked_s: float) -> list[Heartbeat]:
         """Every answer is a heartbeat."""
@@ -203,7 +203,7 @@ class NearStore:
         """Give a plain get its reply, if there is an entry."""
         message = call.message
         is_plain = message[0] == GET and message[_FLAGS_AT:] == [FLAG_NEAR]
-        entry = self.find(message[2]) if is_plain else None
+        entry = self.find(message[_KEY_AT]) if is_plain else None
         if entry is not None:
             self.hits += 1
             call.reply = list(entry.reply)
@@ -228,9 +228,11 @@ class NearStore:
                 return
             for call in fill.calls:
                 if call.error is None and (reply := call.reply):
-                    self._remove(call.message[2])  # or a later heartbeat could revive a value older than this result
+                    self._remove(
+                        call.message[_KEY_AT]
+                    )  # or a later heartbeat could revive a value older than this result
                     if type(reply[-1]) is dict and "h" in reply[-1]:
-                        self._keep(call.message[2], reply, fill)
+                        self._keep(call.message[_KEY_AT], reply, fill)
 
     def take(self, item: Heartbeat | EventsLost) -> None:
         """Apply an item of the subscription."""

@@ -1,8 +1,8 @@
 """Every operation of the clients, defined once: its arguments, its row of `dynacache.wire.requests` and its decoder.
 
 `Requests` builds a `Call` from the caller's arguments and the client's defaults, or raises InvalidRequest. Clients,
-pipelines and batches take their methods, signatures and docstrings from here, so the docstrings address the
-application.
+pipelines and batches take their methods, signatures and docstrings from here (`dynacache.client.operations`), so the
+docstrings address the application.
 
 Reads, ``touch``, invalidations and unconditional sets and deletes are safe to repeat. The sets and deletes keep one
 operation id across attempts, so a coordinator that has seen one reuses its version. Increments, conditional writes and
@@ -64,7 +64,7 @@ from dynacache.wire.messages import (
     SET,
     TOUCH,
 )
-from dynacache.wire.requests import FLAGS_AT, TIMEOUT_AT, build
+from dynacache.wire.requests import TIMEOUT_AT, build
 
 CLIENT_ID_BYTES: Final = 8
 DELTA_LIMIT: Final = 2**63 - 1
@@ -362,22 +362,14 @@ class Requests:
         Raises WrongType if the key does not hold a number.
         """
         encoded = self._key(key)
-        message: list[Any] = [
-            INCREMENT,
-            0,
-            encoded,
-            _checked_delta(delta),
-            self.options.write(level),
-            0,
-            ttl_ms_of(ttl),
-        ]
-        if checked_flag("ttl_on_create", ttl_on_create):
+        message = [INCREMENT, 0, encoded, _checked_delta(delta), self.options.write(level), 0, ttl_ms_of(ttl)]
+        timeout_s = optional_timeout_s(timeout)
+        call: Call[Any] = Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, timeout_s)
+        if ttl_on_create is not False and checked_flag("ttl_on_create", ttl_on_create):
             if ttl is None:
                 raise InvalidRequest("ttl_on_create: needs a ttl")
-            message += [None, None, True]
-        return self._write(
-            Call(message, _INCREMENT_TIMEOUT, encoded, results.read_sum, False, True, optional_timeout_s(timeout))
-        )
+            call.put("ttl_on_create", True)
+        return self._write(call)
 
     def add(
         self,
@@ -488,7 +480,8 @@ class Requests:
         Raises WrongType for other values.
         """
         call: Call[Any] = self.get(key, level=level, timeout=timeout, max_staleness=max_staleness)
-        call.message[FLAGS_AT[GET]], call.decode = FLAG_LENGTH, results.read_length
+        call.put("flags", FLAG_LENGTH)
+        call.decode = results.read_length
         return call
 
     def range(
@@ -511,7 +504,7 @@ class Requests:
                 raise InvalidRequest(f"{name}: got {place!r:.80}, expected an integer index or None")
         call: Call[Any] = self.get(key, default, level=level, timeout=timeout, max_staleness=max_staleness)
         if (start, stop) != (None, None):
-            call.message += [None, None, [start, stop]]
+            call.put("part", [start, stop])
         call.decode = results.part_reader(start, stop)
         return call
 

@@ -24,7 +24,7 @@ from dynacache.errors import InvalidRequest
 from dynacache.types import Level
 from dynacache.versioning.marks import MARK_BYTES, make_mark, parse_mark
 from dynacache.wire.messages import BATCH, GET, INVALIDATE
-from dynacache.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT
+from dynacache.wire.requests import ACCUMULATING, LEVEL_AT, SEEN_AT, keys_of
 
 KEYS_LIMIT: Final = 64
 """The number of keys whose version a session remembers."""
@@ -92,8 +92,8 @@ class SessionMemory:
                 # The reply has no version for each key, so forget them: their next read uses a quorum.
                 message[level_at] = message[level_at] or Level.STRICT_QUORUM.value
                 message[mark_at] = make_mark(self.time, 0)
-                for item in message[2]:
-                    self._enter(key := _short(item[1]), reads=False)
+                for name in keys_of(message):
+                    self._enter(key := _short(name), reads=False)
                     opened.append((call, key, False))
                 continue
             key = _short(call.key)

@@ -15,6 +15,7 @@ from dynacache.client.near import Fill, NearStore
 from dynacache.client.spreading import Spreader, Trial
 from dynacache.wire.change_codes import EVERYTHING, epoch_code, key_code
 from dynacache.wire.messages import BATCH, INVALIDATE, PUBLISH
+from dynacache.wire.requests import field_of, keys_of
 
 
 @attrs.define(eq=False)
@@ -74,11 +75,13 @@ class Shortcuts:
             if not call.changes or message[0] == PUBLISH:
                 continue
             if message[0] == BATCH:
-                keys += [item[1] for item in message[2]]
+                keys += keys_of(message)
             elif call.key is not None:
                 keys.append(call.key)
+            elif message[0] == INVALIDATE:
+                codes.append(epoch_code(*(field_of(message, name) for name in ("scope", "namespace", "argument"))))
             else:
-                codes.append(epoch_code(*message[2:5]) if message[0] == INVALIDATE else EVERYTHING)
+                codes.append(EVERYTHING)
         if keys or codes:
             with self.lock:
                 self.spreader.forget(None if codes else keys)

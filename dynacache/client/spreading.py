@@ -21,7 +21,7 @@ from dynacache.client.results import Reply
 from dynacache.cluster.placement.partitions import fingerprint, key_hash
 from dynacache.types import Level
 from dynacache.wire.messages import CALL, FLAG_NEAR, GET
-from dynacache.wire.requests import LEASE_AT, LEVEL_AT, field_of
+from dynacache.wire.requests import LEASE_AT, LEVEL_AT, field_of, position
 
 KEYS_LIMIT: Final = 4_096
 """The most recently read keys whose answers are remembered."""
@@ -29,6 +29,7 @@ READS_LIMIT: Final = 16
 """Different reads of one key, such as the fields of a hash."""
 
 _READS: Final = (GET, CALL)
+_AFTER_KEY: Final = position(GET, "key") + 1
 _LEASE_AT: Final = LEASE_AT[GET]
 """A loader's lease differs from call to call, and does not change a hit."""
 _RUN, _RUNS_AFTER = 32, 96
@@ -70,7 +71,8 @@ class Spreader:
             if key is None or not (call.staleness_s or key_hash(key) in self.hot) or not _may_spread(message):
                 continue
             at = LEVEL_AT[message[0]]  # the timeout follows it
-            answer = self._answer(key, fingerprint(msgpack.packb((message[3 : at + 1], message[at + 2 : _LEASE_AT]))))
+            question = message[_AFTER_KEY : at + 1], message[at + 2 : _LEASE_AT]
+            answer = self._answer(key, fingerprint(msgpack.packb(question)))
             trial = Trial(call, answer, now_s, message[at])
             trials.append(trial)
             if answer.is_steady and not 0 < call.staleness_s <= now_s - answer.asked_s:

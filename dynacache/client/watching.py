@@ -34,6 +34,7 @@ from dynacache.errors import (
 )
 from dynacache.types import KeyChange
 from dynacache.wire.messages import DONE, EVENTS, HAPPENED, PING, SUBSCRIBE, SUBSCRIBED, UNSUBSCRIBE
+from dynacache.wire.requests import build
 
 POLL_WAIT_S: Final = 5.0
 """How long a node holds a poll open when there are no events."""
@@ -117,7 +118,7 @@ class Watch(Interest[KeyEvent]):
 
     def request(self, number: int) -> list[Any]:
         """Return the SUBSCRIBE message."""
-        return [SUBSCRIBE, 0, self.prefix, int(self.changes), number]
+        return build(SUBSCRIBE, prefix=self.prefix, changes=int(self.changes), subscription=number)
 
     def items(self, node: str, fields: list[Any], asked_s: float) -> list[KeyEvent]:
         """Decode key events."""
@@ -151,7 +152,8 @@ def rediscovery(router: Router, timeout_s: float) -> list[Call[bool]]:
     """While no member is reachable, return pings to the other seeds, where a new cluster may answer."""
     seeds = [seed for seed in router.seeds if seed not in router.nodes] if router.lost else []
     return [
-        Call([PING, 0], 0, None, read_pong, False, False, timeout_s, address=seed.address, once=True) for seed in seeds
+        Call(build(PING), 0, None, read_pong, False, False, timeout_s, address=seed.address, once=True)
+        for seed in seeds
     ]
 
 
@@ -190,11 +192,13 @@ class Conversation(Generic[ItemT]):
         if self._registered is not self.wanted:
             return self.change_call()
         wait_s = self.wanted.pace[0]
-        return self._call([EVENTS, 0, self.number, self._taken, int(wait_s * 1000)], wait_s + _ANSWER_S)
+        message = build(EVENTS, subscription=self.number, taken=self._taken, wait_ms=int(wait_s * 1000))
+        return self._call(message, wait_s + _ANSWER_S)
 
     def change_call(self) -> Call[Any]:
         """Return the request that replaces a subscription's channels. It can run beside a poll."""
-        call = self._call([*self.wanted.request(self.number), True], _ANSWER_S)
+        call = self._call(self.wanted.request(self.number), _ANSWER_S)
+        call.put("only_changes", True)
         call.decode = _decode_change
         return call
 
@@ -207,7 +211,7 @@ class Conversation(Generic[ItemT]):
 
     def farewell(self) -> Call[Any] | None:
         """Return the unsubscribe request. None if the last request failed: such a node frees the slot by itself."""
-        return None if self.failure else self._call([UNSUBSCRIBE, 0, self.number], FAREWELL_S)
+        return None if self.failure else self._call(build(UNSUBSCRIBE, subscription=self.number), FAREWELL_S)
 
     def _call(self, message: list[Any], timeout_s: float) -> Call[Any]:
         call: Call[Any] = Call(message, 0, None, _decode, False, False, timeout_s)

@@ -33,8 +33,8 @@ from dynacache.client.values import Key
 from dynacache.errors import InvalidRequest, TimedOut, UnavailableError, UncertainError
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_METADATA, FLAG_NO_PAYLOAD, VALUE
+from dynacache.wire.requests import field_of
 
-_FLAGS_AT, _CONDITION_AT = 5, 6
 _LOOKS: Final = 4
 """How often an entry may change under a conditional removal before it is removed whatever it holds."""
 
@@ -173,7 +173,8 @@ class Backing:
 
     def _read_tags(self, name: Key, level: LevelName | None) -> Call[Any]:
         read = self.requests.fetch(name, level=level, timeout=self._timeout_s, max_staleness=0)
-        read.message[_FLAGS_AT], read.hurried = FLAG_METADATA | FLAG_NO_PAYLOAD, True
+        read.put("flags", FLAG_METADATA | FLAG_NO_PAYLOAD)
+        read.hurried = True
         return read
 
     def _settle(self, queue: Queue, keys: Sequence[Any]) -> Steps[None]:
@@ -203,13 +204,14 @@ class Backing:
         if reply[0] == VALUE:
             return self.requests.delete(self.cache_key(key), version=reply[-1]["c"], timeout=self._timeout_s)
         removal = self.requests.delete(self.cache_key(key), previous=True, timeout=self._timeout_s)
-        removal.message[_CONDITION_AT] = WriteCondition.IF_ABSENT.value
+        removal.put("condition", WriteCondition.IF_ABSENT.value)
         return removal
 
 
 def _has_removed(removal: Call[Any]) -> bool:
     reply: Any = removal.reply
-    return reply[-1]["p"] is None if removal.message[_CONDITION_AT] == WriteCondition.IF_ABSENT else bool(reply[2])
+    if_absent = field_of(removal.message, "condition") == WriteCondition.IF_ABSENT
+    return reply[-1]["p"] is None if if_absent else bool(reply[2])
 
 
 def _is_queued(queue: Queue, key: Any, reply: Any) -> bool:

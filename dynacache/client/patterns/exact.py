@@ -16,10 +16,9 @@ from dynacache.client.results import Written
 from dynacache.client.serializers import BUILT_IN, Codec
 from dynacache.client.values import TUPLE, Key, decode_value, encode_value, pack_checked
 from dynacache.errors import InvalidRequest, ProtocolError
+from dynacache.wire.requests import field_of
 
 _SCALARS: Final = frozenset({str, int, float, bool, type(None), bytes})
-_PAYLOAD: Final = slice(3, 5)
-"""The payload flags and the payload in the message of a ``set``."""
 
 
 def encode_exact(value: object) -> tuple[int, bytes]:
@@ -42,7 +41,9 @@ def set_exactly(requests: Requests, key: Key, value: Any, **options: Any) -> Cal
             key, value, **options
         )
     call = requests.set(key, value, **options)
-    _check_types(value, requests.codec.decode, *call.message[_PAYLOAD])
+    _check_types(
+        value, requests.codec.decode, field_of(call.message, "payload_flags"), field_of(call.message, "payload")
+    )
     return call
 
 

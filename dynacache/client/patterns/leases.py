@@ -9,13 +9,12 @@ from typing import Any, Final
 import attrs
 
 from dynacache.client import results
-from dynacache.client.calls import Call
+from dynacache.client.calls import Call, call_of
 from dynacache.client.steps import Runtime, Sleep, Steps
 from dynacache.types import Level
 from dynacache.wire.messages import LEASE
-from dynacache.wire.requests import LEASE_AT, TIMEOUT_AT
+from dynacache.wire.requests import build
 
-_TIMEOUT_AT: Final = TIMEOUT_AT[LEASE]
 _TICK_S: Final = 0.1
 _RENEWALS: Final = 4
 """Renewals within one lease time, so that a few can be late or lost."""
@@ -37,9 +36,7 @@ class Lease:
 
         A read gets it if the value is missing, or within the last ``refresh_share`` of its lifetime.
         """
-        message = call.message
-        message += [None] * (LEASE_AT[message[0]] - len(message))
-        message.append([self.holder, self.lease_ms, refresh_share])
+        call.put("lease", [self.holder, self.lease_ms, refresh_share])
 
     def renewal(self, now_s: float) -> Call[bool]:
         """Return the call that renews the lease."""
@@ -59,8 +56,11 @@ class Lease:
         return self._call(self.lease_ms, 1, self.timeout_s)
 
     def _call(self, lease_ms: int, shared: int, timeout_s: float) -> Call[bool]:
-        message = [LEASE, 0, self.key, [self.holder, lease_ms, 0], Level.ONE.value, 0, shared]
-        return Call(message, _TIMEOUT_AT, self.key, results.read_applied, True, False, timeout_s, hurried=True)
+        lease = [self.holder, lease_ms, 0]
+        message = build(LEASE, key=self.key, lease=lease, level=Level.ONE.value, flags=shared)
+        call = call_of(message, self.key, results.read_applied, timeout_s)
+        call.hurried = True
+        return call
 
 
 def keep_renewed(runtime: Runtime, lease: Lease) -> None:

@@ -36,7 +36,8 @@ from dynacache.errors import (
     WrongType,
 )
 from dynacache.types import Level
-from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, MISS, VALUE
+from dynacache.wire.messages import DELETE, FLAG_MAY_MISS, GET, MISS, VALUE
+from dynacache.wire.requests import FLAGS_AT
 
 MISSING: Final[Any] = object()
 PENDING: Final = b"write-behind:"
@@ -46,7 +47,6 @@ REFRESHES_LIMIT: Final = 32
 
 _POLL_SHORTEST_S, _POLL_LONGEST_S = 0.005, 0.1
 _SLEEP_LIMIT_S: Final = 60.0
-_FLAGS_AT: Final = 5
 _ALWAYS: Final = 1.0
 """The refresh share that asks for the lease whatever the value's age."""
 
@@ -190,7 +190,7 @@ class Load:
         call.hurried = True
         if self._share is not None:
             self.lease.attach(call, self._share)
-            call.message[_FLAGS_AT] |= FLAG_MAY_MISS if self.may_miss else 0
+            call.message[FLAGS_AT[GET]] |= FLAG_MAY_MISS if self.may_miss else 0
         self._may_hold = True
         yield from exchange(self.runtime, self.requests, (call,))
         if isinstance(call.error, InvalidRequest) and self._share is not None:
