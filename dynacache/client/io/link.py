@@ -13,6 +13,7 @@ import math
 import os
 import random
 import socket
+import struct
 import threading
 import time
 from collections.abc import Sequence
@@ -24,8 +25,6 @@ import attrs
 from dynacache.client.calls import Call
 from dynacache.client.detours import DIRECT_SHARE, JITTER_S, Detour
 from dynacache.client.endpoints import FAILURES_BEFORE_AVOIDING, Endpoint, Misdirected
-from dynacache.client.io.closing import close_now
-from dynacache.client.io.lookup import Lookup
 from dynacache.client.protocol import ClientProtocol
 from dynacache.client.retries import attempt_deadline_s
 from dynacache.client.routing import Router
@@ -42,7 +41,7 @@ from dynacache.errors import (
     TlsFailed,
     UnavailableError,
 )
-from dynacache.parsing import format_address
+from dynacache.parsing import Address, format_address
 from dynacache.security.tls.session import TlsSession
 from dynacache.types import Role
 from dynacache.wire.handshake import Initiator
@@ -52,6 +51,35 @@ _RECEIVE_BYTES: Final = 96 * 1024
 _TERMS: Final = attrgetter("deadline_s", "repeatable", "patient", "attempts", "timeout_position")
 """Calls that agree in these get the same timeout."""
 _LOOKUP_POLL_S: Final = 0.002
+_AT_ONCE = struct.pack("ii", 1, 0)
+
+
+@attrs.define(eq=False)
+class Lookup:
+    """The socket addresses of a host. A name is resolved in a daemon thread, since getaddrinfo has no timeout."""
+
+    address: Address
+    found: list[tuple[int, Any]] | None = attrs.field(default=None, init=False)
+    """(family, socket address) pairs; None until the lookup has finished."""
+    error: str = attrs.field(default="the host has no address", init=False)
+
+    def __attrs_post_init__(self) -> None:
+        """Start the lookup, unless the host is an IP address."""
+        for family in (socket.AF_INET, socket.AF_INET6):
+            with contextlib.suppress(OSError, ValueError):
+                socket.inet_pton(family, self.address[0])
+                self.found = [(family, self.address)]
+                return
+        try:
+            threading.Thread(target=self._resolve, name="dynacache-lookup", daemon=True).start()
+        except RuntimeError:  # no new threads, as during interpreter shutdown
+            self._resolve()
+
+    def _resolve(self) -> None:
+        try:
+            self.found = [(each[0], each[4]) for each in socket.getaddrinfo(*self.address, type=socket.SOCK_STREAM)]
+        except (OSError, ValueError) as error:
+            self.error, self.found = str(error), []
 
 
 @attrs.define(eq=False, repr=False)
@@ -383,3 +411,15 @@ def _fail(call: Call[Any], error: DynacacheError) -> None:
     call.error = error
     if call.waiter is not None:
         call.waiter.done_one()
+
+
+def close_now(ended: socket.socket, *, discard: bool) -> None:
+    """Close a socket. With ``discard``, drop unsent bytes and reset the connection.
+
+    An unanswered call may be retried elsewhere. If its first attempt were delivered when the network heals, it would be
+    applied after newer writes.
+    """
+    if discard:
+        with contextlib.suppress(OSError):
+            ended.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _AT_ONCE)
+    ended.close()

@@ -3,16 +3,17 @@
 import functools
 import inspect
 import re
+import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
 
 import attrs
 
 from dynacache.client.calls import Call
+from dynacache.client.patterns.annotations import signature_of
 from dynacache.client.patterns.invocations import Invocation
 from dynacache.client.patterns.keys import KeyMaker, KeySpec, TagsSpec
 from dynacache.client.patterns.loading import MISSING, peek
-from dynacache.client.patterns.methods import as_method
 from dynacache.client.patterns.namesakes import claim_name
 from dynacache.client.patterns.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
@@ -122,4 +123,50 @@ def decorated(
 
     wrapper = driver.wrap(keys.key, lambda name: peek(requests, name, policy, function), load)
     wrapper = equip(functools.update_wrapper(wrapper, function))
-    return as_method(wrapper, equip, keys.owner) if keys.is_method or keys.owner else wrapper
+    return _as_method(wrapper, equip, keys.owner) if keys.is_method or keys.owner else wrapper
+
+
+def _as_method(wrapper: Any, equip: Callable[..., Any], owner: str) -> Any:
+    """Return a cached function as a method of the class named ``owner``.
+
+    Binding it binds its ``invalidate`` and ``key`` too, with ``equip``, which a plain function would not do.
+    """
+    method: Any = functools.update_wrapper(_Method(wrapper), wrapper)
+    method._equip = equip
+    needs_binder = sys.version_info >= (3, 13) and "self" not in signature_of(wrapper).parameters
+    frame = inspect.currentframe() if needs_binder else None
+    while frame is not None:
+        if frame.f_code.co_qualname == owner and not frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # the class body
+            frame.f_locals["__dynacache_class_methods__"] = _ClassMethodBinder()
+            break
+        frame = frame.f_back
+    return method
+
+
+class _Method(functools.partial[Any]):
+    __module__ = "functools"  # Pydantic takes any other descriptor in a model for a field without a type
+    _equip: Callable[..., Any]
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        if instance is None:
+            return self
+        wrapper: Any = self.func
+        bound: Any = functools.partial(wrapper, instance)
+        bound.__name__, bound.__qualname__, bound.__doc__ = wrapper.__name__, wrapper.__qualname__, wrapper.__doc__
+        bound.__wrapped__ = wrapper.__wrapped__.__get__(instance)
+        return self._equip(bound, instance)
+
+
+class _ClassMethod(classmethod):  # type: ignore[type-arg]
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        return self.__func__.__get__(owner or type(instance))
+
+
+class _ClassMethodBinder:
+    """Makes a new class's cached class methods bind. Since Python 3.13, ``classmethod`` does not call ``__get__``."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        type.__delattr__(owner, name)
+        for attribute, value in list(vars(owner).items()):
+            if type(value) is classmethod and isinstance(value.__func__, _Method):
+                type.__setattr__(owner, attribute, _ClassMethod(value.__func__))

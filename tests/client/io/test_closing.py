@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from dynacache.client.io.closing import close_now
+from dynacache.client.io.link import close_now
 
 
 @pytest.mark.parametrize("discard", [False, True])

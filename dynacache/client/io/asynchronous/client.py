@@ -14,9 +14,8 @@ from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.io.asynchronous.background import Background
 from dynacache.client.io.asynchronous.driver import awaited, perform_in_task
-from dynacache.client.io.asynchronous.near_feed import AsyncNearFeed
 from dynacache.client.io.asynchronous.session import AsyncSession
-from dynacache.client.io.asynchronous.subscription import AsyncSubscription
+from dynacache.client.io.asynchronous.subscription import AsyncNearFeed, AsyncSubscription
 from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import asynchronous as patterns

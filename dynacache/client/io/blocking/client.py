@@ -11,9 +11,8 @@ from dynacache.client.bindings import AtOnce, Function, bind
 from dynacache.client.calls import Call
 from dynacache.client.channels import Message, listening
 from dynacache.client.io.blocking.driver import Worker, blocking, perform_here
-from dynacache.client.io.blocking.near_feed import NearFeed
 from dynacache.client.io.blocking.session import BlockingSession
-from dynacache.client.io.blocking.subscription import Subscription
+from dynacache.client.io.blocking.subscription import NearFeed, Subscription
 from dynacache.client.io.locks import BaseLock
 from dynacache.client.io.operations import SharedOperations
 from dynacache.client.io.patterns import blocking as patterns

@@ -5,22 +5,28 @@ threads. Nothing is requested while nobody waits, so a slow caller makes queues 
 """
 
 import os
+import threading
 import time
-from typing import Any, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 import attrs
 
 from dynacache.client.bindings import AtOnce, bind
 from dynacache.client.calls import Call
-from dynacache.client.io.blocking.driver import blocking, perform_here
+from dynacache.client.io.blocking.driver import Worker, blocking, perform_here
 from dynacache.client.io.blocking.link import poll
 from dynacache.client.io.blocking.pool import Lease
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.link import Link
 from dynacache.client.io.patterns.blocking import BlockingRuntime
 from dynacache.client.io.pool import CLOSED
-from dynacache.client.io.subscription import BaseSubscription
+from dynacache.client.io.session import after_fork
+from dynacache.client.io.subscription import BaseSubscription, feed_near_cache
+from dynacache.client.near import NearStore
 from dynacache.client.results import error_of
+from dynacache.client.settings import Settings
+from dynacache.client.shortcuts import Shortcuts
+from dynacache.client.steps import Steps
 from dynacache.client.watching import (
     FAREWELL_S,
     LOOK_S,
@@ -32,6 +38,8 @@ from dynacache.entropy import wall_ms_now
 from dynacache.errors import DynacacheError, InvalidRequest, UnavailableError
 
 ItemT = TypeVar("ItemT")
+_JOIN_S: Final = 1.0
+_STOP_CHECK_S: Final = 0.1
 
 
 @attrs.define(eq=False)
@@ -174,3 +182,52 @@ class Subscription(BaseSubscription[AtOnce, ItemT]):
 
 def _wait(lines: list[_Line], until_s: float) -> None:
     poll([line.link for line in lines if line.link is not None], until_s)
+
+
+@attrs.define(eq=False)
+class NearFeed:
+    """Keeps a near cache current: one thread with connections of its own, in each process that reads."""
+
+    settings: Settings
+    shortcuts: Shortcuts
+    store: NearStore
+    _settled: dict[int, threading.Event] = attrs.field(factory=dict)
+    _workers: dict[int, Worker] = attrs.field(factory=dict)
+    """Both by process id."""
+    _is_closed: bool = False
+
+    def start(self) -> None:
+        """Start this process's thread unless it has one."""
+        process = os.getpid()
+        if process in self._settled or self._is_closed:
+            return
+        settled = threading.Event()
+        if self._settled.setdefault(process, settled) is not settled:
+            return
+        for parent in self._settled.keys() - {process}:
+            del self._settled[parent]
+            self._workers.pop(parent, None)
+            after_fork(self.shortcuts)  # some servers fork without running Python's hooks
+        session = BlockingSession(attrs.evolve(self.settings, lazy=True, near_cache=None))
+        self._workers[process] = Worker(session.run, self._follow(session, settled), "dynacache near cache")
+        if self._is_closed:  # by another thread, which found no worker
+            self.stop()  # type: ignore[unreachable]
+
+    def wait_settled(self) -> None:
+        """Start, and wait briefly, so that the first reads can be kept."""
+        self.start()
+        self._settled[os.getpid()].wait(self.settings.options.timeout_s)
+
+    def stop(self, *, wait: bool = False) -> None:
+        """Ask the thread to unsubscribe and exit."""
+        self._is_closed = True
+        if worker := self._workers.get(os.getpid()):
+            worker.stop()
+            if wait:
+                worker.thread.join(_JOIN_S)
+        if wait:
+            self.store.reset()
+
+    def _follow(self, session: BlockingSession, settled: threading.Event) -> Steps[None]:
+        with session:
+            yield from feed_near_cache(self.store, session, Subscription, settled, _STOP_CHECK_S)
