@@ -7,6 +7,7 @@ import pydantic
 import pytest
 
 from dynacache import InvalidRequest, LevelNotAvailable, WrongType
+from dynacache.wire.messages import VALUE_LIMIT_BYTES
 from sim.cluster import SimulatedCluster
 
 
@@ -114,6 +115,16 @@ def test_a_refresh_that_finds_nothing_removes_the_value(cluster, cache):
     cache.get_or_load("k", lambda: None, **options)
     cluster.advance(0.2)
     assert not cache.exists("k")
+
+
+@pytest.mark.parametrize("result", [None, bytes(VALUE_LIMIT_BYTES + 1)], ids=["nothing", "too large"])
+def test_a_refresh_that_stores_nothing_keeps_a_write_made_meanwhile(cluster, clients, result):
+    (cache, other), options = clients, {"ttl": 1, "stale_while_revalidate": 60, "negative_ttl": 0}
+    cache.get_or_load("k", lambda: "old", **options)
+    cluster.advance(1.1)
+    cache.get_or_load("k", lambda: other.set("k", "queued") and result, **options)
+    cluster.advance(0.2)
+    assert cache.get("k", level="all") == "queued"
 
 
 def test_none_has_its_own_ttl(cache):

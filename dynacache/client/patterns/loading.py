@@ -95,6 +95,8 @@ class _Found:
     is_taken: bool = False
     """Another caller holds the lease."""
     is_pending: bool = False
+    version: bytes = b""
+    """That of the value."""
 
 
 @attrs.define(eq=False)
@@ -207,6 +209,7 @@ class Load:
         found = _Found(MISSING, metadata.get("f"), grant is True, grant is False)
         self._may_hold = found.is_holder
         if call.reply[0] == VALUE:
+            found.version = metadata["c"]
             found.is_pending = found.is_holder and any(tag.startswith(PENDING) for tag in metadata.get("g", ()))
             try:
                 found.value = decode_result(self.requests.codec, self.loader.function, call.reply[2], call.reply[3])
@@ -266,7 +269,9 @@ class Load:
     def _fill(self, value: Any, found: _Found) -> Call[Any] | None:
         """Return the write for a loader's result. Raises InvalidRequest for a value that cannot be encoded."""
         ttl_s, timeout_s = self.policy.ttl_of(value, self.runtime.random), self.lease.timeout_s
-        removal = None if found.value is MISSING else self.requests.delete(self.key, timeout=timeout_s)
+        removal = None
+        if found.value is not MISSING:  # of that value only: a later write may be a row that the database lacks yet
+            removal = self.requests.invalidate_version(self.key, found.version, timeout=timeout_s)
         if ttl_s == 0:
             return removal
         if found.token is None:
