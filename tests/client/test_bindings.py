@@ -75,8 +75,9 @@ async def tasks(cache: dynacache.AsyncClient, users: dynacache.AsyncBackedCache[
 
 
 @pytest.mark.slow
-def test_a_type_checker_sees_the_real_signatures():
-    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", "-c", TYPED]
+def test_a_type_checker_sees_the_real_signatures(tmp_path):
+    (program := tmp_path / "application.py").write_text(TYPED)
+    command = [sys.executable, "-m", "mypy", str(program)]
     done = subprocess.run(
         command, cwd=Path(dynacache.__file__).parent.parent, capture_output=True, text=True, check=False
     )
