@@ -1,6 +1,7 @@
 """The script of the demo, on pretended nodes: when it kills and restarts, what it writes down, when it passes."""
 
 import json
+import time
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,20 @@ class PretendedChild:
         return "last words"
 
 
+@attrs.define
+class SleepClock:
+    """Advances only during sleeps, so that a stalled machine cannot skip a step of the script."""
+
+    now_s: float = 0.0
+
+    def monotonic(self) -> float:
+        return self.now_s
+
+    def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)
+        self.now_s += seconds + 1e-6
+
+
 @pytest.fixture
 def played(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """What the demo did to its nodes, which are no processes."""
@@ -45,6 +60,7 @@ def played(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         events.append(f"restart {position}")
         cluster.children[position].running = True  # type: ignore[misc]
 
+    monkeypatch.setattr(director, "time", SleepClock())
     monkeypatch.setattr(LocalCluster, "start", start)
     monkeypatch.setattr(LocalCluster, "kill", kill)
     monkeypatch.setattr(LocalCluster, "restart", restart)
