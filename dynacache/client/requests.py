@@ -33,6 +33,7 @@ from dynacache.client.options import (
     optional_timeout_s,
     ttl_ms_of,
 )
+from dynacache.client.patterns.namesakes import Functions
 from dynacache.client.results import Decoder, Fetched, Written
 from dynacache.client.scanning import ScanPage, page_call, selection
 from dynacache.client.serializers import BUILT_IN, Codec
@@ -125,8 +126,7 @@ class Requests:
     """The strong namespaces, kept current by the router."""
     near_store: NearStore | None = attrs.field(default=None, repr=False, kw_only=True)
     is_of_session: bool = attrs.field(default=False, kw_only=True)
-    functions: dict[Any, Any] = attrs.field(factory=dict, repr=False, kw_only=True)
-    """What is known of the client's cached functions (`dynacache.client.patterns.namesakes`)."""
+    functions: Functions = attrs.field(factory=Functions, repr=False, kw_only=True)
     head: bytes = attrs.field(init=False, repr=False)
     near: NearView | None = attrs.field(init=False, repr=False)
     """The near cache, for this namespace."""

@@ -3,8 +3,8 @@
 import contextlib
 import inspect
 import sys
-from types import SimpleNamespace
-from typing import Any, Final, get_type_hints
+from types import SimpleNamespace, UnionType
+from typing import Any, Final, NewType, Union, get_args, get_origin, get_type_hints
 
 _LENIENT: Final[Any] = 3
 """``annotationlib.Format.FORWARDREF``. From Python 3.14, a name that is not defined yet would otherwise raise."""
@@ -29,6 +29,15 @@ def evaluated(annotation: Any, owner: Any) -> Any:
                 inner[name] = cell.cell_contents
     inner |= {each.__name__: each for each in getattr(owner, "__type_params__", ())}
     return get_type_hints(SimpleNamespace(__annotations__={"it": annotation}), outer, inner)["it"]
+
+
+def alternatives(annotation: Any) -> list[Any]:
+    """Return the members of an evaluated union, or the annotation alone, with aliases replaced by their meaning."""
+    if get_origin(annotation) in (Union, UnionType):
+        return [each for member in get_args(annotation) for each in alternatives(member)]
+    if type(annotation).__name__ == "TypeAliasType":
+        return alternatives(evaluated(annotation.__value__, annotation))
+    return alternatives(annotation.__supertype__) if isinstance(annotation, NewType) else [annotation]
 
 
 def cells_of(function: Any) -> dict[str, Any]:

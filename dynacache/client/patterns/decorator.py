@@ -11,10 +11,10 @@ import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.patterns.annotations import signature_of
+from dynacache.client.patterns.expectations import Expectation
 from dynacache.client.patterns.invocations import Invocation
 from dynacache.client.patterns.keys import KeyMaker, KeySpec, TagsSpec
 from dynacache.client.patterns.loading import MISSING, peek
-from dynacache.client.patterns.namesakes import claim_name
 from dynacache.client.patterns.policy import LoadOptions, Policy
 from dynacache.client.requests import Requests
 from dynacache.client.values import Key
@@ -103,12 +103,18 @@ def decorated(
     policy = Policy(**{"background": not keys.omits_arguments, **options})  # type: ignore[arg-type]
     requests = policy.applied_to(driver.requests)
     if key is None:
-        claim_name(requests.functions, requests.namespace, function, keys.ignored)
+        keys.classes = requests.functions.claim(requests.namespace, function, keys.ignored)
     for warning in keys.warnings():
         driver.warn(warning)
+    expectation = Expectation(function)
 
     def load(name: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
-        return driver.load(name, Invocation(function, keys, name, args, kwargs), policy, keys.tags(args, kwargs))
+        invocation = Invocation(function, keys, name, args, kwargs, expectation)
+        return driver.load(name, invocation, policy, keys.tags(args, kwargs))
+
+    def near(name: Key) -> Any:
+        value = peek(requests, name, policy, function)
+        return value if value is MISSING or expectation.accepts(value) else MISSING
 
     def invalidate_all() -> Any:
         if not keys.prefix:
@@ -121,7 +127,7 @@ def decorated(
         target.invalidate_all = invalidate_all
         return target
 
-    wrapper = driver.wrap(keys.key, lambda name: peek(requests, name, policy, function), load)
+    wrapper = driver.wrap(keys.key, near, load)
     wrapper = equip(functools.update_wrapper(wrapper, function))
     return _as_method(wrapper, equip, keys.owner) if keys.is_method or keys.owner else wrapper
 

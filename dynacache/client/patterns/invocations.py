@@ -9,6 +9,7 @@ from typing import Any
 
 import attrs
 
+from dynacache.client.patterns.expectations import Expectation
 from dynacache.client.patterns.keys import KeyMaker
 from dynacache.client.values import Key
 
@@ -22,6 +23,7 @@ class Invocation:
     key: Key
     args: tuple[Any, ...]
     kwargs: dict[str, Any]
+    expectation: Expectation
     has_changed: bool = False
 
     def __call__(self) -> Any:

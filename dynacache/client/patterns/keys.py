@@ -7,8 +7,16 @@ import inspect
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from dynacache.client.patterns.annotations import evaluated, signature_of
-from dynacache.client.patterns.descriptions import ADVICE, PLAIN, describe, describe_argument, name_of, refused_class
+from dynacache.client.patterns.annotations import alternatives, evaluated, signature_of
+from dynacache.client.patterns.descriptions import (
+    ADVICE,
+    PLAIN,
+    PRINTABLE,
+    describe,
+    describe_argument,
+    name_of,
+    refused_class,
+)
 from dynacache.client.patterns.namesakes import ClassNames
 from dynacache.client.patterns.templates import Template
 from dynacache.client.tags import shortened, tags_field
@@ -42,8 +50,8 @@ class KeyMaker:
         is_positional = all(each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters.values())
         self._count = len(names) if is_positional else -1
         """A call with this many positional arguments needs no binding."""
-        self._key = key if key is None or callable(key) else Template(key, parameters, "key")
-        self._tags = tags if callable(tags) else [Template(tag, parameters, "tags") for tag in listed("tags", tags)]
+        self._key = key if key is None or callable(key) else Template(key, function, "key")
+        self._tags = tags if callable(tags) else [Template(tag, function, "tags") for tag in listed("tags", tags)]
         kept = [name for name in names if name not in self.ignored]
         self._keyed = self._key.names if isinstance(self._key, Template) else kept
         """The parameters that the key depends on."""
@@ -55,7 +63,11 @@ class KeyMaker:
                 raise InvalidRequest("key: a lambda, partial or bound method has no name of its own, so it needs key=")
             self.prefix = name_of(function) + "("
         self._is_simple = key is None and not self.ignored and not self.is_method
-        self._classes = ClassNames()
+        self.classes = ClassNames()
+        is_wrapped = hasattr(function, "__wrapped__") and not callable(key)
+        omitted = [(at, name) for at, name in enumerate(names) if is_wrapped and name not in self._keyed]
+        self._injectable = [(at, name) for at, name in omitted if self._takes_no_data(parameters[name])]
+        """The parameters outside the key that another decorator may fill, which would shift the later arguments."""
 
     def warnings(self) -> list[str]:
         """Return a message for each parameter whose annotation says that calls will be refused."""
@@ -80,7 +92,7 @@ class KeyMaker:
         else:
             named = {name: value for name, value in self._bind(args, kwargs).items() if name not in self.ignored}
             text = ",".join([describe_argument(name, value) for name, value in named.items()])
-            self._classes.check(named.values())
+            self.classes.check(named.values())
         if len(text) > _READABLE_LIMIT:
             text = "#" + hashlib.sha256(text.encode()).hexdigest()
         return f"{self.prefix}{text})"
@@ -144,9 +156,26 @@ class KeyMaker:
     def _bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Mapping[str, Any]:
         if len(args) == self._count and not kwargs:
             return dict(zip(self._names, args, strict=True))
+        self._check_not_shifted(args)
         bound = self._signature.bind(*args, **kwargs)
         bound.apply_defaults()
         return bound.arguments
+
+    def _check_not_shifted(self, args: tuple[Any, ...]) -> None:
+        """Refuse data in the place of an object such as a session. It is meant for a later parameter, so it counts."""
+        for at, name in self._injectable:
+            if at < len(args) and isinstance(args[at], (*PRINTABLE, bytes, tuple, list, dict)):
+                raise InvalidRequest(
+                    f"{name}: got {type(args[at]).__name__}, which its annotation does not allow; "
+                    "put a decorator that supplies an argument above @cached, not below it"
+                )
+
+    def _takes_no_data(self, parameter: inspect.Parameter) -> bool:
+        with contextlib.suppress(Exception):  # an annotation can be any expression
+            kinds = set(alternatives(evaluated(parameter.annotation, self._function))) - {type(None)}
+            is_object = all(refused_class(each) is each for each in kinds)
+            return is_object and parameter.kind <= parameter.POSITIONAL_OR_KEYWORD
+        return False
 
 
 def _takes_none(parameter: inspect.Parameter) -> bool:

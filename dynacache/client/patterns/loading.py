@@ -18,7 +18,7 @@ from dynacache.client.calls import Call
 from dynacache.client.near import NearView
 from dynacache.client.patterns.exact import set_exactly
 from dynacache.client.patterns.exchanges import exchange
-from dynacache.client.patterns.invocations import detached, fits_its_key
+from dynacache.client.patterns.invocations import Invocation, detached, fits_its_key
 from dynacache.client.patterns.leases import Lease, keep_renewed
 from dynacache.client.patterns.policy import TIMEOUT_S, Policy
 from dynacache.client.patterns.typed import decode_result, typed_requests
@@ -228,6 +228,8 @@ class Load:
                 keep_renewed(runtime, lease)
             try:
                 value = yield self.loader
+                if isinstance(self.loader.function, Invocation):
+                    self.loader.function.expectation.note(value)
                 fill = self._fill(value, found)
             finally:
                 runtime.renewals.pop(lease.holder, None)

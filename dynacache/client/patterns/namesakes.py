@@ -31,12 +31,11 @@ class _Snapshot:
     """The traits of the first function or class of a name. It keeps only data alive."""
 
     traits: dict[str, tuple[Any, Any, bytes]]
-    module: object = None
 
     @classmethod
-    def of(cls, traits: Iterable[_Trait], module: object = None) -> "_Snapshot":
+    def of(cls, traits: Iterable[_Trait]) -> "_Snapshot":
         digests = [(path, value, holder, _digest(value)) for path, value, holder in traits]
-        return cls({path: (value, holder, digest) for path, value, holder, digest in digests if digest}, module)
+        return cls({path: (value, holder, digest) for path, value, holder, digest in digests if digest})
 
     def difference(self, traits: Iterable[_Trait]) -> str | None:
         for path, value, holder in traits:
@@ -47,25 +46,50 @@ class _Snapshot:
         return None
 
 
-def claim_name(known: dict[Any, Any], namespace: str, function: Any, ignored: Iterable[str]) -> None:
-    """Note a function that has default keys. Raises InvalidRequest if they would be those of a different one.
+@attrs.define(eq=False)
+class Functions:
+    """The functions with default keys that one client has decorated.
 
-    A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
+    Clients with an address in common share their keys, so they see each other's functions until they are closed.
     """
-    inner = function
-    while hasattr(inner, "__wrapped__"):
-        inner = inner.__wrapped__
-    file = getattr(getattr(inner, "__code__", None), "co_filename", "")
-    module = getattr(inner, "__globals__", {}).get("__spec__")
-    traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
-    name = namespace, name_of(function), file
-    if name not in known or known[name].module is not module or file == "<stdin>":
-        known[name] = _Snapshot.of(traits, module)
-    elif path := known[name].difference(traits):
-        raise InvalidRequest(
-            f"cached: another function is also named {name[1]} but differs in {path}, so they would return each "
-            "other's results; give each its own name or key= template, and use functools.wraps in decorators"
-        )
+
+    addresses: frozenset[object] = frozenset()
+    _known: dict[Any, tuple[_Snapshot, object, "ClassNames"]] = attrs.field(factory=dict)
+    """By name: the first function's traits, its module, and the classes of the arguments."""
+
+    def claim(self, namespace: str, function: Any, ignored: Iterable[str]) -> "ClassNames":
+        """Note a function, and return the classes seen in its keys. Raises InvalidRequest if another has those keys.
+
+        A definition in a reloaded module, in a later cell of a notebook or at the prompt replaces the earlier one.
+        """
+        inner = function
+        while hasattr(inner, "__wrapped__"):
+            inner = inner.__wrapped__
+        file = getattr(getattr(inner, "__code__", None), "co_filename", "")
+        module = getattr(inner, "__globals__", {}).get("__spec__")
+        traits = [("ignore=", sorted(ignored), None), *_traits(function, "", inner, 0)]
+        name = namespace, name_of(function), file
+        others = [each for alive in _in_use.keyrefs() if (each := alive()) and each.addresses & self.addresses]
+        earlier = [each._known[name] for each in (self, *others) if name in each._known and file != "<stdin>"]
+        earlier = [each for each in earlier if each[1] is module]
+        for snapshot, _, _ in earlier:
+            if path := snapshot.difference(traits):
+                raise InvalidRequest(
+                    f"cached: another function is also named {name[1]} but differs in {path}, so they would return "
+                    "each other's results; give each its own name or key= template, and use functools.wraps in "
+                    "decorators"
+                )
+        _in_use[self] = None
+        self._known[name] = entry = earlier[0] if earlier else (_Snapshot.of(traits), module, ClassNames())
+        return entry[2]
+
+    def close(self) -> None:
+        """Stop comparing with other clients."""
+        self.addresses = frozenset()
+
+
+_in_use: Final["weakref.WeakKeyDictionary[Functions, None]"] = weakref.WeakKeyDictionary()
+"""Not a WeakSet, which cannot be copied while another thread adds to it."""
 
 
 def _traits(value: Any, path: str, keyed: object, depth: int, holder: object = None) -> Iterator[_Trait]:

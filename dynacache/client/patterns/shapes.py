@@ -74,11 +74,11 @@ class _Builder:
             options = dict.fromkeys(map(type, inside)) if kind is Literal else inside
             self.outline.append(("union", len(options)))
             return _union([self.shape(each, {}) for each in options])
-        if type(kind).__name__ == "TypeAliasType" or (isinstance(kind, type) and _has_own_shape(kind)):
+        if type(kind).__name__ == "TypeAliasType" or (isinstance(kind, type) and has_own_shape(kind)):
             return self._once(annotation, kind, inside)
         if kind in (Annotated, Final) and inside:
             return self.shape(inside[0], {})
-        self.outline.append((getattr(kind, "__name__", ""), len(inside), ... in inside) if inside else ())
+        self.outline.append((getattr(kind, "__name__", ""), len(inside), ... in inside))
         if not inside or not isinstance(kind, type) or getattr(kind, "_is_protocol", False):
             return _PLAIN
         parts = [self.shape(each, {}) for each in inside if each is not ...]
@@ -116,7 +116,8 @@ class _Builder:
         return _record(dict if issubclass(kind, dict) else kind, fields)
 
 
-def _has_own_shape(kind: type) -> bool:
+def has_own_shape(kind: type) -> bool:
+    """Return whether a class is stored by its fields or members."""
     if issubclass(kind, tuple | dict):  # a named tuple or a TypedDict
         return hasattr(kind, "_fields") or hasattr(kind, "__required_keys__")
     is_record = dataclasses.is_dataclass(kind) or attrs.has(kind)

@@ -4,6 +4,7 @@ A field shows a string, a number or a date as its text, and anything else as its
 in quotes if it could be taken for one of the others, as "None" could.
 """
 
+import contextlib
 import enum
 import inspect
 import re
@@ -11,6 +12,7 @@ import string
 from collections.abc import Mapping
 from typing import Any, Final
 
+from dynacache.client.patterns.annotations import alternatives, evaluated, signature_of
 from dynacache.client.patterns.descriptions import PRINTABLE, describe, zone_of
 from dynacache.errors import InvalidRequest
 
@@ -27,7 +29,8 @@ _NUMERIC: Final = frozenset({"int", "float", "Decimal", "UUID", "date", "datetim
 class Template(string.Formatter):
     """A format string over a function's parameters. ``name`` is "key" or "tags"."""
 
-    def __init__(self, text: object, parameters: Mapping[str, inspect.Parameter], name: str) -> None:
+    def __init__(self, text: object, function: Any, name: str) -> None:
+        parameters = signature_of(function).parameters
         try:
             if not isinstance(text, str):
                 raise ValueError("not a string")
@@ -43,7 +46,7 @@ class Template(string.Formatter):
                 raise InvalidRequest(f"{name}: {{{field}}} is not one of the function's parameters ({known})")
         self.described = [field for index, field in fields if field in parameters and not self.parts[index][3]]
         """The parameters that are shown whole."""
-        self.lookalikes = {index: _lookalikes(parameters.get(field)) for index, field in fields if name == "key"}
+        self.lookalikes = {at: _lookalikes(parameters.get(field), function) for at, field in fields if name == "key"}
         self.separators = {index: self.parts[index + 1][0][:1] for index, _ in fields[:-1] if name == "key"}
         """What follows each field but the last. It is escaped within the field, or two calls could share a key."""
         if "" in self.separators.values():
@@ -81,7 +84,10 @@ class Template(string.Formatter):
         return f"'{text}'" if is_ambiguous else text
 
 
-def _lookalikes(parameter: inspect.Parameter | None) -> re.Pattern[str]:
+def _lookalikes(parameter: inspect.Parameter | None, function: Any) -> re.Pattern[str]:
     """Return the strings to quote. 7 and "7" are taken for the same ID, unless the annotation allows both."""
-    words = set(re.findall(r"\w+", str(parameter.annotation))) if parameter is not None else set()
+    annotation = parameter and parameter.annotation
+    with contextlib.suppress(Exception):  # if it names something undefined, its text must do
+        annotation = alternatives(evaluated(annotation, function))
+    words = set(re.findall(r"\w+", str(annotation)))
     return _LIKE_EITHER if "str" in words and words & _NUMERIC else _LIKE_DESCRIPTION

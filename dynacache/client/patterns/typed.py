@@ -50,9 +50,12 @@ def typed_requests(requests: Requests, loader: object, refusal: InvalidRequest) 
 def decode_result(codec: Codec, loader: object, flags: int, payload: bytes) -> Any:
     """Return a stored result of a loader. Raises ProtocolError."""
     try:
-        return codec.decode(flags, payload)
+        value = codec.decode(flags, payload)
     except ProtocolError:
         return decode_value(flags, payload, (TYPED, functools.partial(_decode, loader)))
+    if isinstance(loader, Invocation) and not loader.expectation.accepts(value):
+        raise ProtocolError(f"the stored {type(value).__name__} does not fit the return annotation")
+    return value
 
 
 def _decode(loader: object, payload: bytes) -> Any:

@@ -88,6 +88,7 @@ class AsyncSession(Session):
 
         Write-behind queues are flushed before that.
         """
+        self.requests.functions.close()
         try:
             if self._pool is not None and self._pool.runtime is not None and not self._pool.closed:
                 await uninterrupted(self._pool.runtime.finish)

@@ -51,6 +51,7 @@ class BlockingSession(Session):
 
         Write-behind queues are flushed before that.
         """
+        self.requests.functions.close()
         pool = self.pool
         try:
             if pool.runtime is not None:

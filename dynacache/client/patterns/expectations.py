@@ -1,0 +1,64 @@
+"""Rejects a stored result that lacks the classes in its function's return annotation.
+
+An earlier release of the application may have returned a dict where this one returns a model. A dict is stored without
+a digest of the annotation, so the value itself is examined. Only the first item of a collection counts.
+"""
+
+import contextlib
+from collections.abc import Callable
+from typing import Any, get_args, get_origin
+
+import attrs
+
+from dynacache.client.patterns.annotations import alternatives, evaluated, signature_of
+from dynacache.client.patterns.shapes import has_own_shape
+
+_Test = Callable[[Any], bool]
+
+
+@attrs.define(eq=False)
+class Expectation:
+    """What the results of one function look like."""
+
+    _function: Any
+    _test: _Test | None = None
+    """None if every value passes."""
+
+    def accepts(self, value: Any) -> bool:
+        """Return whether the function could have returned a value."""
+        if self._function is not None:  # the annotation is read late, when its classes have been defined
+            function = self._function
+            with contextlib.suppress(Exception):  # it can be any expression
+                self._test = _test_for(evaluated(signature_of(function).return_annotation, function))
+            self._function = None
+        test = self._test
+        return test is None or test(value)
+
+    def note(self, result: Any) -> None:
+        """Stop checking if the function's own result contradicts its annotation, or it would never have a hit."""
+        if not self.accepts(result):
+            self._test = None
+
+
+def _test_for(annotation: Any) -> _Test | None:
+    tests = [_test_for_one(each) for each in alternatives(annotation) if each is not type(None)]
+    if not tests or None in tests:
+        return None
+    return lambda value: value is None or any(test and test(value) for test in tests)
+
+
+def _test_for_one(annotation: Any) -> _Test | None:
+    kind = get_origin(annotation) or annotation
+    if not isinstance(kind, type):
+        return None
+    if has_own_shape(kind) and not issubclass(kind, dict):
+        kind = getattr(kind, "__pydantic_generic_metadata__", {}).get("origin") or kind
+        return lambda value: isinstance(value, kind)
+    tests = [_test_for(each) for each in get_args(annotation) if each is not ...]
+
+    def fits(value: Any) -> bool:
+        parts = next(iter(value.items()), ()) if isinstance(value, dict) else value
+        is_collection = isinstance(parts, list | tuple | set | frozenset)
+        return is_collection and all(not test or test(part) for test, part in zip(tests, parts, strict=False))
+
+    return fits if any(tests) else None
