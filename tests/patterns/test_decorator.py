@@ -1,15 +1,17 @@
 """Cached functions of one name, and what their invalidations remove."""
 
+import asyncio
 import functools
 import importlib
 import itertools
 import sys
 import threading
+import typing
 import uuid
 
 import pytest
 
-from dynacache import InvalidRequest
+from dynacache import Client, InvalidRequest, connect
 from sim.cluster import SimulatedCluster
 
 
@@ -86,6 +88,20 @@ def test_a_different_function_of_the_same_name_is_refused(cache, make, first, se
     cache.namespace("another").cached(make(second))
 
 
+def test_open_clients_of_one_cluster_see_each_others_functions():
+    one, two = "127.0.0.1:1", "127.0.0.1:2"  # decorating does not connect
+    with Client([one, two], lazy=True) as first, Client("127.0.0.1:3", lazy=True) as elsewhere:
+        first.cached(capturing("user"))
+        elsewhere.cached(capturing("order"))
+        second = connect(two, lazy=True)
+        with pytest.raises(InvalidRequest, match="differs in captured"):
+            second.cached(capturing("order"))
+    second.cached(capturing("order"))
+    asyncio.run(second.aclose())
+    with Client(two, lazy=True) as third:
+        third.cached(capturing("user"))
+
+
 def test_an_application_factory_can_run_again(cache):
     shared = []
 
@@ -137,6 +153,50 @@ def test_different_classes_of_one_name_are_refused(cache):
     assert make("user").read() == make("user").read() == "user"
     with pytest.raises(InvalidRequest, match="differs in table"):
         make("order").read()
+
+
+def test_a_factory_cannot_make_different_classes_with_one_cached_method(cache):
+    def make(name):
+        class Repository:
+            table = name
+
+            @classmethod
+            @cache.cached
+            def read(cls):
+                return cls.table
+
+        return Repository
+
+    assert make("user").read() == make("user").read() == "user"
+    with pytest.raises(InvalidRequest, match="differs in table"):
+        make("order").read()
+
+
+@pytest.mark.parametrize("options", [{"ignore": "db"}, {"key": "page:{page}"}])
+def test_an_argument_is_not_taken_for_one_that_another_decorator_supplies(cache, options):
+    def with_db(function):
+        return functools.wraps(function)(lambda *args: function(Table("user"), *args))
+
+    def listing(db: Table | None, page=1):
+        return page
+
+    with pytest.raises(InvalidRequest, match=r"db: got int.* above @cached"):
+        cache.cached(**options)(with_db(listing))(2)
+    function = with_db(cache.namespace(uuid.uuid4().hex).cached(**options)(scaled(1, listing)))
+    assert [function(), function(2)] == [1, 2]
+
+
+Identifier = int | str
+Number = typing.NewType("Number", int)
+
+
+@pytest.mark.parametrize("annotation", [int | str, "Identifier", Number | str, "Undefined | int | str"])
+def test_a_template_tells_a_number_from_its_text_if_the_annotation_names_both(cache, annotation):
+    @cache.cached(key="k:{value}")
+    def same(value: annotation):
+        return value
+
+    assert [same(7), same("7")] == [7, "7"]
 
 
 def test_invalidate_does_not_guess_which_argument_it_was_given(cache, count):

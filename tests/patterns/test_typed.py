@@ -187,3 +187,40 @@ def test_the_readers_annotation_decides_what_is_built(cache):
     for value in (before(1), after(1, 2), Point(1), Tree(1)):
         assert cache.get_or_load("k", returning(type(value), value)) is value
     assert cache.get_or_load("k", lambda: "unannotated") == "unannotated"
+
+
+def test_a_value_is_loaded_again_after_the_type_of_a_field_has_changed(cache):
+    for content in (1, "one"):
+        value = dataclasses.make_dataclass("Item", [("a", type(content))])(content)
+        assert cache.get_or_load("k", returning(type(value), value)) is value
+
+
+@pytest.mark.parametrize(
+    ("old", "annotation", "new"),
+    [
+        ({"city": "Rome"}, Address | None, Address()),
+        ("red", Colour, Colour.RED),
+        ((1, "red"), "Point", Point(1)),
+        ([{"city": "Rome"}], list[Address], [Address()]),
+        ({"a": [{}]}, dict[str, list[Tree]], {"a": [Tree(1)]}),
+        ((1, {}), tuple[int, Tree], (1, Tree(1))),
+    ],
+)
+def test_plain_data_from_an_earlier_release_is_not_returned_for_a_class(cache, old, annotation, new):
+    cache.cached(key="k")(lambda: old)()
+    function = cache.cached(key="k")(returning(annotation, new))
+    assert (function(), function(), function.__wrapped__.calls) == (new, new, 1)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"), [(list[Tree], []), (Tree, None), (Tree | dict, {}), (Row, {}), (str, 1)]
+)
+def test_plain_data_that_stands_for_no_class_is_a_hit(cache, annotation, value):
+    cache.set("k", value)
+    assert cache.cached(key="k")(returning(annotation, "loaded"))() == value
+
+
+def test_a_function_that_returns_a_dict_for_its_annotated_model_has_hits(cache):
+    for _process in range(2):
+        function = cache.cached(key="k")(returning(Address, {"city": "Rome"}))
+        assert (function(), function(), function.__wrapped__.calls) == ({"city": "Rome"}, {"city": "Rome"}, 1)
