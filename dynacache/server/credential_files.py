@@ -13,14 +13,16 @@ _SECRET_LIMIT_BYTES: Final = 4096
 _ACCEPTED: Final = re.compile(r"accept(?:\s*[:=]\s*|\s+)(\S.*)", re.IGNORECASE)
 _MARK: Final = r"(?:#|//|;|--|/\*|<!--|\{#|```)"
 _COMMENT: Final = re.compile(rf"(?={_MARK})(?:.*[^\S\n].*|[\W_]+|\W+[a-z]+)")
+_PLACEHOLDER: Final = re.compile(r"\$ANSIBLE_VAULT;.*|\$\{\w+\}|\{\{.*\}\}|<no value>")
 
 
 def is_comment(secret: str) -> bool:
     """Return whether a secret is evidently a comment: a comment mark with words, or only punctuation.
 
-    A generated password may begin with such a mark too, but has no spaces.
+    A generated password may begin with such a mark too, but has no spaces. What a deployment tool leaves when it does
+    not fill in or decrypt the file counts as well.
     """
-    return _COMMENT.fullmatch(secret) is not None
+    return bool(_COMMENT.fullmatch(secret) or _PLACEHOLDER.fullmatch(secret))
 
 
 def read_secrets(path: Path, option: str) -> tuple[str, ...]:

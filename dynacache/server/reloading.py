@@ -26,8 +26,8 @@ ACCEPTED_SECRETS_LIMIT: Final = 3
 RETRY_INTERVAL_S: Final = 10.0
 _WARNING_INTERVAL_S: Final = 3_600
 _COMMENT: Final = (
-    "the cluster secret is a comment, which anyone can guess: the first line of a secret file is the secret, whatever"
-    " it says"
+    "the cluster secret is a comment or a placeholder, which anyone can guess: the first line of a secret file is the"
+    " secret, whatever it says"
 )
 
 

@@ -35,6 +35,9 @@ as_root = pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
         ("-----BEGIN PRIVATE KEY-----\nMIGH\n", True),
         ("\ufeff\r\n  #\u00a0Ansible managed\r\ns3cret\r\n", True),
         *((f"{line}\n# a note\naccept x", False) for line in ("#k9$Tq2!x", "//8Zk+Qa/w==", "--Zk_9", "two words")),
+        ("$ANSIBLE_VAULT;1.1;AES256\n3638\n", True),
+        *((f"{line}\n", True) for line in ("{{ cache_secret }}", "${CACHE_SECRET}", "<no value>")),
+        *((f"{line}\n", False) for line in ("$k9Tq2x", "${k9$T}q2", "{{k9Tq2")),
         ("s3cret\nan old line\n", False),
     ],
 )
@@ -167,6 +170,15 @@ def test_the_earliest_expiry_in_the_chain_counts(root_days, middle_days, expecte
     middle = authority("middle", middle_days, root)
     assert days_left(tmp_path, middle, [middle], [root]) == expected
     assert days_left(tmp_path, middle, [], [middle, root]) == expected
+
+
+def test_the_ca_file_may_hold_only_an_intermediate_authority(tmp_path):
+    root = authority("root", 200)
+    middle, sibling = authority("middle", 5, root), authority("sibling", 50, root)
+    assert days_left(tmp_path, middle, [middle], [middle]) == days_left(tmp_path, middle, [], [middle]) == 5
+    leaf = sibling.issue("cache1", ["cache1"], 10)
+    leaf.save(tmp_path, "cache1")[0].write_bytes(pem(leaf, sibling, root))
+    assert "not signed by a trusted" in load(tmp_path).problem
 
 
 def test_authorities_outside_the_longest_chain_do_not_count(tmp_path):

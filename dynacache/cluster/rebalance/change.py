@@ -97,12 +97,16 @@ class RingChange:
     # Operator requests. They return at once, and the change proceeds in the background.
 
     def request_join(self) -> None:
-        """Join the ring, unless already in it. Raises ``InvalidRequest`` if this node is leaving."""
+        """Join the ring, or cancel a leave. Raises ``InvalidRequest`` if reads have already moved away."""
         state = self._own.state
-        if state in (MemberState.LEAVING, MemberState.RETIRING, MemberState.LEFT):
+        if state is MemberState.LEAVING and not self._own.removal:
+            self._write(self._own, MemberState.NORMAL)
+        elif state in (MemberState.LEAVING, MemberState.RETIRING, MemberState.LEFT):
             raise InvalidRequest(f"join: {self.port.node_id} cannot join the ring while it is {state.name}")
         if state is MemberState.OUTSIDE:
             self._wants = MemberState.JOINING
+        elif self._wants is MemberState.LEAVING:
+            self._wants = None
 
     def request_leave(self) -> None:
         """Leave the ring, hand over the data and exit. Raises ``InvalidRequest`` for the last member."""

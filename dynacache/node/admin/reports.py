@@ -217,6 +217,8 @@ class Reports:
             "entries_bytes": figures.usage.entries_bytes,
             "used_bytes": figures.usage.total_bytes,
             "limit_bytes": figures.limit_bytes,
+            "eviction": self.engine.settings.eviction,
+            "noeviction_room_bytes": self.engine.admission.noeviction_room_bytes,
             "placement_digest": self.cluster.digest,
             **self.ring.progress(),
         }

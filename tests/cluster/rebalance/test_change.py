@@ -239,8 +239,8 @@ def test_invalid_requests_are_refused_with_a_reason() -> None:
         outside().core.request_leave()
     with pytest.raises(InvalidRequest, match="this is the last member"):
         world(1).core.request_leave()
-    with pytest.raises(InvalidRequest, match="while it is LEAVING"):
-        world(4, S.LEAVING).core.request_join()
+    with pytest.raises(InvalidRequest, match="while it is RETIRING"):
+        world(4, S.RETIRING).core.request_join()
 
 
 def test_a_leave_is_given_up_when_all_others_have_left_first() -> None:
