@@ -111,6 +111,8 @@ class Client:
     """Sends it a message that answers no command."""
     is_authenticated: bool = False
     user: str = "default"
+    token_id: str = ""
+    """Empty without a token. The name cannot tell, because a token may be called ``default``."""
     protocol: int = 2
     namespace: str = DEFAULT
     head: bytes = b""

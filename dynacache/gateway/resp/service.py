@@ -106,6 +106,7 @@ class RespService:
             return False
         connection.grant, connection.opened_s = grant, monotonic_now()
         client.user = "default" if grant is None or grant.is_root else grant.name
+        client.token_id = "" if grant is None else grant.id
         transport.set_stranger(connection, grant is None)
         return grant is not None
 

@@ -1,5 +1,6 @@
 """TLS, tokens, limits and metrics on the Redis port."""
 
+import re
 import ssl
 import urllib.request
 
@@ -59,6 +60,17 @@ def test_a_stranger_can_do_nothing_and_is_closed(secured):
             "",
             "",
         ]
+
+
+def test_a_token_named_default_does_not_see_the_connections_of_the_secret(secured):
+    node, tls = secured
+    token = format_token(b"d" * 32)
+    with dynacache.Client(f"{HOST}:{node.port}", secret=SECRET, tls=tls) as cache:
+        cache.command("token_create", {"name": "default", "role": "read", "hash": verifier_of(token).hex()})
+    with _link(secured) as operator, _link(secured, token) as link:
+        assert operator("CLIENT", "SETNAME", "operator") == link("CLIENT", "SETNAME", "application") == OK
+        assert re.findall(rb" name=(\w*)", link("CLIENT", "LIST")) == [b"application"]
+        assert b"name=operator" in operator("CLIENT", "LIST")
 
 
 def test_a_token_is_limited_until_it_is_revoked(secured):

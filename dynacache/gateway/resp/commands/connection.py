@@ -194,7 +194,8 @@ def _client_info(client: Client) -> Text:
 
 @command("CLIENT|LIST", 2, note="This node's connections of the same user, without filters.")
 def _client_list(client: Client) -> Text:
-    return Text("".join(_described(other) for other in client.shared.clients.values() if other.user == client.user))
+    others = client.shared.clients.values()
+    return Text("".join(_described(other) for other in others if other.token_id == client.token_id))
 
 
 @command("ACL|WHOAMI", 2, note="The name of the token, or `default`.")
