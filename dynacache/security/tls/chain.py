@@ -31,10 +31,11 @@ def chain_expiry_s(presented: Sequence[x509.Certificate], trusted: Sequence[x509
 
     def until_s(chain: list[x509.Certificate]) -> float:
         last = chain[-1]
-        if last in trusted and last.issuer == last.subject:
-            return min(each.not_valid_after_utc.timestamp() for each in chain)
+        own_s = min(each.not_valid_after_utc.timestamp() for each in chain) if last in trusted else 0.0
+        if own_s and last.issuer == last.subject:
+            return own_s
         issuers = [each for each in candidates if each not in chain and has_issued(each, last)]
-        return max((until_s([*chain, each]) for each in issuers if len(chain) < _DEPTH_LIMIT), default=0.0)
+        return max((until_s([*chain, each]) for each in issuers if len(chain) < _DEPTH_LIMIT), default=0.0) or own_s
 
     candidates = dict.fromkeys((*presented, *trusted))
     return until_s([presented[0]]) or presented[0].not_valid_after_utc.timestamp()

@@ -13,7 +13,8 @@ _Path = str | os.PathLike[str]
 
 
 def load_trust(context: ssl.SSLContext, ca: _Path, error: type[DynacacheError]) -> None:
-    """Trust the authorities in a PEM file."""
+    """Trust the authorities in a PEM file, which may be intermediate ones."""
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(ca)
     except (OSError, ValueError) as cause:
