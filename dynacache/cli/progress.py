@@ -9,12 +9,16 @@ import attrs
 
 from dynacache.errors import DynacacheError, UnavailableError
 
-__all__ = ["OUTAGE_LIMIT_S", "POLL_INTERVAL_S", "Bar", "progress_bar", "wait_for"]
+__all__ = ["OUTAGE_LIMIT_S", "POLL_INTERVAL_S", "Bar", "Failed", "progress_bar", "wait_for"]
 
 POLL_INTERVAL_S = 0.5
 OUTAGE_LIMIT_S = 30.0
 """How long polls may keep failing. A node that restarts is back sooner."""
 _LINE_INTERVAL_S = 5.0
+
+
+class Failed(Exception):
+    """Raised by a poll to end the wait at once with the error that it wraps. Other errors count as an outage."""
 
 
 @attrs.define
@@ -67,6 +71,8 @@ def wait_for(poll: Callable[[], tuple[bool, str]], on_abort: str) -> None:
             started_s = monotonic()
             try:
                 done, progress = poll()
+            except Failed as failed:
+                raise failed.args[0] from None
             except (DynacacheError, OSError) as error:
                 if isinstance(error, DynacacheError) and error.fault == "caller":
                     raise

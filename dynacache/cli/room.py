@@ -1,7 +1,9 @@
-"""Warns when a membership change gives nodes more data than they have room for.
+"""Checks whether a membership change gives nodes more data than they have room for.
 
-A state transfer never evicts: a full node leaves out what it receives. That is normal for a full cache, so the change
-goes ahead. The command prints an estimate before it, and with ``--wait`` what the nodes have left out.
+A full node leaves out the evictable entries that it receives. That is normal for a full cache, so the change goes
+ahead. The command prints an estimate before it, and with ``--wait`` what the nodes have left out.
+
+A join or leave cannot finish until all ``noeviction`` entries have moved, so it is refused if they will not fit.
 """
 
 import contextlib
@@ -15,13 +17,15 @@ import attrs
 
 from dynacache.cli.command import Context
 from dynacache.cli.members import cluster_view, report_from_all
-from dynacache.cli.output import Result
+from dynacache.cli.output import Result, format_bytes
 from dynacache.cluster.placement.plan import Change, ChangeKind, Plan, plan
 from dynacache.cluster.placement.table import MemberTable
-from dynacache.errors import DynacacheError
+from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.storage.memory.admission import ADMIT_SHARE
 
-__all__ = ["checks_room", "room_warnings"]
+__all__ = ["MAKE_ROOM", "checks_room", "room_warnings", "watch_blocked"]
+
+MAKE_ROOM = "add memory or nodes, delete keys, or give their namespace an eviction policy"
 
 _Command = Callable[..., Result]
 _ENTRY_BYTES = 50
@@ -29,41 +33,68 @@ _ENTRY_BYTES = 50
 
 
 def room_warnings(context: Context, found: Plan) -> list[str]:
-    """Return a warning if nodes lack room for the partitions that they gain."""
+    """Return warnings if nodes lack room for the partitions that they gain."""
+    warnings, refusal = _estimate(context, found)
+    return [*warnings, f"{refusal}; a join or leave will be refused"] if refusal else warnings
+
+
+def watch_blocked(context: Context) -> Callable[[], str]:
+    """Return a function that names the nodes whose state transfer has since had to wait for memory."""
+    before = _counts(context, "blocked")
+    return lambda: ", ".join(node for node, count in _growth(context, "blocked", before).items() if count > 0)
+
+
+def _estimate(context: Context, found: Plan) -> tuple[list[str], str | None]:
+    """Return the warning about entries that will be left out, and the one about ``noeviction`` entries."""
     nodes, held = (report_from_all(context, topic).reports for topic in ("node", "namespaces"))
-    partitions = sum((share.before_by_factor for share in found.shares if share.node_id in held), Counter[int]())
-    entries, sizes = Counter[int](), Counter[int]()
-    for row in (row for report in held.values() for row in report["namespaces"] if row["settings"]["mode"] != "strong"):
-        factor = row["settings"]["replication_factor"] if row["settings"]["replication_factor"] in partitions else 0
-        entries[factor] += row["entries"]
-        sizes[factor] += row["bytes"] + _ENTRY_BYTES * row["entries"]
-    lacking = {}
-    for share in found.shares:
+    known = [share for share in found.shares if share.node_id in held and share.node_id in nodes]
+    sources = [share for share in known if share.lost] or known
+    partitions = sum((share.before_by_factor for share in sources), Counter[int]())
+    entries, sizes, kept = Counter[int](), Counter[int](), Counter[int]()
+    for share in sources:
+        for row in held[share.node_id]["namespaces"]:
+            settings, size_bytes = row["settings"], row["bytes"] + _ENTRY_BYTES * row["entries"]
+            factor = settings["replication_factor"] if settings["replication_factor"] in partitions else 0
+            if settings["mode"] != "strong":
+                entries[factor] += row["entries"]
+                sizes[factor] += size_bytes
+                if (settings["eviction"] or nodes[share.node_id].get("eviction")) == "noeviction":
+                    kept[factor] += size_bytes
+    lacking, short = {}, []
+    for share in known:
+        own = nodes[share.node_id]
         parts = {factor: share.gained_by_factor[factor] / count for factor, count in partitions.items()}
-        count, size_bytes = (sum(total[factor] * part for factor, part in parts.items()) for total in (entries, sizes))
-        if size_bytes and (own := nodes.get(share.node_id)):
-            room_bytes = max(0, ADMIT_SHARE * own["limit_bytes"] - own["used_bytes"])
-            lacking[share.node_id] = round(count * (1 - room_bytes / size_bytes))
-    return _warning("nodes lack memory for the entries that they gain, and will leave out about", lacking)
+        count, size_bytes, kept_bytes = (
+            sum(total[factor] * part for factor, part in parts.items()) for total in (entries, sizes, kept)
+        )
+        room_bytes = max(0, ADMIT_SHARE * own["limit_bytes"] - own["used_bytes"])
+        if (short_bytes := kept_bytes - own.get("noeviction_room_bytes", room_bytes)) > 0:
+            short.append(f"{format_bytes(round(short_bytes))} on {share.node_id}")
+        if size_bytes:
+            lacking[share.node_id] = round(count * (1 - max(room_bytes, kept_bytes) / size_bytes))
+    warnings = _warning("nodes lack memory for the entries that they gain, and will leave out about", lacking)
+    return warnings, f"noeviction entries exceed the free memory by about {', '.join(short)}" if short else None
 
 
 def checks_room(kind: ChangeKind) -> Callable[[_Command], _Command]:
-    """Add the warnings to a command that takes nodes and ``wait``."""
+    """Add the checks to a command that takes nodes and ``wait``."""
 
     def decorate(function: _Command) -> _Command:
         @functools.wraps(function)
         def command(context: Context, node: str, *others: str, **options: Any) -> Result:
-            warnings, before = [], {}
+            warnings, refusal, before = list[str](), None, {}
             with contextlib.suppress(DynacacheError):  # the command itself says what is wrong
                 table = MemberTable.from_wire(context.client.report("table", address=context.connection.view)["table"])
                 names = map(cluster_view(context).name_of, (node, *others))
                 found = plan(table, [Change(kind, name) for name in names])
-                warnings = _printed(room_warnings(context, found))
-                before = _left_out(context) if options.get("wait") else {}
+                warnings, refusal = _estimate(context, found)
+                before = _counts(context, "no_room") if options.get("wait") else {}
+            if refusal and kind is not ChangeKind.REMOVE:
+                raise OutOfMemory(f"{kind.value}: {refusal}, so nothing was changed; {MAKE_ROOM}")
+            warnings = _printed([*warnings, f"{refusal}; those keys lose a replica"] if refusal else warnings)
             result = function(context, node, *others, **options)
             with contextlib.suppress(DynacacheError):
-                after = _left_out(context) if before else {}
-                grown = {name: count - before.get(name, count) for name, count in after.items()}
+                grown = _growth(context, "no_room", before) if before else {}
                 warnings += _printed(
                     _warning("nodes lacked memory for the entries that they gained, and left out", grown)
                 )
@@ -74,10 +105,14 @@ def checks_room(kind: ChangeKind) -> Callable[[_Command], _Command]:
     return decorate
 
 
-def _left_out(context: Context) -> dict[str, int]:
-    view = cluster_view(context, any_node=True)
-    reports = report_from_all(context, "handoff", members=view.present).reports
-    return {node: report.get("no_room", 0) for node, report in reports.items()}
+def _counts(context: Context, name: str) -> dict[str, int]:
+    reports = report_from_all(context, "handoff", members=cluster_view(context, any_node=True).present).reports
+    return {node: report.get(name, 0) for node, report in reports.items()}
+
+
+def _growth(context: Context, name: str, before: dict[str, int]) -> dict[str, int]:
+    """A node that did not answer before counts from its first answer, which is added to ``before``."""
+    return {node: count - before.setdefault(node, count) for node, count in _counts(context, name).items()}
 
 
 def _warning(text: str, counts: Mapping[str, int]) -> list[str]:

@@ -24,8 +24,8 @@ from dynacache.cli.output import (
     format_cell,
     plural,
 )
-from dynacache.cli.progress import wait_for
-from dynacache.cli.room import checks_room, room_warnings
+from dynacache.cli.progress import Failed, wait_for
+from dynacache.cli.room import MAKE_ROOM, checks_room, room_warnings, watch_blocked
 from dynacache.cluster.placement import plan as planner
 from dynacache.cluster.placement.identity import split_location
 from dynacache.cluster.placement.plan import Change, ChangeKind, Plan
@@ -34,6 +34,7 @@ from dynacache.errors import (
     DynacacheError,
     InvalidOption,
     NotEnoughReplicas,
+    OutOfMemory,
     UnavailableError,
 )
 from dynacache.parsing import format_address
@@ -186,15 +187,19 @@ def plan(
 def join(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
     """Add a node to the ring.
 
-    The node must be running, started with --seed. It receives its share of the data by state transfer.
+    The node must be running, started with --seed. It receives its share of the data by state transfer. For a node
+    that is still transferring its data to leave, this cancels the leave.
     """
     member, report = _send(context, "join", node)
     if not wait:
         return Result(report, text=f"{node} is joining ({_progress(report)}); {_SEE_STATUS}")
+    blocked = (report.get("handoff") or {}).get("blocked", 0)
 
     def poll() -> tuple[bool, str]:
         nonlocal report
         report = context.client.report("change", address=member.address)
+        if (report.get("handoff") or {}).get("blocked", 0) > blocked:
+            raise Failed(OutOfMemory(f"join: noeviction entries do not fit on {node}; give it more memory, or stop it"))
         return report.get("state") == "normal" and not report.get("wants"), f"{node}: {_progress(report)}"
 
     wait_for(poll, f"{node} continues to join; {_SEE_STATUS}")
@@ -206,6 +211,7 @@ def join(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
 @checks_room(ChangeKind.LEAVE)
 def leave(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
     """Decommission a node: it hands off its data, leaves the ring and exits."""
+    blocked = watch_blocked(context)
     member, report = _send(context, "leave", node)
     if not wait:
         return Result(report, text=f"{node} is leaving ({_progress(report)}); {_SEE_STATUS}")
@@ -219,6 +225,12 @@ def leave(context: Context, node: _Node, *, wait: WaitOption = False) -> Result:
             if cluster_view(context, any_node=True).member(member.node, "leave").ring_state != "left":
                 raise
             return True, f"{node}: exited"
+        if report.get("state") == "normal" and not report.get("wants"):
+            raise Failed(DynacacheError(f"leave: {node} stays in the ring: the leave was cancelled, or it restarted"))
+        if report.get("state") == "leaving" and (full := blocked()):
+            context.client.command("join", {"node": member.node}, address=member.address)
+            reason = f"noeviction entries do not fit on {full}, so the leave was cancelled"
+            raise Failed(OutOfMemory(f"leave: {reason}; {MAKE_ROOM}"))
         return False, f"{node}: {_progress(report)}"
 
     wait_for(poll, f"{node} continues to leave; {_SEE_STATUS}")

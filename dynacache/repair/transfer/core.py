@@ -92,6 +92,7 @@ class Transfer:
     _memory_ms: int = attrs.field(init=False, default=0)  # a previous process may have held anything older
     _bytes_before: int = attrs.field(init=False, default=0)
     _no_room_logged: int = attrs.field(init=False, default=0)
+    _blocked_noted_s: float = attrs.field(init=False, default=float("-inf"))
     _begun: list[tuple[int, str]] = attrs.field(init=False, factory=list)
     """Started transfers that are not logged yet, because a node has no effects before its first turn."""
     _waiting_noted_s: float = attrs.field(init=False, default=float("-inf"))
@@ -162,6 +163,7 @@ class Transfer:
             "sources": {name: source.bytes_in for name, source in self.sources.items() if source.bytes_in},
             "waiting_for": plan.waiting_for(),
             "no_room": self.merger.no_room,
+            "blocked": self.merger.did_not_fit,
             "pullers": self.server.open_count,
         }
 
@@ -358,11 +360,16 @@ class Transfer:
             part = attrs.evolve(part, records=_since(part.records, self.port.now_ms - self.stale_after_ms << 16))
         refused = self.merger.refused
         earlier = (self.plan.loaded, *(each.complete for each in self.sources.values()))
-        merged = self.merger.merge(part, begun, is_first=not any(partition in each for each in earlier))
+        is_first = not any(partition in each for each in earlier)
+        is_handover = source.node_id not in self.port.placement.new(partition)
+        merged = self.merger.merge(part, begun, is_first=is_first, is_handover=is_handover)
         if self.merger.refused > refused and partition in page.stale:
             begun = attrs.evolve(begun, lacking=True)
         if not merged:
             source.not_before_s = self.port.now_s + _FULL_S
+            if self.port.now_s >= self._blocked_noted_s + _WAITING_S:
+                self._blocked_noted_s = self.port.now_s
+                self.port.note("transfer.blocked", "error", source=source.node_id)
         elif part.outcome is Outcome.MORE:
             source.begun.clear()
             source.begun[partition] = attrs.evolve(begun, cursor=part.cursor)

@@ -4,6 +4,9 @@ The sources vote as replicas do in a read: an entry stays only if no source may 
 is taken from the first source, and then its watermark, which guards against the later sources. Each complete source
 in turn evicts the entries below its own watermark that it did not send. A node's data directory is its first source.
 
+A value that may be evicted is kept only if there is room for it. A ``noeviction`` value is stored as a write would be.
+If it does not fit and the source is about to drop its replica, the partition stays incomplete and holds up the change.
+
 A record that a write could not store either (too large, or its clock is full) is skipped, counted and logged.
 """
 
@@ -14,7 +17,7 @@ from dynacache.repair.ports import RepairPort
 from dynacache.repair.transfer.callbacks import Fresh
 from dynacache.repair.transfer.messages import Outcome, Part
 from dynacache.repair.transfer.source import PartialTransfer
-from dynacache.storage.engine import REFUSED, Engine
+from dynacache.storage.engine import REFUSED, TAKEN, Engine
 
 _ASSUMED_AGE_MS = 6_000
 """Age of the watermark that is assumed for a protocol 1 source: recent, but below the writes in flight."""
@@ -34,10 +37,9 @@ class Merger:
     refused: int = 0
     """Those of them that had no room for a ghost either."""
 
-    def merge(self, part: Part, begun: PartialTransfer, *, is_first: bool = True) -> bool:
-        """Merge a part. Returns False if not even a tombstone fits, and the part must be pulled again."""
-        partition, records, now_ms = part.partition, part.records, self.port.now_ms
-        fresh, merge = self.fresh, self.store.merge_cold
+    def merge(self, part: Part, begun: PartialTransfer, *, is_first: bool = True, is_handover: bool = False) -> bool:
+        """Merge a part. Return False if it must come again, because a record that cannot be left out did not fit."""
+        partition, records, fresh = part.partition, part.records, self.fresh
         if part.ghosts:
             self.store.replica.take_ghosts(partition, part.ghosts, is_first)
         begun.keys.update(records[::2])
@@ -48,7 +50,7 @@ class Merger:
                 continue
             try:
                 record = fresh(partition, key, records[index + 1])
-                if record is not None and (outcome := merge(partition, key, record, now_ms)):
+                if record is not None and (outcome := self._store(partition, key, record, is_handover)):
                     self.no_room += is_first
                     self.refused += outcome == REFUSED
             except OutOfMemory:
@@ -60,6 +62,18 @@ class Merger:
         if part.outcome is Outcome.LAST:
             self._take_watermark(part, begun)
         return True
+
+    def _store(self, partition: int, key: bytes, record: bytes, is_handover: bool) -> int:
+        """Return or raise as ``merge_cold``."""
+        if not self.store.store.may_evict(partition, key):
+            try:
+                self.store.merge(partition, key, record, self.port.now_ms)
+            except OutOfMemory:
+                if is_handover:
+                    raise
+            else:
+                return TAKEN
+        return self.store.merge_cold(partition, key, record, self.port.now_ms)
 
     def _take_watermark(self, part: Part, begun: PartialTransfer) -> None:
         if part.watermark is None:

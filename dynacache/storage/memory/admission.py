@@ -55,6 +55,12 @@ class Admission:
         evictable_bytes = self._store.groups.evictable_bytes
         return 0 if evictable_bytes == self._store.live_bytes else max(0, self._tombstone_room() - evictable_bytes)
 
+    @property
+    def noeviction_room_bytes(self) -> int:
+        """The memory that further ``noeviction`` entries may take, if all others are evicted."""
+        kept_bytes = self._budget.used_bytes - self._store.groups.evictable_bytes + self._tombstone_room()
+        return max(0, self._budget.limit_bytes - kept_bytes)
+
     def _tombstone_room(self) -> int:
         """Return the unused part of the tombstones' share, and at least enough for their tables to double."""
         store, tables_bytes = self._store, self._store.tombstones.size_bytes

@@ -60,7 +60,7 @@ class FakeStore:
         self.records: list[dict[bytes, bytes]] = [{} for _ in range(partition_count)]
         self.ghosts = FakeGhosts([b""] * partition_count)
         self.watermarks = {}
-        self.absence = self.replica = self
+        self.absence = self.replica = self.store = self
         self.snapshots = 0
         self.is_full = False
         self.refused: set[bytes] = set()
@@ -85,6 +85,9 @@ class FakeStore:
     def snapshot(self, partition: int) -> "FakeSnapshot":
         self.snapshots += 1
         return FakeSnapshot(self, partition, list(self.records[partition]))
+
+    def may_evict(self, partition, key):
+        return True
 
     def merge_cold(self, partition: int, key: bytes, record: bytes, now_ms: int) -> int:
         if self.is_full:
