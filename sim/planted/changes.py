@@ -67,7 +67,7 @@ BUGS = (
     Bug(
         "nobody makes way", "I9",
         "two members that join at once both wait for the other to be done",
-        (Patch(RingChange, "_makes_way", _false),), _two_join,
+        (Patch(RingChange, "_backs_off", _false),), _two_join,
     ),
 )  # fmt: skip
 """Bugs in changes of the ring."""
