@@ -1,4 +1,4 @@
-"""Birth and placement settings refuse what cannot work, naming the value."""
+"""Invalid bootstrap and placement settings are refused, naming the value."""
 
 from typing import Any
 

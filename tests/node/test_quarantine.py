@@ -126,7 +126,7 @@ def test_an_unconfirmed_jump_ahead_and_back_is_detected() -> None:
     assert node.turn.clock_safe
     assert not node.engine.warming, "it was filled anew"
     assert cluster.ask("n3", [SET, b"key", RAW, b"later", Level.ALL])[0] == DONE, "others take what it writes"
-    assert cluster.record("n1", b"tried") is None, "it was given up before the clock was right again (seed 904)"
+    assert cluster.record("n1", b"tried") is None, "it was given up before the clock was right again"
     assert cluster.ask("n3", [*tried])[0] == DONE
     assert cluster.record("n1", b"tried") is not None, "a retry is done anew"
 

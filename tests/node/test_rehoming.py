@@ -165,7 +165,7 @@ def test_a_slice_examines_a_bounded_number_of_entries(monkeypatch: pytest.Monkey
     held = sum(bool(walk.engine.store.items(number)) for number in everything)
     walk._left[:], ticks = everything, 0
     while walk.is_walking:
-        walk._go_on()
+        walk._scan()
         ticks += 1
     assert 15 < held <= ticks <= held + len(everything) // rehoming.PARTITIONS_A_TICK + 1
 
