@@ -113,11 +113,14 @@ class _KeyHistory:
         for newer in reversed(between):
             if newer.result == value or not order.precedes(newer, read):
                 continue
+            is_later = any(order.precedes(each, newer) for each in witnesses)
+            if newer.kind is OperationKind.GET and newer.result is None and not is_later:
+                continue  # the miss may have come before the write
             causes = self._causes(newer, writer)
             is_replaced = bool(causes) and all(
                 _replaces(cause) and any(order.precedes(each, cause) for each in witnesses) for cause in causes
             )
-            if is_replaced or (causes and any(order.precedes(each, newer) for each in witnesses)):
+            if is_replaced or (causes and is_later):
                 if not exempt(self.invariant, self._why_back(read, writer, causes, is_replaced)):
                     text = f"returned the older value of operation {writer.number}, after {named(newer)}"
                     yield _violation(self.invariant, read, text, writer, newer)

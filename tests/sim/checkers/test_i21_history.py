@@ -177,3 +177,15 @@ def test_a_final_read_need_not_find_what_a_read_saw_during_a_partition():
 def test_no_request_of_the_workload_is_invalid():
     refused = op("delete", None, outcome=Outcome.FAILED, metadata={"error": ["InvalidRequest", "wrong fields"]})
     assert "refused as invalid" in findings(refused)
+
+
+def test_a_miss_during_a_pipeline_may_have_come_before_its_set():
+    piped = [
+        attrs.evolve(each, number=at, call_sequence=at, return_sequence=99, return_s=9.0, metadata={"pipeline": 1})
+        for at, each in enumerate((NEW, op("delete")), 1)
+    ]
+    reads = [
+        attrs.evolve(each, number=at, call_sequence=at, return_sequence=at + 1)
+        for at, each in ((10, MISS), (20, op("get", b"new")))
+    ]
+    assert check(Evidence(Options(), (*piped, *reads))) == []
