@@ -18,7 +18,6 @@ from dynacache.client.requests import CLIENT_ID_BYTES, Requests
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
 from dynacache.client.shortcuts import Shortcuts
-from dynacache.client.steps import Steps
 from dynacache.types import Level
 
 _all: "weakref.WeakSet[Shortcuts]" = weakref.WeakSet()
@@ -74,17 +73,6 @@ class Session:
     def run(self, calls: Sequence[Call[Any]]) -> Any:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         raise NotImplementedError
-
-    def _with_shortcuts(self, calls: Sequence[Call[Any]]) -> Steps[None]:
-        """Yield the calls that the near cache cannot answer, and again those that one replica could not."""
-        shortcuts = self.shortcuts
-        plan = shortcuts.begin(calls)
-        try:
-            while plan.todo:
-                yield plan.todo
-                shortcuts.advance(plan)
-        finally:
-            shortcuts.end(plan)
 
 
 def _shortcuts_for(settings: Settings, router: Router) -> Shortcuts:

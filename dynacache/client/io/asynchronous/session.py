@@ -3,14 +3,13 @@
 import threading
 import time
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, Final, Self
 
 import attrs
 
 from dynacache.client.calls import Call
 from dynacache.client.io.asynchronous.cancellation import move_on_after, uninterrupted
-from dynacache.client.io.asynchronous.driver import drive, perform_in_task
+from dynacache.client.io.asynchronous.driver import perform_in_task
 from dynacache.client.io.asynchronous.pool import AsyncPool
 from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.session import Session
@@ -110,16 +109,22 @@ class AsyncSession(Session):
     async def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         pool, shortcuts = self.pool, self.shortcuts
-        takes_shortcuts = shortcuts.is_active or (calls and calls[0].staleness_s)
-        if takes_shortcuts:
-            await drive(partial(_send, pool), self._with_shortcuts(calls))
+        is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
+        if is_plain:
+            await _send(pool, calls)
+            if shortcuts.is_active:  # a key became hot meanwhile
+                shortcuts.wrote(calls)
             return
-        await _send(pool, calls)
-        if shortcuts.is_active:  # a key became hot meanwhile
-            shortcuts.wrote(calls)
+        plan = shortcuts.begin(calls)
+        try:
+            while plan.todo:
+                await _send(pool, plan.todo)
+                shortcuts.advance(plan)
+        finally:
+            shortcuts.end(plan)
 
 
-async def _send(pool: AsyncPool, calls: Any) -> None:
+async def _send(pool: AsyncPool, calls: Sequence[Call[Any]]) -> None:
     """Run calls on the network."""
     for todo in pool.rounds(calls):
         if isinstance(todo, Sleep):

@@ -16,7 +16,7 @@ from dynacache.client.io.session import Session
 from dynacache.client.retries import attempt_deadline_s
 from dynacache.client.routing import Router
 from dynacache.client.settings import Settings
-from dynacache.client.steps import Sleep, perform
+from dynacache.client.steps import Sleep
 from dynacache.errors import DynacacheError
 from dynacache.wire.messages import ERROR
 
@@ -68,16 +68,22 @@ class BlockingSession(Session):
     def run(self, calls: Sequence[Call[Any]]) -> None:
         """Run calls until each has a reply or an error. Errors are stored in the calls, not raised."""
         pool, shortcuts = self.pool, self.shortcuts
-        takes_shortcuts = shortcuts.is_active or (calls and calls[0].staleness_s)
-        if takes_shortcuts:
-            perform(self._with_shortcuts(calls), partial(_send, pool))
+        is_plain = not shortcuts.is_active and not (calls and calls[0].staleness_s)
+        if is_plain:
+            _send(pool, calls)
+            if shortcuts.is_active:  # a key became hot meanwhile
+                shortcuts.wrote(calls)
             return
-        _send(pool, calls)
-        if shortcuts.is_active:  # a key became hot meanwhile
-            shortcuts.wrote(calls)
+        plan = shortcuts.begin(calls)
+        try:
+            while plan.todo:
+                _send(pool, plan.todo)
+                shortcuts.advance(plan)
+        finally:
+            shortcuts.end(plan)
 
 
-def _send(pool: BlockingPool, calls: Any) -> None:
+def _send(pool: BlockingPool, calls: Sequence[Call[Any]]) -> None:
     """Run calls on the network. The first attempt of a lone call, which usually is its only one, takes no steps."""
     if len(calls) != 1 or pool.closed:
         _take_rounds(pool, pool.rounds(calls))
