@@ -30,18 +30,26 @@ class Ordering:
     conditions: Conditions
     fresh: frozenset[int]
     """The numbers of the operations that ran at a strict level, or on a healthy cluster without a retry."""
+    retried: frozenset[int]
+    """A retry may go to another coordinator, where only the consistency levels decide what is visible."""
     final: frozenset[int]
 
     @classmethod
     def of(cls, evidence: Evidence, conditions: Conditions) -> "Ordering":
         """Classify the operations of a run."""
+        retries = {_sent_with(each) for each in evidence.history if each.metadata.get("attempts", 1) > 1}
+        retried = frozenset(each.number for each in evidence.history if _sent_with(each) in retries)
         fresh = frozenset(
             each.number
             for each in evidence.history
             if each.level in _STRICT
-            or (_is_first_attempt(each) and conditions.is_healthy(each.call_s, each.return_s or each.call_s))
+            or (
+                each.outcome is Outcome.OK
+                and each.number not in retried
+                and conditions.is_healthy(each.call_s, each.return_s or each.call_s)
+            )
         )
-        return cls(conditions, fresh, frozenset(each.number for each in evidence.final_reads))
+        return cls(conditions, fresh, retried, frozenset(each.number for each in evidence.final_reads))
 
     def precedes(self, first: OperationRecord, second: OperationRecord) -> bool:
         """Return whether the second operation is guaranteed to observe the first."""
@@ -52,7 +60,7 @@ class Ordering:
         ):
             return True
         if first.number not in self.fresh or second.number not in self.fresh:
-            is_piped = _share("pipeline", first, second) and _is_first_attempt(second)
+            is_piped = _share("pipeline", first, second) and second.number not in self.retried
             return is_piped and not self.conditions.active(second.call_s, second.return_s)
         return first.level >= Level.QUORUM or self.conditions.is_healthy(first.call_s, second.return_s or second.call_s)
 
@@ -86,9 +94,9 @@ def named(operation: OperationRecord) -> str:
     return f"operation {operation.number} ({what} at {Level(operation.level).name.lower()}{within})"
 
 
-def _is_first_attempt(operation: OperationRecord) -> bool:
-    """A retry may go to another coordinator, where only the consistency levels decide what is visible."""
-    return operation.outcome is Outcome.OK and operation.metadata.get("attempts", 1) == 1
+def _sent_with(operation: OperationRecord) -> object:
+    """Return an operation's pipeline, whose later steps are repeated with it, or else its own number."""
+    return operation.metadata.get("pipeline", operation.number)
 
 
 def _share(name: str, first: OperationRecord, second: OperationRecord) -> bool:
