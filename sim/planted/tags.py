@@ -1,8 +1,6 @@
-"""Planted bugs in the tags of what merges: members of collections, and counters.
+"""Planted bugs in the tags of CRDTs, which revive invalidated data or invalidate too much.
 
-What: each lets something come back that had been invalidated while an owner was cut off, or ends what was not.
-
-Invariant: as in ``bug``. In all scenarios client 1 writes at the first owner, which has not heard of the invalidation.
+In all scenarios client 1 writes at the first owner, which has missed the invalidation.
 """
 
 from collections.abc import Callable
@@ -26,15 +24,14 @@ _KINDS: Final[dict[str, Any]] = {"tags": 2, "tag_share": 0.5, "invalidate_share"
 
 
 def _split(**fixed: Any) -> Script:
-    """Begin one in which client 1 reaches the first owner alone for a while, and client 0 the others."""
+    """Start a scenario in which client 1 reaches only the first owner for a while, and client 0 the others."""
     script = cut_off(6.0, **_KINDS, **fixed)
     script.hide(1.5, 6.0, 1, list(script.owners()[1:]))
     return script
 
 
 def _unheard(before: Calls, here: Calls, tag: bytes = b"a") -> Scenario:
-    """Calls whose members have the tag a; it, or another, is invalidated, of which the first owner does not hear; calls
-    there with the tag b."""
+    """Members get the tag a. The first owner misses the invalidation of a tag, and then adds members with the tag b."""
     script = _split()
     for step, (name, *given) in enumerate(before):
         script.call(0.5 + step / 10, name, *given, level=_ALL, tags=[b"a"])
@@ -45,7 +42,7 @@ def _unheard(before: Calls, here: Calls, tag: bytes = b"a") -> Scenario:
 
 
 def _counted_on() -> Scenario:
-    """An owner that has counted goes on after everything was invalidated, of which it has not heard."""
+    """An owner misses an invalidation of everything, and keeps incrementing its counter."""
     script = _split(counters=1)
     script.at(0.5, OperationKind.INCREMENT, level=_ALL, delta=5)
     script.at(2.5, OperationKind.FLUSH, key=b"")
@@ -96,4 +93,4 @@ BUGS = (
         ),
     ),
 )  # fmt: skip
-"""Bugs in the tags of what merges."""
+"""Bugs in the tags of CRDTs."""
