@@ -10,16 +10,6 @@ import time
 from dynacache.types import Instant
 from dynacache.wire.handshake import NONCE_BYTES
 
-__all__ = [
-    "draw_incarnation",
-    "draw_nonce",
-    "draw_random",
-    "instant_now",
-    "monotonic_now",
-    "processor_now",
-    "wall_ms_now",
-]
-
 monotonic_now = time.monotonic
 """Monotonic time in seconds."""
 

@@ -14,31 +14,6 @@ import attrs
 
 from dynacache.types import NodeId, Role
 
-__all__ = [
-    "Address",
-    "Blocked",
-    "Close",
-    "Connect",
-    "Connected",
-    "ConnectionId",
-    "DatagramReceived",
-    "Disconnect",
-    "Disconnected",
-    "Effects",
-    "Halt",
-    "Input",
-    "LoopLag",
-    "MemoryMeasured",
-    "Message",
-    "Note",
-    "Received",
-    "StopRequested",
-    "Stopped",
-    "TablesSynced",
-    "TrimMemory",
-    "Writable",
-]
-
 ConnectionId = int
 Address = tuple[str, int]
 Message = list[Any] | tuple[Any, ...]

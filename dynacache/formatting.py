@@ -2,8 +2,6 @@
 
 from datetime import UTC, datetime
 
-__all__ = ["format_duration", "format_timestamp"]
-
 
 def format_duration(milliseconds: float) -> str:
     """Format a duration with a suitable unit."""

@@ -19,24 +19,6 @@ import attrs
 from dynacache.errors import DynacacheError, InvalidOption
 from dynacache.types import Level
 
-__all__ = [
-    "DEFAULT_PORT",
-    "Address",
-    "Target",
-    "bracket_ipv6",
-    "format_address",
-    "parse_address",
-    "parse_addresses",
-    "parse_bool",
-    "parse_duration",
-    "parse_duration_ms",
-    "parse_host",
-    "parse_level",
-    "parse_size",
-    "parse_target",
-    "redact",
-]
-
 DEFAULT_PORT: Final = 7400
 
 Address = tuple[str, int]

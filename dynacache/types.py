@@ -4,18 +4,6 @@ import enum
 
 import attrs
 
-__all__ = [
-    "MEMBER_STOPPING",
-    "NO_EXPIRY",
-    "Instant",
-    "KeyChange",
-    "Level",
-    "MissReason",
-    "NodeId",
-    "Role",
-    "WriteCondition",
-]
-
 NodeId = str
 """A node's stable name: 1 to 64 printable characters, unique in the cluster."""
 

@@ -27,8 +27,6 @@ from .runner.run import Result, draw_scenario, run
 from .studies.command import register
 from .studies.speed import register as register_speed
 
-__all__ = ["Fixed", "Output", "app", "main", "many", "one"]
-
 Output = Literal["table", "json"]
 _EXIT = {"held": 0, "violated": 1, "unknown": 2}
 _EXIT_USAGE = 2

@@ -22,8 +22,6 @@ from .faults.schedule import DISK_FAULT_KINDS, FAULT_KINDS, Fault
 from .options import Options
 from .world.world import PORT, World
 
-__all__ = ["STORY_LIMIT", "SimulatedCluster"]
-
 STORY_LIMIT: Final = 200
 """The number of most recent lines kept in the story."""
 _BOOTSTRAP_LIMIT_S = 60.0

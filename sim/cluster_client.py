@@ -39,8 +39,6 @@ from .world.loaders import SimRuntime
 from .world.running import Running
 from .world.scans import walk_of
 
-__all__ = ["TEXT_LIMIT", "Beginning", "Caller", "Pending", "SimulatedClient", "short"]
-
 TEXT_LIMIT: Final = 60
 """Characters of one value in a story."""
 

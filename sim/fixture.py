@@ -16,15 +16,6 @@ import pytest
 
 from .cluster import SimulatedCluster
 
-__all__ = [
-    "pytest_addoption",
-    "pytest_configure",
-    "pytest_generate_tests",
-    "pytest_runtest_makereport",
-    "simulated_cluster",
-    "simulated_seed",
-]
-
 _MARK = "simulated"
 _SEED_FIXTURE = "simulated_seed"
 _STORY = pytest.StashKey[SimulatedCluster]()

@@ -13,8 +13,6 @@ import attrs
 
 from dynacache.types import Level
 
-__all__ = ["FIRST_NAMESPACE", "Options", "factor_of", "write_quorum"]
-
 FIRST_NAMESPACE: Final = "s1"
 
 

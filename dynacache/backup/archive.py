@@ -30,8 +30,6 @@ from dynacache.backup.format import (
 from dynacache.backup.targets import Target
 from dynacache.errors import InvalidRequest
 
-__all__ = ["ABANDONED_MS", "ID", "Archive", "Listed", "new_id"]
-
 ID: Final = re.compile(r"\d{8}T\d{9}Z-[0-9a-f]{6}")
 ABANDONED_MS: Final = 24 * 3600 * 1000
 """An incomplete backup that began this long ago is no longer being written."""

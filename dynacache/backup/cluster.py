@@ -15,8 +15,6 @@ from dynacache.types import Level
 from dynacache.wire.messages import FLAG_NO_PAYLOAD, GET, MISS
 from dynacache.wire.requests import TIMEOUT_AT
 
-__all__ = ["PATIENCE_S", "STRONG", "Cluster", "is_transient", "raw_call"]
-
 T = TypeVar("T")
 
 PATIENCE_S: Final = 30.0

@@ -33,8 +33,6 @@ from dynacache.versioning import packed
 from dynacache.wire.cursors import pack_cursor, unpack_cursor
 from dynacache.wire.messages import FLAG_EXPORT, FLAG_METADATA, FLAG_RECORD, GET, RESULT, SCAN, VALUE
 
-__all__ = ["Exporter", "create"]
-
 _WINDOW: Final = 8
 """Partitions that are scanned at once. A node keeps the key order of 16."""
 _READS_AT_ONCE: Final = 256

@@ -20,22 +20,6 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import check_name
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
-__all__ = [
-    "CHUNK_BYTES",
-    "FORMAT",
-    "MANIFEST",
-    "MANIFEST_LIMIT_BYTES",
-    "Chunk",
-    "DamagedBackup",
-    "Item",
-    "Manifest",
-    "chunk_name",
-    "pack_chunk",
-    "pack_manifest",
-    "unpack_chunk",
-    "unpack_manifest",
-]
-
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"
 MANIFEST_LIMIT_BYTES: Final = 32 * 1024 * 1024

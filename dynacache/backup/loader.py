@@ -20,8 +20,6 @@ from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import Level, MissReason, WriteCondition
 from dynacache.wire.messages import DONE, RESTORE, SET
 
-__all__ = ["REFUSED", "Loader"]
-
 REFUSED: Final = "refused"
 """The outcome of an entry that the cluster does not accept, such as one above its size limit."""
 

@@ -22,8 +22,6 @@ from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import RAW
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
-__all__ = ["GONE", "Destination", "RedisSource"]
-
 GONE: Final = "expired or changed during the import"
 
 _TOO_LARGE: Final = "too large"

@@ -13,8 +13,6 @@ from dynacache.errors import InvalidRequest, RequestError
 from dynacache.formatting import format_timestamp
 from dynacache.namespaces.settings import DEFAULTS
 
-__all__ = ["Restore"]
-
 
 @attrs.define(eq=False)
 class Restore:

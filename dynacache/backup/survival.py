@@ -16,8 +16,6 @@ from dynacache.backup.format import Item
 from dynacache.namespaces.names import qualify
 from dynacache.types import MissReason
 
-__all__ = ["SAMPLE_COUNT", "Losses", "Survival"]
-
 SAMPLE_COUNT: Final = 1_000
 
 _NOT_LOST: Final = (None, MissReason.DELETED, MissReason.EXPIRED, MissReason.INVALIDATED)

@@ -19,8 +19,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["Bucket", "Folder", "Target", "open_target"]
-
 _ENDPOINTS = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 _CREDENTIALS = (
     ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"),

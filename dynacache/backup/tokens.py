@@ -7,8 +7,6 @@ from dynacache.backup.cluster import Cluster
 from dynacache.errors import InvalidRequest
 from dynacache.security.grants import parse_grant
 
-__all__ = ["read_tokens", "restore_tokens"]
-
 _DESCRIPTION: Final = ("id", "source", "created_ms")
 """Fields of the report that are not part of a token."""
 

@@ -15,8 +15,6 @@ from dynacache.cli.output import escape_controls, print_error
 from dynacache.cli.usage import check_global_flags, check_integers, describe_error
 from dynacache.errors import DynacacheError
 
-__all__ = ["app", "run"]
-
 _EXIT_USAGE = 2
 _EXIT_INTERRUPTED = 130
 _COMMANDS = "dynacache.cli.commands"

@@ -19,8 +19,6 @@ from dynacache.cli.output import Output, Result, show
 if TYPE_CHECKING:
     from dynacache.client.io.blocking.client import Client
 
-__all__ = ["Context", "cluster_command", "key_command"]
-
 
 @attrs.define
 class Context:

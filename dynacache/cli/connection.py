@@ -22,15 +22,6 @@ if TYPE_CHECKING:
 
     from dynacache.client.io.blocking.client import Client
 
-__all__ = [
-    "DEFAULT_SERVER",
-    "Connection",
-    "KeyConnection",
-    "environment_secret",
-    "in_session",
-    "open_client",
-    "read_secret",
-]
 
 DEFAULT_SERVER = "127.0.0.1:7400"
 _DEFAULT_TIMEOUT_S = 5.0

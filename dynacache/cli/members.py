@@ -15,8 +15,6 @@ from dynacache.cli.command import Context
 from dynacache.errors import DynacacheError, InvalidRequest, PermissionDenied
 from dynacache.parsing import bracket_ipv6
 
-__all__ = ["ClusterView", "Member", "Replies", "Report", "cluster_view", "command_to_all", "report_from_all"]
-
 Report = Mapping[str, Any]
 _TIMEOUT_S = 3.0
 _THREADS = 16

@@ -7,8 +7,6 @@ from dynacache.config import Config
 from dynacache.server.server import Server, Service, run
 from dynacache.server.workers.lifeline import work
 
-__all__ = ["run_node"]
-
 
 def run_node(config: Config, *services: Callable[[Server], Service]) -> int:
     """Be a node until it is stopped, and return the exit code."""

@@ -15,26 +15,6 @@ from dynacache.cli.output import Output
 from dynacache.errors import InvalidOption, InvalidRequest
 from dynacache.parsing import parse_duration, parse_level, parse_size
 
-__all__ = [
-    "DURATION",
-    "FILE_OR_STREAM",
-    "LEVEL",
-    "SIZE",
-    "Flag",
-    "LevelName",
-    "LevelOption",
-    "OutputOption",
-    "Repeated",
-    "TagOption",
-    "TtlOption",
-    "WaitOption",
-    "check_minimum",
-    "check_ranges",
-    "encode_key",
-    "parse_json",
-    "parse_version",
-]
-
 
 def _parameter(parse: Callable[[str, str], object], name: str) -> Parameter:
     def convert(_: Any, tokens: Sequence[Token]) -> object:

@@ -20,22 +20,6 @@ import attrs
 
 from dynacache.errors import DynacacheError
 
-__all__ = [
-    "EXIT_NOT_FOUND",
-    "Output",
-    "Result",
-    "Table",
-    "escape_controls",
-    "format_bytes",
-    "format_cell",
-    "format_key",
-    "format_value",
-    "jsonable",
-    "plural",
-    "print_error",
-    "show",
-]
-
 Output = Literal["table", "json"]
 
 EXIT_NOT_FOUND = 3

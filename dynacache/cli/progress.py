@@ -9,8 +9,6 @@ import attrs
 
 from dynacache.errors import DynacacheError, UnavailableError
 
-__all__ = ["OUTAGE_LIMIT_S", "POLL_INTERVAL_S", "Bar", "Failed", "progress_bar", "wait_for"]
-
 POLL_INTERVAL_S = 0.5
 OUTAGE_LIMIT_S = 30.0
 """How long polls may keep failing. A node that restarts is back sooner."""

@@ -6,8 +6,6 @@ They are not aliases, because the arguments differ: Redis ranges include their s
 from collections.abc import Mapping
 from typing import Final
 
-__all__ = ["EQUIVALENTS"]
-
 EQUIVALENTS: Final[Mapping[str, str]] = {
     "bitcount": "bitmap count",
     "bitpos": "bitmap find",

@@ -23,8 +23,6 @@ from dynacache.cluster.placement.table import MemberTable
 from dynacache.errors import DynacacheError, OutOfMemory
 from dynacache.storage.memory.admission import ADMIT_SHARE
 
-__all__ = ["MAKE_ROOM", "checks_room", "room_warnings", "watch_blocked"]
-
 MAKE_ROOM = "add memory or nodes, delete keys, or give their namespace an eviction policy"
 
 _Command = Callable[..., Result]

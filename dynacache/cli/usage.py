@@ -22,8 +22,6 @@ from dynacache.cli.redis_commands import EQUIVALENTS
 from dynacache.errors import InvalidOption
 from dynacache.parsing import redact
 
-__all__ = ["check_global_flags", "check_integers", "describe_error"]
-
 _MISSING = re.compile(r"parameter (?:--)?(\S+) requires an argument")
 _GLOBAL_FLAGS = ("--help", "-h", "--version")
 _SECRET_OPTION = re.compile(r"(?i)(?:^-+|\.|^dynacache\w*_)(?:secret|password)(?![\w-])")

@@ -7,8 +7,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["AlertConfig"]
-
 _DAY_S = 86_400
 
 

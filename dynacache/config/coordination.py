@@ -4,8 +4,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["CoordinationConfig"]
-
 
 @attrs.frozen
 class CoordinationConfig:

@@ -5,8 +5,6 @@ import attrs
 from dynacache.errors import InvalidOption
 from dynacache.parsing import parse_host
 
-__all__ = ["HttpConfig"]
-
 
 def _host(text: str) -> str:
     return parse_host(text, "http.host") if text else ""

@@ -9,8 +9,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["MembershipConfig"]
-
 _PACKET_MINIMUM_BYTES = 1_024
 _PACKET_MAXIMUM_BYTES = 60_000
 

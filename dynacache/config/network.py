@@ -7,8 +7,6 @@ import attrs
 from dynacache.errors import InvalidOption
 from dynacache.parsing import DEFAULT_PORT, parse_host
 
-__all__ = ["NetworkConfig", "is_loopback"]
-
 
 def is_loopback(host: str) -> bool:
     """Return whether `host` is a loopback address."""

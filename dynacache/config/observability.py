@@ -4,8 +4,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["ObservabilityConfig"]
-
 _DELIMITER_LIMIT = 8
 _NAMESPACES_LIMIT = 1_000
 

@@ -6,8 +6,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["FSYNC_POLICIES", "PersistenceConfig"]
-
 FSYNC_POLICIES: Final = ("always", "everysec", "no")
 
 

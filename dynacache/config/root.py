@@ -22,8 +22,6 @@ from dynacache.config.storage import StorageSettings
 from dynacache.config.transfer import TransferConfig
 from dynacache.errors import InvalidOption
 
-__all__ = ["Config"]
-
 
 @attrs.frozen
 class Config:

@@ -4,8 +4,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["TlsConfig"]
-
 _MODES = ("accept", "prefer", "require")
 
 

@@ -6,8 +6,6 @@ import attrs
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["PAGE_LIMIT_BYTES", "TransferConfig"]
-
 PAGE_LIMIT_BYTES = 256 * 1024
 """Maximum size of a page, unless it holds a single larger value."""
 

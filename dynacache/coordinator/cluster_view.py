@@ -6,8 +6,6 @@ from dynacache.coordinator.quorum.links import Links
 from dynacache.coordinator.quorum.routes import Routes
 from dynacache.types import NodeId
 
-__all__ = ["ClusterView"]
-
 
 @attrs.define(eq=False)
 class ClusterView:

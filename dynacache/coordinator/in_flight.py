@@ -10,8 +10,6 @@ from dynacache.coordinator.turn import Turn
 from dynacache.errors import DynacacheError, Overloaded, TimedOut
 from dynacache.events import ConnectionId, Message
 
-__all__ = ["InFlight", "Pending"]
-
 _PAUSE_MS = 1
 
 

@@ -35,8 +35,6 @@ from dynacache.wire.messages import DONE
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, compile_pattern, whole_prefix
 from dynacache.wire.requests import fields_of
 
-__all__ = ["PACED_PER_S", "EpochsPort", "Finished", "Invalidation", "Invalidator", "PeersPort", "parse_invalidation"]
-
 PACED_PER_S = 5_000
 """Invalidations per second that a node starts while it holds more epochs than its limits allow."""
 

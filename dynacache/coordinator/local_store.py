@@ -22,8 +22,6 @@ from dynacache.versioning.extension import marked, missed_mark
 from dynacache.versioning.layout import decode
 from dynacache.versioning.pruning import PRUNE_ABOVE_ACTORS
 
-__all__ = ["LocalStore"]
-
 
 @attrs.define(eq=False)
 class LocalStore:

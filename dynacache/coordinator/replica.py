@@ -33,8 +33,6 @@ from dynacache.wire.messages import (
     WRITE_ACK,
 )
 
-__all__ = ["ASK_WITH_A_SKETCH", "Replica"]
-
 ASK_WITH_A_SKETCH: list[Any] = []
 """The answer for a large collection that differs from the coordinator's."""
 

@@ -19,8 +19,6 @@ from dynacache.events import ConnectionId, Effects, Note
 from dynacache.versioning.hybrid_clock import HybridClock
 from dynacache.wire.messages import ERROR, VALUE_LIMIT_BYTES
 
-__all__ = ["NOBODY", "Turn"]
-
 NOBODY = 0
 """The connection id of background work. Replies to it are discarded."""
 

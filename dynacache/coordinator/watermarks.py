@@ -6,8 +6,6 @@ from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.wire.messages import TAKEN_UNCOUNTED
 
-__all__ = ["BELOW_WATERMARK", "absence", "refusal"]
-
 BELOW_WATERMARK: Final = 3
 """In place of an error code in a WRITE_ACK: the record was not stored, because a newer one may have been forgotten."""
 

@@ -19,8 +19,6 @@ from dynacache.server.access import Access
 from dynacache.server.server import Server
 from dynacache.server.tls_stream import TlsStream
 
-__all__ = ["accept_stream", "address_of", "local_client", "restricted"]
-
 
 def address_of(stream: trio.SocketStream | TlsStream) -> str:
     """Return the other end's address, for the log."""

@@ -20,23 +20,6 @@ from typing import Final
 
 from dynacache.errors import InvalidRequest
 
-__all__ = [
-    "DEFAULT",
-    "FACTOR_LIMIT",
-    "NAME_LIMIT",
-    "OVERHEAD_LIMIT_BYTES",
-    "bare",
-    "check_name",
-    "check_prefix",
-    "namespace_of",
-    "prefix",
-    "prefix_of",
-    "qualify",
-    "split",
-    "with_factor",
-    "without_factor",
-]
-
 DEFAULT: Final = ""
 """The name of the default namespace."""
 NAME_LIMIT: Final = 64

@@ -16,8 +16,6 @@ import msgpack
 from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import FACTOR_LIMIT
 
-__all__ = ["DEFAULTS", "GROUPS_LIMIT", "NEVER_MS", "NamespaceSettings"]
-
 GROUPS_LIMIT: Final = 64
 """The most namespaces with their own eviction policy or memory share (see `storage.eviction`)."""
 

@@ -15,8 +15,6 @@ from dynacache.formatting import format_duration
 from dynacache.observability.latency import quantile_s
 from dynacache.observability.readings import Window
 
-__all__ = ["SEVERITIES", "Alerts", "iso_time", "merge_alerts"]
-
 SEVERITIES: Final = {
     "NodeDown": "critical",
     "MemoryPressure": "critical",

@@ -10,8 +10,6 @@ import attrs
 
 from dynacache.cluster.placement.partitions import key_hash
 
-__all__ = ["BUSY_LIMIT", "KEPT_S", "BusyKeys"]
-
 BUSY_LIMIT = 256
 """Keys on the list."""
 

@@ -8,8 +8,6 @@ import attrs
 from dynacache.cluster.placement.table import MemberTable
 from dynacache.formatting import format_duration, format_timestamp
 
-__all__ = ["COLUMNS", "Explanation", "explain_key"]
-
 COLUMNS: Final = {
     "node": "node",
     "role": "role",

@@ -14,8 +14,6 @@ from dynacache.observability.latency import BOUNDS_S
 from dynacache.observability.readings import Scrape
 from dynacache.observability.requests import DEFAULT_LABEL
 
-__all__ = ["NodeCollector"]
-
 _PLAIN: Final = (
     ("uptime_seconds", "uptime_s", "Time since the process started."),
     ("ready", "ready", "1 if the node serves requests."),

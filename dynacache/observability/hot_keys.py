@@ -23,8 +23,6 @@ from dynacache.observability.busy_keys import BusyKeys
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.wire.requests import only_reads
 
-__all__ = ["HALVING_S", "HOT_KEYS_LIMIT", "SAMPLED_ONE_IN", "HotKey", "HotKeys"]
-
 HOT_KEYS_LIMIT = 256
 """Keys that have a counter."""
 

@@ -20,8 +20,6 @@ import attrs
 from dynacache.observability.space_saving import SpaceSaving
 from dynacache.types import MissReason
 
-__all__ = ["NO_PREFIX", "PREFIXES_LIMIT", "PREFIX_LIMIT_BYTES", "MissCounts", "PrefixMisses"]
-
 PREFIXES_LIMIT = 1_024
 """Prefixes that have a row."""
 

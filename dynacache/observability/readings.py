@@ -8,8 +8,6 @@ import attrs
 
 from dynacache.observability.requests import RequestMeter
 
-__all__ = ["History", "Reading", "Scrape", "Window"]
-
 
 @attrs.frozen
 class Reading:

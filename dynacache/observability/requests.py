@@ -29,17 +29,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import REQUESTS, position
 
-__all__ = [
-    "DEFAULT_LABEL",
-    "FOLLOWED_LIMIT",
-    "KEY_OPERATIONS",
-    "OTHER_LABEL",
-    "READ_OPERATIONS",
-    "SAMPLES_PER_TICK",
-    "RequestMeter",
-    "Sample",
-]
-
 SAMPLES_PER_TICK: Final = 500
 """Up to this many messages between two ticks are all sampled. Of more, about this many are."""
 FOLLOWED_LIMIT: Final = 1_024

@@ -19,9 +19,6 @@ from typing import Generic, TypeVar
 
 import attrs
 
-__all__ = ["Counted", "SpaceSaving"]
-
-
 ItemT = TypeVar("ItemT", bytes, str, int)
 
 

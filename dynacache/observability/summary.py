@@ -10,8 +10,6 @@ from dynacache.namespaces.names import split
 from dynacache.observability.latency import merged, quantile_s
 from dynacache.observability.readings import Window
 
-__all__ = ["HOT_KEYS_SHOWN", "RECENT_S", "combine", "hit_ratio", "hottest", "summarize"]
-
 RECENT_S: Final = 5.0
 """The period that rates, percentiles and the hit ratio cover."""
 HOT_KEYS_SHOWN: Final = 10

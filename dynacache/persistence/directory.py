@@ -2,8 +2,6 @@
 
 from typing import Protocol
 
-__all__ = ["Directory"]
-
 
 class Directory(Protocol):
     """A flat set of files. Every method may block, and may raise ``OSError``."""

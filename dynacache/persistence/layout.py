@@ -14,20 +14,6 @@ import attrs
 
 from dynacache.errors import DataDirectoryRefused
 
-__all__ = [
-    "DAMAGED_SUFFIX",
-    "FORMAT",
-    "HEADER_BYTES",
-    "MAGIC",
-    "MANIFEST",
-    "Frame",
-    "Header",
-    "Kind",
-    "Manifest",
-    "segment_name",
-    "segment_number",
-]
-
 FORMAT: Final = 1
 MANIFEST: Final = "manifest.json"
 DAMAGED_SUFFIX: Final = ".damaged"

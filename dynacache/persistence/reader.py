@@ -28,8 +28,6 @@ from dynacache.persistence.layout import (
 )
 from dynacache.persistence.rows import Tables, decode_rows
 
-__all__ = ["Stored", "check_owner", "scan"]
-
 _WINDOW_BYTES = 1024 * 1024
 _MANIFEST_LIMIT_BYTES = 1024 * 1024
 _KINDS = {kind.value: kind for kind in Kind}

@@ -22,8 +22,6 @@ from dynacache.versioning.collected import Collected, Collection, held, is_parti
 from dynacache.versioning.layout import COLLECTED_HEAD, ENTRY_BYTES, HEADER, HEADER_BYTES, VALUE, decode
 from dynacache.versioning.pages import assembled
 
-__all__ = ["RecordChanges", "RecordLoader"]
-
 _KEPT_BUFFER_BYTES = 1024 * 1024
 """The packer is reused, because a new buffer costs a page fault every few records."""
 

@@ -5,8 +5,6 @@ from typing import Any
 
 import msgpack
 
-__all__ = ["Rows", "Tables", "decode_rows", "encode_rows"]
-
 Rows = dict[tuple[str, bytes], Any]
 """Values by table and key. None removes the key."""
 

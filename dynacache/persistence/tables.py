@@ -9,8 +9,6 @@ from collections.abc import Callable
 
 import attrs
 
-__all__ = ["WAITING_LIMIT", "DurableTable", "DurableTables"]
-
 WAITING_LIMIT = 10_000
 """Callbacks that may wait for a sync. Beyond it, the oldest is dropped."""
 

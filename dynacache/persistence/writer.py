@@ -16,8 +16,6 @@ from dynacache.persistence.directory import Directory
 from dynacache.persistence.layout import DAMAGED_SUFFIX, MANIFEST, Frame, Kind, Manifest, segment_name, segment_number
 from dynacache.persistence.reader import Stored
 
-__all__ = ["Batch", "LogWriter", "Start"]
-
 
 class Start(enum.Enum):
     """Where a batch is written."""

@@ -11,8 +11,6 @@ from dynacache.errors import InvalidRequest
 from dynacache.namespaces.names import check_name
 from dynacache.wire.credentials import VERIFIER_BYTES, token_id
 
-__all__ = ["SCOPE_LIMIT_BYTES", "SCOPE_LIMIT_COUNT", "Grant", "TokenRole", "parse_grant"]
-
 SCOPE_LIMIT_COUNT: Final = 64
 """The most namespaces of one token, and the most prefixes."""
 SCOPE_LIMIT_BYTES: Final = 3_000

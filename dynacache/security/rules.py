@@ -19,25 +19,6 @@ from dynacache.wire.epoch_names import PATTERN
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES, literal_prefix
 from dynacache.wire.requests import REQUESTS, field_of, fields_of, only_reads, positions
 
-__all__ = [
-    "ADMIN",
-    "COMMANDS",
-    "EVERYTHING",
-    "KINDS",
-    "NO_KEYS",
-    "READ",
-    "REPORTS",
-    "WRITE",
-    "MayUse",
-    "Rule",
-    "Scope",
-    "authorize",
-    "key_at",
-    "keys_at",
-    "operation_of",
-    "require",
-]
-
 READ: Final = TokenRole.READ
 WRITE: Final = TokenRole.WRITE
 ADMIN: Final = TokenRole.ADMIN

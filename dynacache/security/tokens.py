@@ -14,8 +14,6 @@ from dynacache.cluster.metadata.catalogue import Catalogue, Entry
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.security.grants import Grant, parse_grant
 
-__all__ = ["TOKENS_LIMIT", "Tokens"]
-
 TOKENS_LIMIT: Final = 1_000
 """The most tokens that are valid at one time."""
 _LATEST_COUNT: Final = 100

@@ -31,18 +31,6 @@ from dynacache.events import Note
 from dynacache.storage.memory.governor import first_limit
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES
 
-__all__ = [
-    "BUFFERS_LIMIT_BYTES",
-    "MAPPED_ABOVE_BYTES",
-    "TRIM_NOTICE_S",
-    "ResidentMemory",
-    "Trimmer",
-    "buffer_budget",
-    "calm_allocator",
-    "config_within",
-    "request_limit",
-]
-
 BUFFERS_LIMIT_BYTES: Final = 32 * 1024 * 1024
 """The largest buffer budget; more would only make turns longer."""
 MAPPED_ABOVE_BYTES: Final = 128 * 1024

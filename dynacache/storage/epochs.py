@@ -30,8 +30,6 @@ from dynacache.versioning.packed import MAY_BE_OUTLIVED, SLIDING, TAGGED
 from dynacache.wire.epoch_names import ALL_TAGS, FLUSH, PATTERN, TAG
 from dynacache.wire.patterns import compile_pattern, whole_prefix
 
-__all__ = ["Epochs"]
-
 _PAGES_COUNT = 16_384
 """About this many pages of members are cached as unaffected by any tag."""
 

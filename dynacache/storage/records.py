@@ -9,21 +9,6 @@ from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, MANY, TOMBSTO
 from dynacache.versioning.packed import clean
 from dynacache.versioning.successors import plain_counter
 
-__all__ = [
-    "EXPIRY",
-    "HEAD",
-    "NEVER",
-    "deleted_ms",
-    "deleted_s",
-    "due_of",
-    "expired_before",
-    "is_tombstone",
-    "leaves_nothing",
-    "read_expiry",
-    "read_times",
-    "value_bytes",
-]
-
 HEAD = slice(1, 4)
 """The bytes of a record that hold its kind, flags and clock length."""
 

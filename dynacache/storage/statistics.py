@@ -4,8 +4,6 @@ import attrs
 
 from dynacache.storage.memory.accounting import Usage
 
-__all__ = ["StorageStatistics"]
-
 
 @attrs.frozen
 class StorageStatistics:

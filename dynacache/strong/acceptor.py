@@ -20,23 +20,6 @@ from dynacache.strong.configuration import Configuration
 from dynacache.strong.state import State, summary
 from dynacache.types import NodeId
 
-__all__ = [
-    "ACCEPT",
-    "BALLOT",
-    "BALLOT_BYTES",
-    "DROP",
-    "END",
-    "KEY_AT",
-    "LIST",
-    "LOCK_FORM",
-    "NO_BALLOT",
-    "PAGE_COUNT",
-    "PREPARE",
-    "QUERY",
-    "STATE_AT",
-    "Acceptor",
-]
-
 PREPARE, ACCEPT, QUERY, LIST, DROP = range(5)
 BALLOT: Final = struct.Struct(">QQ8sQ")
 BALLOT_BYTES: Final = BALLOT.size

@@ -14,8 +14,6 @@ from dynacache.cluster.placement.identity import has_machine, split_location
 from dynacache.cluster.placement.table import MemberEntry
 from dynacache.types import NodeId
 
-__all__ = ["MEMBERS_LIMIT", "Configuration", "Member", "choose_members"]
-
 MEMBERS_LIMIT: Final = 5
 """The most acceptors. Each one stores every register."""
 

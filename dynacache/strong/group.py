@@ -22,8 +22,6 @@ from dynacache.strong.configuration import Configuration, Member
 from dynacache.types import NodeId
 from dynacache.wire.messages import PAXOS, PAXOS_REPLY, PAXOS_STATUS
 
-__all__ = ["CLUSTER_VERSION", "Answers", "Group"]
-
 CLUSTER_VERSION: Final = 2
 Answers = list[Any] | None
 """The answers of a quorum, or None if there was none."""

@@ -44,8 +44,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import ACCUMULATING, STRONG_WRITES
 
-__all__ = ["VALUE_LIMIT_BYTES", "KeyOperation", "LockOperation", "check_request"]
-
 VALUE_LIMIT_BYTES: Final = 64 * 1024
 """Every change sends the whole value to every acceptor."""
 

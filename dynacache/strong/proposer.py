@@ -24,8 +24,6 @@ from dynacache.strong.configuration import Configuration
 from dynacache.strong.group import Answers, Group
 from dynacache.strong.state import State
 
-__all__ = ["Operation", "Proposer"]
-
 _WATCH_S: Final = 0.05
 _BACKOFF_LIMIT_MS: Final = 200
 _PATIENCE_SHARE: Final = 0.8

@@ -15,8 +15,6 @@ from dynacache.strong.configuration import Configuration
 from dynacache.strong.group import Group
 from dynacache.strong.state import State, summary
 
-__all__ = ["Reclamation"]
-
 _INTERVAL_S: Final = 1.0
 _HURRIED_S: Final = 0.02
 _HURRIED_USAGE: Final = 0.5

@@ -21,8 +21,6 @@ from dynacache.strong.proposer import Proposer
 from dynacache.strong.walks import Walk
 from dynacache.types import NodeId
 
-__all__ = ["Reconfiguration"]
-
 _ROOT: Final = b""
 _INTERVAL_S: Final = 0.25
 _ELIGIBLE: Final = frozenset({MemberState.NORMAL, MemberState.SETTLING})

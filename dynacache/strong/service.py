@@ -41,8 +41,6 @@ from dynacache.wire.messages import (
 from dynacache.wire.patterns import compile_pattern
 from dynacache.wire.requests import REQUESTS, fields_of
 
-__all__ = ["Finished", "Service", "unsupported"]
-
 Finished = Callable[[DynacacheError | None], None]
 
 

@@ -10,8 +10,6 @@ from typing import Final
 
 import attrs
 
-__all__ = ["RECENT_LIMIT", "State", "summary"]
-
 RECENT_LIMIT: Final = 32
 """Operation ids that one key remembers of first attempts, and of retries."""
 

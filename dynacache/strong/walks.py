@@ -14,8 +14,6 @@ from dynacache.strong.group import Answers
 from dynacache.strong.proposer import Operation, Proposer
 from dynacache.strong.state import State
 
-__all__ = ["Visit", "Walk"]
-
 _PAGE_TIMEOUT_MS: Final = 5_000
 
 

@@ -13,8 +13,6 @@ from dynacache.namespaces.names import qualify
 from dynacache.wire.epoch_names import PATTERN, TAG
 from dynacache.wire.patterns import literal_prefix
 
-__all__ = ["CODE_BYTES", "EVERYTHING", "epoch_code", "key_code", "prefix_code", "prefix_length", "tag_code", "unpack"]
-
 CODE_BYTES: Final = 8
 
 

@@ -20,21 +20,6 @@ from dynacache.errors import ProtocolError
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 from dynacache.wire.sizing import Sizer
 
-__all__ = [
-    "KEPT_BYTES",
-    "LENGTH_BYTES",
-    "SKIPPED",
-    "BodyDecoder",
-    "Encoder",
-    "Message",
-    "frame_of_messages",
-    "frame_of_packed",
-    "messages_of_body",
-    "pack_in_place",
-    "pack_message",
-    "pieces_of_packed",
-]
-
 LENGTH_BYTES: Final = 4
 KEPT_BYTES: Final = MESSAGE_LIMIT_COUNT
 """The size up to which an `Encoder` keeps its buffer. A body of this size cannot have too many messages."""

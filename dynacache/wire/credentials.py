@@ -10,8 +10,6 @@ import hashlib
 import re
 from typing import Final
 
-__all__ = ["VERIFIER_BYTES", "format_token", "is_token", "token_id", "token_key", "verifier_of"]
-
 VERIFIER_BYTES: Final = 32
 _TOKEN: Final = re.compile(r"dct_[a-z2-7]{52}")
 

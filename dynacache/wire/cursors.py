@@ -11,8 +11,6 @@ from typing import Final
 from dynacache.errors import InvalidRequest
 from dynacache.wire.messages import KEY_LIMIT_BYTES
 
-__all__ = ["CURSOR_LIMIT_BYTES", "PAGE_LIMIT_COUNT", "pack_cursor", "unpack_cursor"]
-
 _FORM: Final = 1
 _HEAD: Final = struct.Struct(">BI")
 CURSOR_LIMIT_BYTES: Final = _HEAD.size + KEY_LIMIT_BYTES

@@ -9,8 +9,6 @@ from typing import Final
 from dynacache.versioning.attachments import TAG_LIMIT_BYTES
 from dynacache.wire.patterns import PATTERN_LIMIT_BYTES
 
-__all__ = ["ALL_TAGS", "EPOCH_PREFIX", "FLUSH", "PATTERN", "TAG", "epoch_name", "parse_epoch_name"]
-
 EPOCH_PREFIX: Final = b"E"
 """The first byte, which distinguishes markers from other catalogue entries."""
 

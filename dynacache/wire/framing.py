@@ -17,8 +17,6 @@ from dynacache.errors import FrameTooLarge
 from dynacache.wire.codec import LENGTH_BYTES, BodyDecoder, Message, messages_of_body
 from dynacache.wire.messages import FRAME_LIMIT_BYTES, MESSAGE_LIMIT_COUNT
 
-__all__ = ["FrameReader"]
-
 _length_at = struct.Struct(">I").unpack_from
 
 

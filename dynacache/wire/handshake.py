@@ -35,18 +35,6 @@ from dynacache.wire.codec import Message, pack_message
 from dynacache.wire.credentials import is_token, token_id, token_key, verifier_of
 from dynacache.wire.messages import ERROR, HELLO, PROOF, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, WELCOME
 
-__all__ = [
-    "CLUSTER_ID_LIMIT_BYTES",
-    "HELLO_LIMIT_BYTES",
-    "MAGIC",
-    "NODE_ID_LIMIT_CHARACTERS",
-    "NONCE_BYTES",
-    "PROOF_BYTES",
-    "Acceptor",
-    "Initiator",
-    "refusal_of",
-]
-
 MAGIC: Final = "dynacache"
 NONCE_BYTES: Final = 32
 PROOF_BYTES: Final = 32

@@ -16,8 +16,6 @@ from typing import Final
 
 from dynacache.errors import InvalidRequest
 
-__all__ = ["PATTERN_LIMIT_BYTES", "compile_pattern", "literal_prefix", "match_cost", "whole_prefix"]
-
 PATTERN_LIMIT_BYTES: Final = 1_024
 
 _STAR, _ANY, _OPEN, _CLOSE, _ESCAPE, _NOT, _RANGE = b"*?[]\\^-"

@@ -4,8 +4,6 @@ from typing import Final
 
 import attrs
 
-__all__ = ["Sizer"]
-
 _HEAD_BYTES: Final = 32
 _FIXED_BYTES: Final = {0xC0: 0, 0xC2: 0, 0xC3: 0, 0xCA: 4, 0xCB: 8} | {0xCC + n: 1 << n % 4 for n in range(8)}
 """The bytes that follow the marker of nil, a boolean or a number."""

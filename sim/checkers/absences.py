@@ -18,8 +18,6 @@ from .exemptions import Exemption
 from .invalidations import concerns, namespace_of
 from .ordering import is_earlier, may_be_late
 
-__all__ = ["Absences"]
-
 
 @attrs.define
 class Absences:

@@ -33,8 +33,6 @@ from .lost_hints import lost_hints
 from .memory_losses import MemoryLosses
 from .ordering import Ordering
 
-__all__ = ["DELETERS", "SETTERS", "Case", "value_of"]
-
 SETTERS = frozenset({
     OperationKind.SET, OperationKind.SET_IF_ABSENT, OperationKind.SET_IF_PRESENT, OperationKind.SET_IF_VERSION,
     OperationKind.GET_AND_SET, OperationKind.FILL,

@@ -7,8 +7,6 @@ import attrs
 from ..faults.schedule import Fault
 from ..recording.evidence import Evidence
 
-__all__ = ["EXITS", "Conditions"]
-
 EXITS = frozenset({"crashed", "stopped", "halted"})
 """The machine events that end a process."""
 

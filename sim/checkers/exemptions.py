@@ -10,8 +10,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-__all__ = ["Exemption", "counting", "exempt", "used"]
-
 _PREFIX = "exemption "
 _counts: ContextVar[Counter[str] | None] = ContextVar("exemptions", default=None)
 

@@ -11,8 +11,6 @@ from dynacache.cluster.metadata.namespaces import SETTINGS_KIND
 from ..recording.evidence import CatalogueEvent, Evidence
 from .conditions import EXITS
 
-__all__ = ["Span", "held_between", "settings_of"]
-
 _NEVER = float("inf")
 
 

@@ -19,8 +19,6 @@ from .case import SETTERS, Case
 from .exemptions import Exemption, exempt
 from .ordering import named
 
-__all__ = ["check", "fates"]
-
 _HELD = "held"
 
 

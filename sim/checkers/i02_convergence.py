@@ -17,8 +17,6 @@ from .case import Case
 from .exemptions import Exemption, exempt
 from .invalidations import namespace_of
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each key whose owners differ, and one if the hints did not drain."""

@@ -10,8 +10,6 @@ from ..recording.history import OperationKind, Outcome
 from .exemptions import Exemption, exempt
 from .invalidations import all_down_since, lost_while_spreading
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> Iterator[Violation]:
     """Yield a violation for each namespace whose settings differ between nodes, and each change that was undone."""

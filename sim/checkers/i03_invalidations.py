@@ -30,8 +30,6 @@ from .exemptions import Exemption, exempt
 from .invalidations import applies, clock_doubt_s, concerns, lost_while_spreading
 from .ordering import is_earlier, named
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each invalidated value that was read or is still held, and each fill that came late."""

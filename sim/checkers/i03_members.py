@@ -20,8 +20,6 @@ from .invalidations import concerns, lost_while_spreading
 from .ordering import is_earlier
 from .type_models import Item, added, shown, type_of, written
 
-__all__ = ["check"]
-
 
 def check(case: Case) -> Iterator[Violation]:
     """Yield a violation for each member that was invalidated and is read or held."""

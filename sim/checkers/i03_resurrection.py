@@ -19,8 +19,6 @@ from .case import Case
 from .exemptions import Exemption, exempt
 from .ordering import named
 
-__all__ = ["check"]
-
 _DOUBT_S = 1.0
 """After its clock jumps, a node that no peer answers expires nothing for this long."""
 

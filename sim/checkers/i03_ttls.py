@@ -20,8 +20,6 @@ from .held_settings import Span, held_between, settings_of
 from .invalidations import namespace_of
 from .ordering import named
 
-__all__ = ["check"]
-
 _SLACK_MS = 2
 """Rounding."""
 _UNDER_WAY_S = 5.0

@@ -23,8 +23,6 @@ from .exemptions import Exemption, exempt
 from .last_writes import is_rival
 from .ordering import is_earlier, named
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each record with false siblings, and each read that shows too many."""

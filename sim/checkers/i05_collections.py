@@ -29,8 +29,6 @@ from .exemptions import Exemption, exempt
 from .ordering import is_earlier, may_be_late, named
 from .type_models import Item, added, shown, taken, type_of, written
 
-__all__ = ["check"]
-
 _CHUNKED = ("bitmap", "hyperloglog")
 
 

@@ -21,8 +21,6 @@ from .conditions import EXITS
 from .exemptions import Exemption, exempt
 from .i06_linearizable import ANY, NEXT, Step, Verdict, search
 
-__all__ = ["check", "findings", "inconclusive", "until"]
-
 _SLACK_S = 1.0
 """How far the clocks of two nodes may differ, with room for a jump of each."""
 _REFILL_S = 5.0

@@ -22,8 +22,6 @@ from .case import Case
 from .exemptions import Exemption, exempt
 from .ordering import is_earlier, may_be_late
 
-__all__ = ["ANY", "NEXT", "STATE_LIMIT", "Step", "Verdict", "check", "inconclusive", "search", "steps_of"]
-
 STATE_LIMIT = 300_000
 """States after which a search gives up."""
 

@@ -7,8 +7,6 @@ from ..recording.evidence import Evidence, Violation
 from .case import Case
 from .i21_history import check_reads
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each answer in a session that the history rules out."""

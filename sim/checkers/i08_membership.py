@@ -13,8 +13,6 @@ from dynacache.config import MembershipConfig
 from ..recording.evidence import Evidence, MembershipEvent, Violation
 from .conditions import EXITS
 
-__all__ = ["DETECTION_S", "QUIET_S", "check"]
-
 QUIET_S = 45.0
 """After this long without any fault a verdict rests on nothing but the protocol."""
 

@@ -9,8 +9,6 @@ from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTa
 
 from ..recording.evidence import Evidence, TableEvent, Violation
 
-__all__ = ["check"]
-
 _IN_BETWEEN = frozenset({
     int(MemberState.JOINING), int(MemberState.SETTLING), int(MemberState.LEAVING), int(MemberState.RETIRING),
 })  # fmt: skip

@@ -8,8 +8,6 @@ from collections.abc import Iterator
 
 from ..recording.evidence import Evidence, Gauge, Violation
 
-__all__ = ["check"]
-
 _GAUGES_ABOVE = 3
 _ENTRY_BYTES = 1_000
 """What an entry takes beside its value, at most."""

@@ -21,16 +21,6 @@ from ..recording.history import StoreCause
 from .case import Case
 from .exemptions import Exemption, exempt
 
-__all__ = [
-    "BYTES_AN_EXCHANGE",
-    "BYTES_AT_REST",
-    "BYTES_A_DIFFERENCE",
-    "BYTES_A_STALE_PARTITION",
-    "FIXED_BYTES",
-    "RECORD_MESSAGES",
-    "check",
-]
-
 BYTES_A_DIFFERENCE = 600
 """Bytes of repair for one difference, values left out."""
 

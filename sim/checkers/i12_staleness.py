@@ -20,8 +20,6 @@ from ..recording.pushed import Shortcut
 from .case import SETTERS
 from .invalidations import namespace_of
 
-__all__ = ["check"]
-
 _INVALIDATIONS = (OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH)
 
 

@@ -18,8 +18,6 @@ from .case import Case
 from .conditions import EXITS
 from .exemptions import Exemption, exempt
 
-__all__ = ["SETTLED_S", "check"]
-
 SETTLED_S = 25.0
 """By this time after a split, the nodes of each side know who is on it."""
 

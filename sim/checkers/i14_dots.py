@@ -14,8 +14,6 @@ from ..recording.ledger import Breach, Mint, Seen, covered, dots_of
 from .case import Case
 from .exemptions import Exemption, exempt
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each dot minted twice, made up, or dropped without a reason."""

@@ -2,8 +2,6 @@
 
 from ..recording.evidence import Evidence, Violation
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for the first wrong figure of each kind of each node."""

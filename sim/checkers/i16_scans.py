@@ -17,8 +17,6 @@ from ..recording.history import OperationKind, OperationRecord, Outcome, StoreEv
 from .case import Case
 from .invalidations import matches, namespace_of
 
-__all__ = ["check"]
-
 
 def check(evidence: Evidence) -> list[Violation]:
     """Return a violation for each key that a scan left out, and each that it made up."""

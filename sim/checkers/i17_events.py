@@ -25,8 +25,6 @@ from ..recording.ledger import Mint
 from .case import DELETERS, Case
 from .memory_losses import founded_since
 
-__all__ = ["check"]
-
 _Moment = tuple[str, bytes, float]
 """A node, a key, a virtual second."""
 _FOREVER = 1 << 62

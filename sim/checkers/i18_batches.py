@@ -15,8 +15,6 @@ from ..recording.history import HINT, OperationRecord, Outcome, StoreCause, Stor
 from ..recording.ledger import Mint, Seen, covered
 from .case import SETTERS, Case
 
-__all__ = ["check"]
-
 _REMOVALS = (StoreCause.EVICT, StoreCause.EXPIRE, StoreCause.INVALIDATE)
 
 

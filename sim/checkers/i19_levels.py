@@ -15,8 +15,6 @@ from .exemptions import Exemption, exempt
 from .held_settings import held_between, settings_of
 from .invalidations import namespace_of
 
-__all__ = ["check"]
-
 _LEVELS: Final = {"one": Level.ONE, "quorum": Level.QUORUM, "strict_quorum": Level.STRICT_QUORUM, "all": Level.ALL}
 _UNCONFIGURED: Final = {True: Level.ONE, False: Level.QUORUM}
 """Of reads, and of writes."""

@@ -14,8 +14,6 @@ from dynacache.types import MissReason
 from ..recording.evidence import Evidence, NodeReport, Violation
 from .invalidations import namespace_of
 
-__all__ = ["check"]
-
 _REASONS = {reason.name.lower(): int(reason) for reason in MissReason}
 _REPORTED_ROWS = 200
 _LONGEST_PREFIX = 64

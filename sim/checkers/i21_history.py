@@ -20,8 +20,6 @@ from .exemptions import Exemption, exempt
 from .invalidations import namespace_of
 from .ordering import is_earlier, may_be_late, named
 
-__all__ = ["check", "check_reads"]
-
 _READERS = (OperationKind.GET, OperationKind.GET_AND_SET, OperationKind.INCREMENT)
 _NO_ROOM = ("OutOfMemory", "ReplicasFull")
 _MEMBER_BYTES = 100

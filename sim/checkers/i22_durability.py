@@ -15,8 +15,6 @@ from ..recording.evidence import Evidence, MachineEvent, Violation
 from ..recording.history import StoreCause, StoreEvent
 from .exemptions import Exemption, exempt
 
-__all__ = ["check"]
-
 _WINDOWS_S = {"always": 0.0, "everysec": 2.0, "no": inf}
 _DROPPED_WHILE_LOADING = {
     StoreCause.EXPIRE: Exemption.EXPIRY,

@@ -14,8 +14,6 @@ from ..recording.ledger import dots_of
 from .case import Case
 from .exemptions import Exemption, exempt
 
-__all__ = ["check"]
-
 _IN_USE_S = 10.0
 _HITS = 8
 """A key is in constant use if one value of it was read this often in the last ``_IN_USE_S``."""

@@ -16,19 +16,6 @@ from ..recording.evidence import Evidence
 from ..recording.history import OperationKind, OperationRecord, Outcome
 from .conditions import EXITS
 
-__all__ = [
-    "INVALIDATORS",
-    "Invalidations",
-    "all_down_since",
-    "applies",
-    "clock_doubt_s",
-    "concerns",
-    "lost_while_spreading",
-    "matches",
-    "namespace_of",
-    "settled_at_s",
-]
-
 INVALIDATORS = frozenset({OperationKind.INVALIDATE_TAG, OperationKind.INVALIDATE_PATTERN, OperationKind.FLUSH})
 """Operations that invalidate by an epoch."""
 

@@ -18,8 +18,6 @@ from ..recording.ledger import Ledger, Seen, covered
 from .held_settings import Span, settings_of
 from .invalidations import namespace_of
 
-__all__ = ["LastWrites", "is_rival"]
-
 
 @attrs.define(eq=False)
 class LastWrites:

@@ -12,8 +12,6 @@ from ..recording.evidence import Evidence
 from ..recording.history import HINT, StoreCause, StoreEvent
 from ..recording.ledger import dots_of
 
-__all__ = ["lost_hints"]
-
 _LATENESS_S = 1.0
 _STANDSTILLS = frozenset({"pause", "slow"})
 

@@ -24,8 +24,6 @@ from ..recording.history import StoreCause, StoreEvent
 from ..recording.ledger import Ledger, Seen, covered
 from .invalidations import namespace_of
 
-__all__ = ["MemoryLosses", "founded_since"]
-
 
 @attrs.define(eq=False)
 class MemoryLosses:

@@ -18,8 +18,6 @@ from ..recording.evidence import Evidence
 from ..recording.history import OperationRecord, Outcome
 from .conditions import Conditions
 
-__all__ = ["Ordering", "is_earlier", "may_be_late", "named"]
-
 _STRICT = (Level.STRICT_QUORUM, Level.ALL, Level.STRONG)
 
 

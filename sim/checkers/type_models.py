@@ -13,8 +13,6 @@ from dynacache.datatypes.registers import register_of, unpack_registers
 
 from ..recording.history import OperationKind, OperationRecord, Outcome
 
-__all__ = ["Item", "added", "shown", "taken", "type_of", "written"]
-
 Item = Any
 """Bytes, an offset, or (block, place)."""
 

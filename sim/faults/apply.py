@@ -20,8 +20,6 @@ from ..world.operators import command, wants_to_join
 from ..world.recorder import Recorder
 from .schedule import Fault
 
-__all__ = ["Trouble"]
-
 _Undo = Callable[[], None]
 _SILENT_SHARE = 0.25
 """The share of crashes that are power failures, which peers are not notified of."""

@@ -7,8 +7,6 @@ from ..scenario.draws import Draws
 from .draw import node_names, victims_of
 from .schedule import Fault
 
-__all__ = ["draw"]
-
 _KINDS = (
     ("power", 3.0),
     ("crash", 2.0),

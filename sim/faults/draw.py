@@ -17,17 +17,6 @@ from ..options import Options
 from ..scenario.draws import Draws, Stream
 from .schedule import Fault
 
-__all__ = [
-    "CLOCK_LIMIT_MS",
-    "STARTUP_S",
-    "client_names",
-    "draw",
-    "node_names",
-    "reader_names",
-    "subscriber_names",
-    "victims_of",
-]
-
 STARTUP_S: Final = 5.0
 """Startup faults occur within this many seconds of the start. Their ``at_s`` is -STARTUP_S to 0."""
 CLOCK_LIMIT_MS: Final = 230

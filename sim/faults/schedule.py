@@ -10,8 +10,6 @@ from typing import Any, Final
 
 import attrs
 
-__all__ = ["DISK_FAULT_KINDS", "FAULT_KINDS", "Fault", "from_json", "to_json"]
-
 FAULT_KINDS: Final[dict[str, tuple[str, ...]]] = {
     "cut": ("sources", "targets", "duration_s"),  # nothing from any source reaches any target; streams stall or break
     "split": ("side", "duration_s"),  # a network partition between side and the other nodes; clients reach all

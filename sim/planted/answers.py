@@ -19,8 +19,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS", "WITHOUT_READ", "skewed_sets"]
-
 _STRICT = Level.STRICT_QUORUM.value
 
 

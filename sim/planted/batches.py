@@ -13,8 +13,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 
 def _without_the_last(original: Callable[..., None]) -> Callable[..., None]:
     def send(

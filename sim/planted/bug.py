@@ -26,8 +26,6 @@ from ..runner.run import Scenario
 from ..scenario.placement import owners_of, placement_of
 from ..workload.operations import Operation
 
-__all__ = ["Bug", "Patch", "Script", "active"]
-
 
 @attrs.frozen
 class Patch:

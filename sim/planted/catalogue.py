@@ -42,8 +42,6 @@ from . import (
 from .bug import Bug, active
 from .hunting import Caught, Chunk, Hunts, Searched, catches, search
 
-__all__ = ["BUGS", "directed", "hunt", "searched"]
-
 BUGS: Final[Mapping[str, Bug]] = {
     bug.name: bug
     for bug in (

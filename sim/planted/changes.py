@@ -17,8 +17,6 @@ from dynacache.repair.transfer import core as transfer
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _QUICK: dict[str, Any] = {
     "exchange_interval_s": 1.0,
     "confirm_s": 0.2,

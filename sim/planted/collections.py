@@ -27,8 +27,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS", "Calls", "apart", "cut_off"]
-
 Calls = Sequence[tuple[Any, ...]]
 """Call names with their arguments."""
 

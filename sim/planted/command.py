@@ -18,8 +18,6 @@ from rich.table import Table
 from .catalogue import BUGS, searched
 from .hunting import Caught, Chunk, Hunts, Searched
 
-__all__ = ["Output", "planted", "register"]
-
 Output = Literal["table", "markdown", "json"]
 
 

@@ -12,8 +12,6 @@ from dynacache.datatypes import bitmaps, collections, hashes, hyperloglogs, list
 from .bug import Bug, Patch
 from .collections import apart
 
-__all__ = ["BUGS"]
-
 _RAW: Final = 1
 _SECOND: Final = 1_000 << 16
 """A second of a hybrid timestamp."""

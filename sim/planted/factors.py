@@ -17,8 +17,6 @@ from ..options import FIRST_NAMESPACE
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _CLUSTERS = 3
 """The replication factor of a cluster that says nothing else."""
 

@@ -12,8 +12,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _HOT_KEYS = 24
 _TOUCHED_KEYS = 12
 

@@ -23,8 +23,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _SCALED: dict[str, Any] = {
     "hint_lifetime_ms": 3_000,
     "hint_settle_s": 1.0,

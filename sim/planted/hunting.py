@@ -14,8 +14,6 @@ from ..runner.garbage import collected_after
 from ..runner.run import Result, draw_scenario, run_scenario
 from .bug import Bug, active
 
-__all__ = ["CHUNK_SEEDS", "Caught", "Chunk", "Hunts", "Searched", "catches", "search"]
-
 CHUNK_SEEDS = 8
 """Seeds per chunk. It is small, because seeds beyond the first catch are wasted."""
 

@@ -15,8 +15,6 @@ from ..runner.run import Scenario
 from ..workload.loads import LEASE_S, MAX_WAIT_S, loader_names
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _KEY = b"loaded0"
 
 

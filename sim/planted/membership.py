@@ -14,8 +14,6 @@ from ..checkers.i08_membership import DETECTION_S
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _NEVER_S = 1e9
 
 

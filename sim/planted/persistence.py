@@ -18,8 +18,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _STRICT = Level.STRICT_QUORUM.value
 
 

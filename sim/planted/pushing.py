@@ -18,8 +18,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 
 def _returns(value: object) -> Callable[[Any], Callable[..., object]]:
     return lambda original: lambda *_: value

@@ -9,8 +9,6 @@ from dynacache.observability.space_saving import SpaceSaving
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 
 def _never_written_left_out(original: Callable[..., None]) -> Callable[..., None]:
     def count(self: MissCounts, misses: Iterable[Any]) -> None:

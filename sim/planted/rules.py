@@ -29,8 +29,6 @@ from ..runner.run import Scenario
 from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _JOINER = "j1"
 _STRICT = 3
 _STILL: dict[str, Any] = {

@@ -12,8 +12,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _KEYS = 60
 """In 16 partitions: some have more than a page."""
 

@@ -17,8 +17,6 @@ from ..runner.run import Scenario
 from .answers import WITHOUT_READ
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _LevelFor = Callable[[LocalStore, Route, int, bytes, int, int], int]
 
 

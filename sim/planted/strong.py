@@ -20,8 +20,6 @@ from ..world.consensus import NAMESPACE
 from .answers import WITHOUT_READ, skewed_sets
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS"]
-
 _STRONG = Level.STRONG.value
 _NODES = ["n1", "n2", "n3"]
 

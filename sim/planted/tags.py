@@ -17,8 +17,6 @@ from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 from .collections import Calls, cut_off
 
-__all__ = ["BUGS"]
-
 _ALL, _ONE = Level.ALL.value, Level.ONE.value
 _KINDS: Final[dict[str, Any]] = {"tags": 2, "tag_share": 0.5, "invalidate_share": 0.1}
 

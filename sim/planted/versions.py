@@ -22,8 +22,6 @@ from ..recording.history import OperationKind
 from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
-__all__ = ["BUGS", "Merge"]
-
 Merge = Callable[[State, State], State]
 
 

@@ -5,8 +5,6 @@ from typing import Any
 
 import attrs
 
-__all__ = ["Action", "ConsensusHistory", "Tenure"]
-
 
 @attrs.frozen
 class Action:

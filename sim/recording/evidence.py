@@ -17,24 +17,6 @@ from .history import OperationRecord, StoreEvent
 from .loads import LoadCall, LoaderRun
 from .pushed import Delivery, Shortcut
 
-__all__ = [
-    "BatchTaken",
-    "CatalogueEvent",
-    "Discarded",
-    "Evidence",
-    "Gauge",
-    "KeyHappening",
-    "MachineEvent",
-    "MembershipEvent",
-    "NodeReport",
-    "NodeSnapshot",
-    "Subscriber",
-    "TableEvent",
-    "Told",
-    "Traffic",
-    "Violation",
-]
-
 
 @attrs.frozen
 class Violation:

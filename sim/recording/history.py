@@ -12,8 +12,6 @@ import attrs
 
 from dynacache.datatypes.operations import OPERATIONS
 
-__all__ = ["HINT", "WRITING_CALLS", "OperationKind", "OperationRecord", "Outcome", "StoreCause", "StoreEvent"]
-
 WRITING_CALLS = frozenset(operation.name for operation in OPERATIONS.values() if operation.writes)
 """Names of the operations on collections that may change something."""
 

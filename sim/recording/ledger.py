@@ -23,8 +23,6 @@ from dynacache.versioning.layout import decode
 
 from .history import StoreCause, StoreEvent
 
-__all__ = ["Breach", "Change", "Ledger", "Mint", "Name", "Seen", "covered", "dots_of", "is_spent"]
-
 _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
 """Causes for which a place may lawfully forget what it had seen."""
 

@@ -2,8 +2,6 @@
 
 import attrs
 
-__all__ = ["LoadCall", "LoaderRun"]
-
 
 @attrs.frozen
 class LoaderRun:

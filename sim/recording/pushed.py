@@ -2,8 +2,6 @@
 
 import attrs
 
-__all__ = ["Delivery", "Shortcut"]
-
 
 @attrs.frozen
 class Shortcut:

@@ -24,8 +24,6 @@ from .table import (
 )
 from .world import FAULT_END, Node, owners_of
 
-__all__ = ["Changes"]
-
 _S = MemberState
 
 

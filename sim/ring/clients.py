@@ -10,8 +10,6 @@ from .changes import Changes
 from .table import View, majority, merge, read_owners, write_sets
 from .world import OPERATION_TIMEOUT, READ_END, WRITE_END
 
-__all__ = ["Clients"]
-
 
 @attrs.define(eq=False)
 class _Write:

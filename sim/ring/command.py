@@ -19,8 +19,6 @@ from dynacache.errors import InvalidOption
 
 from .model import MUTATIONS, run
 
-__all__ = ["Figures", "measure", "model", "register"]
-
 _EVERY = "all"
 _WIDTH = 120
 

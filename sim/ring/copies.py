@@ -14,8 +14,6 @@ from dynacache.cluster.placement.table import MemberState
 from .table import NODES, Entry, View, held_throughout, merge, new_owners, old_owners, overlap, put, quorum_key
 from .world import FAULT_END, Node, World, owners_of
 
-__all__ = ["Copies"]
-
 
 class Copies(World):
     """A world whose nodes hold tables and replicas."""

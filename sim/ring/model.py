@@ -18,8 +18,6 @@ from .clients import Clients
 from .table import BEING_REMOVED, CONDEMNED, GONE, NODES, TRANSITIONS, Entry, put, read_owners
 from .world import FAULT_END, OPERATION_TIMEOUT, Node
 
-__all__ = ["MUTATIONS", "Outcome", "run"]
-
 _S = MemberState
 MUTATIONS = (
     "clear_at_once",

@@ -14,29 +14,6 @@ from typing import NamedTuple
 
 from dynacache.cluster.placement.table import MemberState
 
-__all__ = [
-    "BEING_REMOVED",
-    "CONDEMNED",
-    "FULL",
-    "GONE",
-    "NODES",
-    "TRANSITIONS",
-    "Entry",
-    "View",
-    "enough_know",
-    "first_view",
-    "held_throughout",
-    "majority",
-    "merge",
-    "new_owners",
-    "old_owners",
-    "overlap",
-    "put",
-    "quorum_key",
-    "read_owners",
-    "write_sets",
-]
-
 NODES = ("A", "B", "X", "C", "E")
 """Nearest first; X is outside at the start."""
 _COPIES = 3

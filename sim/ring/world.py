@@ -15,8 +15,6 @@ from dynacache.cluster.placement.table import MemberState
 
 from .table import NODES, Entry, View, first_view, write_sets
 
-__all__ = ["FAULT_END", "OPERATION_TIMEOUT", "READ_END", "WRITE_END", "Node", "World", "owners_of"]
-
 WRITE_END = 150.0
 READ_END = 170.0
 FAULT_END = 130.0

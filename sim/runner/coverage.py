@@ -7,8 +7,6 @@ without fixed options. Other counters may come and go with the draws.
 from collections.abc import Mapping
 from typing import Final
 
-__all__ = ["EXPECTED", "SEEDS_ENOUGH", "unreached"]
-
 SEEDS_ENOUGH: Final = 300
 
 EXPECTED: Final[Mapping[str, str]] = {

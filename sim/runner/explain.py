@@ -15,8 +15,6 @@ from .run import draw_scenario
 from .shrink import RUN_LIMIT, Shrunk, shrink
 from .timeline import story
 
-__all__ = ["Output", "explain", "folder_of", "register", "store_in"]
-
 Output = Literal["table", "json"]
 
 _CHECKOUT = Path(__file__).resolve().parents[2]

@@ -7,8 +7,6 @@ import gc
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-__all__ = ["collected_after"]
-
 
 @contextmanager
 def collected_after() -> Iterator[None]:

@@ -15,8 +15,6 @@ import attrs
 from .garbage import collected_after
 from .run import Result, run
 
-__all__ = ["Summary", "Tally", "run_many"]
-
 
 @attrs.frozen
 class Summary:

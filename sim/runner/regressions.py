@@ -15,8 +15,6 @@ from ..recording.history import OperationKind
 from ..workload.operations import Operation, value_of
 from .run import Scenario
 
-__all__ = ["Regression", "dumps", "file_name", "loads"]
-
 _PARTS = ("invariant", "found", "fixed_by", "options", "operations", "faults")
 
 _BYTES = frozenset({"tag", "pattern", "prefix", "namespace"})

@@ -22,8 +22,6 @@ from dynacache.versioning import pages, sketches
 from ..options import Options
 from ..scenario.frames import Frames
 
-__all__ = ["replaced"]
-
 _SKETCHED_PAGES: Final = 2
 """Small, so that collections cross the threshold in both directions."""
 

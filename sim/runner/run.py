@@ -40,8 +40,6 @@ from ..workload.operations import draw as draw_workload
 from ..world.world import World
 from .replaced import replaced
 
-__all__ = ["Judge", "Result", "Scenario", "draw_scenario", "run", "run_scenario"]
-
 _FACTOR_LIMIT_S = 20.0
 _BIRTH_LIMIT_S = 90.0
 _SETTLE_LIMIT_S = 60.0

@@ -13,8 +13,6 @@ import attrs
 from ..recording.evidence import Violation
 from .run import Result, Scenario, run_scenario
 
-__all__ = ["RUN_LIMIT", "Shrunk", "minimal", "shrink"]
-
 RUN_LIMIT = 400
 """Runs that one shrinking may take."""
 

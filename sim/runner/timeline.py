@@ -17,8 +17,6 @@ from ..recording.evidence import Evidence, Violation
 from ..recording.history import OperationRecord, Outcome, StoreEvent
 from ..recording.ledger import Ledger
 
-__all__ = ["Line", "story", "timeline"]
-
 _MACHINE_KINDS = frozenset({"serving", "crashed", "stopping", "stopped", "halted", "paused", "resumed"})
 _VALUE_SHOWN = 16
 

@@ -22,8 +22,6 @@ from dynacache.types import Level
 from ..options import Options
 from .draws import Draws, Stream
 
-__all__ = ["draw"]
-
 _ABSENCE_SHARE: Final = 0.04
 _HOT_KEYS_SHARE: Final = 0.03
 _ROOMY_STORE_BYTES: Final = 1024 * 1024

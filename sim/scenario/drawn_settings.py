@@ -9,8 +9,6 @@ from typing import Any
 from ..options import Options
 from .draws import Stream
 
-__all__ = ["change_of", "first_of"]
-
 _POLICIES = ("", "s3fifo", "lru", "lfu", "ttl", "random")
 _FIRST_SHARE = 0.7
 """Share of namespaces that start as last_write_wins, in runs that use this mode."""

@@ -12,8 +12,6 @@ from typing import Any, TypeVar
 
 import attrs
 
-__all__ = ["Draws", "Stream"]
-
 _T = TypeVar("_T")
 _unpack = Struct(">8Q").unpack
 _SCALE = 1.0 / (1 << 53)

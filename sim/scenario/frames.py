@@ -8,8 +8,6 @@ compresses, how it is flagged, and that nodes leave frames unchanged.
 from struct import Struct
 from typing import Final
 
-__all__ = ["FrameError", "Frames", "unframed"]
-
 _HEAD: Final = Struct(">4sIB")
 """The magic number, the value's length and its last byte."""
 _MAGIC: Final = b"\x00SIM"

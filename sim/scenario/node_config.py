@@ -20,8 +20,6 @@ from dynacache.observability.space_saving import SpaceSaving
 
 from ..options import Options
 
-__all__ = ["config", "prepare"]
-
 _HEALING = ("exchange", "transfer")
 
 

@@ -8,8 +8,6 @@ from dynacache.cluster.placement.table import MemberEntry, MemberState, MemberTa
 
 from ..options import Options
 
-__all__ = ["owners_of", "placement_of"]
-
 
 @cache
 def _placement(nodes: tuple[str, ...], zones: int, partition_count: int, replication_factor: int) -> Placement:

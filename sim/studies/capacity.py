@@ -17,8 +17,6 @@ from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
 
 from .operation_costs import OperationCosts
 
-__all__ = ["Loss", "Machine", "Plan", "Workload", "nodes_for", "plan"]
-
 _GIGABYTE = 1_000_000_000
 _DAY_S = 86_400
 

@@ -23,8 +23,6 @@ from . import membership_scale, operation_costs, staleness_check
 from . import staleness as staleness_model
 from .staleness_plot import plot as plot_png
 
-__all__ = ["PAPERS", "capacity", "membership", "register", "staleness"]
-
 _Output = Literal["table", "json"]
 _LevelName = Literal["one", "quorum", "all"]
 _MOMENTS_MS = (0.0, 1.0, 5.0, 10.0, 25.0)

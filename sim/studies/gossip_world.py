@@ -25,8 +25,6 @@ from dynacache.config.membership import MembershipConfig
 
 from ..scenario.draws import Draws, Stream
 
-__all__ = ["GossipNode", "GossipWorld", "Traffic", "Weather", "node_id"]
-
 _EPOCH_MS = 1_700_000_000_000
 _PORT = 7400
 _KEYRING = (b"the secret of a simulated cluster",)

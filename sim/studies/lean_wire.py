@@ -29,8 +29,6 @@ from dynacache.node import Node
 from dynacache.types import Instant, Role
 from dynacache.wire.codec import LENGTH_BYTES, frame_of_messages, frame_of_packed, messages_of_body, pack_message
 
-__all__ = ["CLIENT", "LeanWire", "Meter"]
-
 _EPOCH_MS = 1_700_000_000_000
 CLIENT = 1_000_000
 """The connection of the client, at every node."""

@@ -23,21 +23,6 @@ from dynacache.config.membership import MembershipConfig
 from ..scenario.draws import Stream
 from .gossip_world import GossipNode, GossipWorld, Traffic
 
-__all__ = [
-    "COLD_LIMIT",
-    "CRASH_S",
-    "PLAIN",
-    "QUIET_S",
-    "SLOW_S",
-    "Life",
-    "Load",
-    "Summary",
-    "combine",
-    "measure",
-    "percentile",
-    "repeats",
-]
-
 COLD_LIMIT = 200
 QUIET_S = 30.0
 CRASH_S = 45.0

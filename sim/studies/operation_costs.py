@@ -20,8 +20,6 @@ from dynacache.wire.messages import GET, PAYLOAD_RAW, REPORT, SET, VALUE
 
 from .lean_wire import LeanWire, Meter
 
-__all__ = ["Cost", "OperationCosts", "entry_overhead_bytes", "measure"]
-
 _COORDINATOR = "n1"
 _ROUNDS = 3
 _KEYS = 256

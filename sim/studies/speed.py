@@ -15,8 +15,6 @@ import cyclopts
 
 from ..runner.run import run
 
-__all__ = ["FAIR", "Speed", "measure", "register", "speed"]
-
 _Output = Literal["table", "json"]
 _WARM_UP_S = 1.0
 

@@ -22,8 +22,6 @@ import attrs
 
 from ..scenario.draws import Draws, Stream
 
-__all__ = ["WAYS", "Curve", "Latency", "Windows", "curve", "simulate"]
-
 WAYS = ("owner", "outside")
 
 

@@ -13,8 +13,6 @@ from ..scenario.draws import Draws
 from .lean_wire import LeanWire
 from .staleness import Latency
 
-__all__ = ["observe"]
-
 _NODES = 3
 _LEVELS = {1: Level.ONE, 2: Level.QUORUM, 3: Level.ALL}
 

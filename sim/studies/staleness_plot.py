@@ -8,8 +8,6 @@ from typing import IO
 
 from .staleness import Windows
 
-__all__ = ["PlottingMissing", "plot"]
-
 _POINTS = 200
 
 

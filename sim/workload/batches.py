@@ -16,8 +16,6 @@ from ..recording.history import OperationKind, OperationRecord, Outcome
 from ..scenario.draws import Draws, Stream
 from .operations import Operation, value_of
 
-__all__ = ["GROUPS", "KEYS_A_GROUP", "Write", "draw", "keys_touched", "records_of", "writes_of"]
-
 GROUPS = 2
 KEYS_A_GROUP = 3
 

@@ -12,8 +12,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation, value_of
 
-__all__ = ["draw"]
-
 _FIRST_NUMBER = 400_000
 _NUMBERS_EACH = 3
 

@@ -18,8 +18,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation, namespaces_of, some_tags
 
-__all__ = ["FIRST_NUMBER", "READINGS", "draw", "keys_of_collections", "reading", "types_of"]
-
 FIRST_NUMBER: Final = 800_000
 """Calls are numbered from here."""
 

@@ -7,8 +7,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation
 
-__all__ = ["draw", "operation"]
-
 _FIRST_NUMBER = 700_000
 _BURST = 4
 """Operations on one key that start within a few milliseconds, so that they overlap."""

@@ -10,8 +10,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation
 
-__all__ = ["draw"]
-
 _FIRST_NUMBER = 500_000
 _KEYS = 3
 _MIX = [

@@ -16,8 +16,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws
 from .operations import Operation, value_of
 
-__all__ = ["draw", "faults"]
-
 _FIRST_NUMBER = 340_000
 _READ_INTERVAL_S = 0.4
 _COLD_KEYS_PER_S = 25

@@ -7,8 +7,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation
 
-__all__ = ["LEASE_S", "MAX_WAIT_S", "draw", "loader_names"]
-
 LEASE_S: Final = 1.0
 MAX_WAIT_S: Final = 30.0
 """Longer than all loaders of a few bursts take, one after the other."""

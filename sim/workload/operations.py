@@ -17,19 +17,6 @@ from ..recording.history import OperationKind
 from ..scenario.drawn_settings import change_of, first_of
 from ..scenario.draws import Draws, Stream
 
-__all__ = [
-    "THINK_LIMIT_S",
-    "Operation",
-    "draw",
-    "keys_of",
-    "namespaces_of",
-    "plain_key",
-    "some_tags",
-    "tags_of",
-    "value_of",
-]
-
-
 _SUBSCRIPTION_NUMBER = 900_000
 """Subscriptions are numbered from here."""
 _SUBSCRIBED_WITHIN_S = 6.0

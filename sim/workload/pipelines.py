@@ -8,8 +8,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation, value_of
 
-__all__ = ["draw", "steps_of"]
-
 _FIRST_NUMBER = 600_000
 _MAX_STEPS = 6
 _KEYS = 3

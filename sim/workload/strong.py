@@ -9,8 +9,6 @@ from ..recording.history import OperationKind
 from ..scenario.draws import Draws, Stream
 from .operations import Operation, value_of
 
-__all__ = ["draw"]
-
 _FIRST_NUMBER = 300_000
 _KEYS = 2
 _BURST = 4

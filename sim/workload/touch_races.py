@@ -17,8 +17,6 @@ from ..scenario.draws import Draws
 from ..scenario.placement import owners_of
 from .operations import Operation, value_of
 
-__all__ = ["draw", "faults"]
-
 _FIRST_NUMBER = 390_000
 _KEYS = 16
 _TTL_S = 1.5

@@ -16,8 +16,6 @@ from dynacache.wire.requests import REQUESTS
 from .connections import Connections
 from .network import Network
 
-__all__ = ["answer_before_bootstrap"]
-
 
 def answer_before_bootstrap(
     connections: Connections,

@@ -23,8 +23,6 @@ from ..recording.history import OperationKind
 from ..workload.batches import Write, writes_of
 from ..workload.operations import Operation
 
-__all__ = ["LEVELS", "first_call", "following"]
-
 LEVELS = {1: "one", 2: "quorum", 3: "strict_quorum", 4: "all", 5: "strong"}
 """Levels by number, as the client names them."""
 

@@ -46,8 +46,6 @@ from .running import OF_A_VERSION, Batch, Running
 from .scans import SimScan
 from .sessions import SimSessions
 
-__all__ = ["SimClient"]
-
 _SILENCE_LIMIT_S = 10.0
 
 

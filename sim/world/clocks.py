@@ -8,8 +8,6 @@ import attrs
 
 from .heap import START_S
 
-__all__ = ["WALL_START_MS", "WallClock"]
-
 WALL_START_MS = 1_700_000_000_000
 """The correct wall-clock time at ``START_S``."""
 

@@ -19,8 +19,6 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 
-__all__ = ["NAMESPACE", "Consensus", "ConsensusClient"]
-
 NAMESPACE = "strong"
 _WITH_VALUE = frozenset({"set", "add", "replace", "compare_and_set", "get_and_set"})
 _Then = Callable[[Any], None]

@@ -17,8 +17,6 @@ from dynacache.wire.messages import CALL, GET
 
 from ..recording.evidence import NodeReport
 
-__all__ = ["Counts", "follow", "reads_collection"]
-
 
 def reads_collection(message: Message) -> bool:
     """Tell whether a request asks something of a collection and changes nothing."""

@@ -11,8 +11,6 @@ import attrs
 
 from ..scenario.draws import Stream
 
-__all__ = ["Disk", "PowerCut"]
-
 _BLOCK_BYTES = 64
 """Smaller than a real page, because the files of a run are small."""
 

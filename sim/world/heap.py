@@ -10,8 +10,6 @@ from typing import Any
 
 import attrs
 
-__all__ = ["START_S", "Heap"]
-
 START_S = 100.0
 """The virtual time at which a run starts. It is not 0, because real clocks do not start there either."""
 

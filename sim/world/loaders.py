@@ -21,8 +21,6 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 
-__all__ = ["SimLoader", "SimRuntime"]
-
 _FLAGS_AT, _LEASE_AT = 5, 9
 
 

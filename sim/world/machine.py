@@ -43,8 +43,6 @@ from .process import Hellos, Process, Settings, bootstrap_of
 from .recorder import Recorder
 from .traffic import send_effects
 
-__all__ = ["Machine"]
-
 _LAG_NOTICE_S = 0.05
 _EXIT_S = 0.05
 """From the end of a graceful stop to the end of the process: what was sent leaves."""

@@ -26,8 +26,6 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 
-__all__ = ["SimNearReader"]
-
 _KEYS = 6
 _READ_PAUSE_S = 0.04
 _PUBLISH_PAUSE_S = 0.3

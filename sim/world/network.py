@@ -17,8 +17,6 @@ import attrs
 from ..scenario.draws import Draws, Stream
 from .heap import Heap
 
-__all__ = ["CONNECT_TIMEOUT_S", "UNACKNOWLEDGED_LIMIT_S", "Address", "End", "Host", "Network"]
-
 Address = tuple[str, int]
 
 CONNECT_TIMEOUT_S = 3.0

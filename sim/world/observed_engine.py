@@ -18,8 +18,6 @@ from dynacache.storage.records import deleted_s, is_tombstone
 from ..recording.history import StoreCause
 from .observer import Observer
 
-__all__ = ["observe_engine"]
-
 _CAUSES = {
     Cause.WRITE: StoreCause.PUT,
     Cause.MERGE: StoreCause.MERGE,

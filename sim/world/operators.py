@@ -19,8 +19,6 @@ from dynacache.node import Node
 
 from .machine import Machine
 
-__all__ = ["command", "wants_to_join"]
-
 
 def command(machine: Machine, what: Callable[[Node], None]) -> bool:
     """Ask a machine's node for something; False where none runs, it stands still, it is stopping or it refuses."""

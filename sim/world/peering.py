@@ -26,8 +26,6 @@ from .connections import Connection, Connections
 from .heap import Heap
 from .network import Address, End, Host, Network
 
-__all__ = ["Peering"]
-
 _BACKOFF_FIRST_S = 0.1
 _BACKOFF_LIMIT_S = 2.0
 _ROLES = (Role.PEER, Role.BULK)

@@ -22,8 +22,6 @@ from .observer import Observer
 from .peering import Peering
 from .recorder import Recorder
 
-__all__ = ["Hellos", "Process", "Settings", "bootstrap_of"]
-
 
 @attrs.frozen
 class Settings:

@@ -30,8 +30,6 @@ from ..recording.evidence import (
 from ..recording.history import StoreEvent
 from .heap import Heap
 
-__all__ = ["Recorder"]
-
 _NOTHING: Mapping[str, int] = {}
 _pack = Struct(">dHHI").pack
 

@@ -22,8 +22,6 @@ from dynacache.wire.epoch_names import EPOCH_PREFIX, TAG
 
 from .gauges import inside_of
 
-__all__ = ["differing", "lasting_entries", "settled_partitions", "unfinished"]
-
 _CHANGING = TRANSITIONS | {MemberState.REMOVING}
 
 

@@ -18,8 +18,6 @@ from ..workload.operations import Operation
 from .scans import SimScan
 from .sessions import SimSession
 
-__all__ = ["OF_A_VERSION", "Batch", "Running"]
-
 _NOT_RECORDED = ("level", "full", "session", "pipeline")
 OF_A_VERSION = frozenset({
     OperationKind.SET_IF_VERSION, OperationKind.DELETE_IF_VERSION, OperationKind.INVALIDATE_VERSION,

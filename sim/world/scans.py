@@ -16,8 +16,6 @@ from dynacache.types import Level
 from ..checkers.invalidations import namespace_of
 from ..workload.operations import Operation
 
-__all__ = ["PAGE_KEYS", "SimScan", "walk_of"]
-
 PAGE_KEYS = 3
 """Keys of a page unless the operation names a ``count``; few, so that a scan takes several calls."""
 

@@ -16,8 +16,6 @@ from ..recording.history import OperationKind
 from ..workload.operations import Operation
 from .recorder import Recorder
 
-__all__ = ["SimSession", "SimSessions"]
-
 
 @attrs.define(eq=False, repr=False)
 class SimSession:

@@ -23,8 +23,6 @@ from ..workload.operations import Operation
 from .clients import SimClient
 from .running import Running
 
-__all__ = ["SimSubscriber"]
-
 _LOOK_S = 0.5
 """How often the member list is checked, as in the real clients."""
 _AWAY_S = 2.0

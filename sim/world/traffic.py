@@ -15,8 +15,6 @@ from .connections import Connection, Connections
 from .network import Address, Network
 from .recorder import Recorder
 
-__all__ = ["NAMES", "count_messages", "send_effects"]
-
 NAMES = {
     getattr(wire, name): name
     for name in (

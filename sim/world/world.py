@@ -40,8 +40,6 @@ from .rest import unfinished
 from .sessions import SimSessions
 from .subscribers import SimSubscriber
 
-__all__ = ["GAUGE_INTERVAL_S", "PORT", "World"]
-
 PORT = 7400
 GAUGE_INTERVAL_S = 1.0
 _RECOUNT_SHARE = 0.2

@@ -18,8 +18,6 @@ from dynacache.wire.messages import COMMAND, ERROR, REPORT
 from tests.cli.fakes import FakeClient, key_of
 from tests.fake_cluster import FakeCluster
 
-__all__ = ["CoreClient", "acquainted"]
-
 
 def acquainted(size: int) -> FakeCluster:
     """A cluster whose members have heard of each other."""

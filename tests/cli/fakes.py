@@ -11,8 +11,6 @@ import attrs
 from dynacache.client.results import Fetched, Receipt, Sibling, Written
 from dynacache.types import Level, MissReason
 
-__all__ = ["FakeClient", "FakeEvents", "key_of"]
-
 
 def key_of(key: bytes | str) -> bytes:
     """Keys are one thing, whether text or bytes."""

@@ -14,8 +14,6 @@ from typing import Any
 from dynacache.datatypes.orders import Orders
 from tests.datatypes.large import Large
 
-__all__ = ["CALLS", "measured_us"]
-
 _CALLS_EACH = 7
 _PUSHED = 1_000
 

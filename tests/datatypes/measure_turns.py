@@ -22,8 +22,6 @@ from dynacache.wire.messages import CALL
 from tests.datatypes.replicas import BY_NAME
 from tests.fake_cluster import FakeCluster
 
-__all__ = ["TimedCluster", "filled"]
-
 KEY = b"key"
 PART = 8_192
 """Members in one call."""

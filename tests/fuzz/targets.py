@@ -32,11 +32,7 @@ from tests.fuzz.backups import backup_files, backup_seeds
 from tests.fuzz.data_directory import data_directory, data_directory_seeds
 from tests.fuzz.redis_protocol import resp_commands, resp_parser, resp_seeds
 
-__all__ = ["TARGETS", "Choices", "World", "run_one", "seeds"]
-
-KINDS = sorted(
-    value for name, value in vars(wire).items() if name in wire.__all__ and type(value) is int and value < 80
-)
+KINDS = sorted(value for name, value in vars(wire).items() if name.isupper() and type(value) is int and value < 80)
 CLIENT, PEER, BULK, LINK = 1, 2, 3, 4
 CONNECTED = (
     Connected(CLIENT, Role.CLIENT, None, outbound=False),

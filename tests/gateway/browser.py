@@ -13,8 +13,6 @@ from selenium.webdriver.remote.webelement import WebElement
 
 from tests.processes.nodes import HOST, until
 
-__all__ = ["Browser", "chromium"]
-
 _FLAGS = (
     "--headless",
     "--disable-background-networking",

@@ -11,8 +11,6 @@ import attrs
 
 from tests.processes.nodes import HOST, Process, until
 
-__all__ = ["Reply", "Web"]
-
 
 @attrs.frozen
 class Reply:

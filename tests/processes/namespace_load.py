@@ -18,8 +18,6 @@ from dynacache.client.io.blocking.client import Client
 from dynacache.harness.read_back import read_back
 from dynacache.harness.workload import Shape, Worker
 
-__all__ = ["key_of"]
-
 VALUE_BYTES = 200
 
 

@@ -22,8 +22,6 @@ from pathlib import Path
 
 import attrs
 
-__all__ = ["Lab", "NamespacesRefused", "lab_of", "opened_in"]
-
 _CLONE_NEWNET = 0x40000000
 _NETWORK = "10.77.0"
 

@@ -11,8 +11,6 @@ from dynacache.coordinator.read.operation import ReadOperation
 from sim.checkers.case import Case
 from sim.planted.bug import Bug, Patch, Script
 
-__all__ = ["RESTORED"]
-
 
 def _bug(name: str, invariant: str, owner: Any, method: str, wrap: Callable[[Any], Any]) -> Bug:
     return Bug(name, invariant, name, (Patch(owner, method, wrap),), lambda: Script.of().scenario())

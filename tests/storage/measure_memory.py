@@ -22,8 +22,6 @@ from dynacache.storage.engine import Engine
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 
-__all__ = ["MemoryFigures", "measure_memory"]
-
 PARTITIONS = 1024
 START_MS = 1_700_000_000_000
 _COLLECT_EVERY = 500

@@ -20,8 +20,6 @@ from dynacache.versioning.cells import CELL_BYTES, TIME_LIMIT
 from dynacache.versioning.encoding import pack
 from dynacache.versioning.kernel import COMPRESSED, RAW
 
-__all__ = ["ENTRY_LIMIT_BYTES", "MEMBERS_LIMIT", "PLAIN", "VALUES_LIMIT", "Entry", "Member", "Value", "unpack_entry"]
-
 PLAIN: Final = 0
 """The type of an entry that is not a collection."""
 ENTRY_LIMIT_BYTES: Final = 32 * 1024 * 1024

@@ -24,8 +24,6 @@ from dynacache.versioning.kernel import COLLECTION, COMPRESSED, RAW, REGISTER, S
 from dynacache.versioning.layout import closed, decode
 from dynacache.versioning.pages import NO_PAGES, Pages, pages_of
 
-__all__ = ["entry_of", "record_of"]
-
 _POSITIONS_AT_ONCE: Final = 128
 _READING: Final = Random(0)
 """Never drawn from."""

@@ -11,8 +11,6 @@ from typing import Final, NamedTuple
 from dynacache.backup.core.entries import Entry
 from dynacache.datatypes.reading import View
 
-__all__ = ["DELETED", "EXPIRED", "INVALIDATED", "KEPT", "RESTORED", "UNSURE", "Absence", "alive", "obstacle"]
-
 RESTORED: Final = "restored"
 KEPT: Final = "kept"
 EXPIRED: Final = "expired"

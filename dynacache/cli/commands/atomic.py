@@ -20,8 +20,6 @@ from dynacache.errors import (
 from dynacache.parsing import parse_duration
 from dynacache.server.text_files import read_text
 
-__all__ = ["atomic"]
-
 
 def _seconds(word: str) -> float:
     try:

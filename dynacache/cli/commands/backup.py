@@ -27,8 +27,6 @@ from dynacache.gateway.resp.mapping import namespace_of_database
 from dynacache.namespaces.names import check_name
 from dynacache.types import Level
 
-__all__ = ["app", "create", "import_redis", "list_all", "restore", "verify"]
-
 _Target = Annotated[str, Parameter(help="The folder or `s3://BUCKET/PREFIX` that holds the backups.")]
 _Id = Annotated[str | None, Parameter(name="--id", help="The backup, as `backup list` shows it. Default: the latest.")]
 _Endpoint = Annotated[

@@ -14,8 +14,6 @@ from dynacache.cli.options import DURATION, FILE_OR_STREAM, Flag, check_minimum,
 from dynacache.cli.output import Result, format_key, format_value, jsonable, plural
 from dynacache.errors import ProtocolError
 
-__all__ = ["listen", "publish"]
-
 _Patterns = Annotated[tuple[str, ...], Parameter(negative=(), show_default=False)]
 _POLL_S = 0.5
 

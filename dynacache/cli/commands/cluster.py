@@ -39,9 +39,6 @@ from dynacache.errors import (
 )
 from dynacache.parsing import format_address
 
-__all__ = ["app", "drain", "join", "leave", "members", "owners", "plan", "remove", "status"]
-
-
 _STATUS_COLUMNS = (
     *("node", "address", "state", "place", "zone", "weight", "partitions", "warming", "stale", "linked", "hints"),
     "note",

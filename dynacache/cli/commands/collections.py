@@ -17,8 +17,6 @@ from dynacache.client.handles import bitmaps, counters, hashes, hyperloglogs, li
 from dynacache.client.handles.base import Writing
 from dynacache.client.members import Member
 
-__all__ = ["bitmap", "counter", "hash_group", "hyperloglog", "list_group", "set_of", "sorted_set"]
-
 _NOTHING: Final = object()
 """Passed as ``default``, to tell a missing value from a stored None."""
 

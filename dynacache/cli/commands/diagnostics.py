@@ -15,8 +15,6 @@ from dynacache.errors import (
     NotReady,
 )
 
-__all__ = ["alerts", "hot", "misses", "ping", "ready"]
-
 
 @cluster_command
 def ping(context: Context) -> Result:

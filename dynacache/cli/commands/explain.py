@@ -6,8 +6,6 @@ from dynacache.cli.options import encode_key
 from dynacache.cli.output import Result, Table
 from dynacache.errors import UnavailableError
 
-__all__ = ["explain"]
-
 
 @key_command
 def explain(context: Context, key: str) -> Result:

@@ -15,9 +15,6 @@ from dynacache.cli.output import (
     Result,
 )
 
-__all__ = ["app", "flush", "key", "pattern", "tag", "version"]
-
-
 _Now = Annotated[
     Flag,
     Parameter(

@@ -31,24 +31,6 @@ from dynacache.errors import (
 )
 from dynacache.formatting import format_timestamp
 
-__all__ = [
-    "append",
-    "delete",
-    "exists",
-    "fetch",
-    "get",
-    "get_many",
-    "increment",
-    "length",
-    "persist",
-    "set_value",
-    "substring",
-    "touch",
-    "ttl",
-    "value_to_store",
-]
-
-
 _Index = Parameter(allow_leading_hyphen=True)
 _RECEIPT_LABELS = {"asked": "replicas contacted", "answered": "replicas that replied", "stood_in": "fallback nodes"}
 

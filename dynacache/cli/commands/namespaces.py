@@ -28,9 +28,6 @@ from dynacache.namespaces.names import check_name
 from dynacache.namespaces.settings import DEFAULTS
 from dynacache.parsing import parse_level
 
-__all__ = ["app", "configure", "drop", "list_all", "show"]
-
-
 _DEFAULT_NAMESPACE = "."
 _DEFAULTS = DEFAULTS.to_map()
 _LOSSY = frozenset(("memory_share", "persistent", "mode", "replication_factor"))

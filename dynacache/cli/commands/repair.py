@@ -26,18 +26,6 @@ from dynacache.errors import (
 )
 from dynacache.formatting import format_duration
 
-__all__ = [
-    "handoff",
-    "handoff_limit",
-    "handoff_status",
-    "hints",
-    "hints_list",
-    "repair",
-    "repair_start",
-    "repair_status",
-]
-
-
 repair = App(name="repair")
 hints = App(name="hints")
 handoff = App(name="handoff")

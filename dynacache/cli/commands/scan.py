@@ -23,9 +23,6 @@ from dynacache.cli.output import (
 )
 from dynacache.formatting import format_timestamp
 
-__all__ = ["describe_loss", "scan", "watch"]
-
-
 _Changes = Annotated[
     tuple[Literal["set", "delete", "expire", "evict"], ...], Parameter(negative=(), show_default=False)
 ]

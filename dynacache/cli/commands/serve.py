@@ -15,8 +15,6 @@ from dynacache.errors import InvalidOption, NoSeedNorFounders
 from dynacache.server.credential_files import read_secrets
 from dynacache.server.memory_limits import parse_memory, within_cgroup
 
-__all__ = ["ServeOptions", "serve"]
-
 
 @Parameter(name="*")
 @attrs.frozen(kw_only=True)

@@ -8,8 +8,6 @@ from dynacache.cli.options import Flag
 from dynacache.cli.output import Result, Table, format_bytes
 from dynacache.errors import InvalidRequest, UnavailableError
 
-__all__ = ["app", "reset", "status"]
-
 app = App(name="strong")
 
 

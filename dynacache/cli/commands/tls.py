@@ -12,8 +12,6 @@ from dynacache.cli.output import Result, Table, show
 from dynacache.errors import InvalidOption
 from dynacache.security.tls.authority import AUTHORITY_DAYS, Authority, subject_name
 
-__all__ = ["app", "init"]
-
 _LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
 app = App(name="tls")

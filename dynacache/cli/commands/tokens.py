@@ -22,8 +22,6 @@ from dynacache.server.credential_files import read_token_file
 from dynacache.server.text_files import read_text
 from dynacache.wire.credentials import format_token, is_token, token_id, verifier_of
 
-__all__ = ["app", "create", "list_all", "revoke"]
-
 _File = Annotated[Path | None, Parameter(help="Work on this file for `serve --tokens-file`, without connecting.")]
 
 app = App(name="tokens")

@@ -9,8 +9,6 @@ from cyclopts import Parameter
 from dynacache.cli.options import DURATION, SIZE, Flag, check_ranges
 from dynacache.parsing import parse_size
 
-__all__ = ["DemoOptions"]
-
 
 @Parameter(name="*")
 @attrs.frozen

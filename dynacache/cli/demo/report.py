@@ -13,8 +13,6 @@ from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import ProcessGroup
 from dynacache.harness.workload import Counts
 
-__all__ = ["figures_of", "passed", "print_how_to_use", "print_verdict"]
-
 
 def figures_of(
     options: DemoOptions,

@@ -25,8 +25,6 @@ from dynacache.harness.resources import resident_bytes
 from dynacache.harness.traces import read_trace
 from dynacache.harness.workload import Counts, Shape, Workload
 
-__all__ = ["demo", "shape_of"]
-
 _SNAPSHOT_INTERVAL_S = 0.5
 _TRACE_LIMIT = 1_000_000
 _RATE = 1500.0

@@ -7,8 +7,6 @@ import attrs
 from dynacache.harness.local_cluster import LocalCluster
 from dynacache.harness.processes import StartFailed
 
-__all__ = ["OVERTIME_S", "Scaling"]
-
 OVERTIME_S = 120.0
 """How far joining and leaving may extend the run."""
 

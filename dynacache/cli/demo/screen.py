@@ -11,8 +11,6 @@ from rich.live import Live
 from rich.table import Table
 from rich.text import Text
 
-__all__ = ["NodeRow", "Screen", "Snapshot", "figures_table", "line_of", "nodes_table"]
-
 _LINE_INTERVAL_S = 1.0
 _STYLES = {"alive": "green", "suspect": "yellow", "dead": "red", "killed": "bold red"}
 

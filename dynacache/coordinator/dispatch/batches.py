@@ -28,8 +28,6 @@ from dynacache.versioning.marks import parse_mark
 from dynacache.wire.messages import BATCH_LIMIT_COUNT
 from dynacache.wire.requests import ACCUMULATING, fields_of, keys_of
 
-__all__ = ["Batcher"]
-
 _RID = 0
 """The request id given to the requests inside a batch."""
 

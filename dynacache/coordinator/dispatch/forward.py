@@ -32,8 +32,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import LEASE_AT, OPERATION_ID_AT, field_of, mark_retry, only_reads
 
-__all__ = ["LOOPBACK", "Forwarder", "in_frames"]
-
 LOOPBACK = -(1 << 61)
 """The connection on which a node forwards to itself, as the last choice."""
 

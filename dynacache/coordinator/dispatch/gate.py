@@ -76,8 +76,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import IN_BATCH, KEYED, only_reads, positions
 
-__all__ = ["Gate", "Handler"]
-
 Handler = Callable[[ConnectionId, Message, int], None]
 """Serves one kind of request, given the connection, the message and how often it was forwarded."""
 

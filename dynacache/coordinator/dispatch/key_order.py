@@ -19,17 +19,6 @@ from dynacache.errors import Overloaded
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.requests import keys_of, only_reads
 
-__all__ = [
-    "FORWARDED",
-    "PROPOSED",
-    "READING",
-    "WRITING",
-    "KeyOrder",
-    "Lane",
-    "Queued",
-    "size_of",
-]
-
 READING, WRITING, FORWARDED, PROPOSED = range(4)
 """What the requests that hold a lane are doing."""
 

@@ -35,17 +35,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import KEYED, REQUESTS, TIMEOUT_AT
 
-__all__ = [
-    "CONTEXT_LIMIT_BYTES",
-    "NOTHING_SLIDES",
-    "NO_STRONG_LEVEL",
-    "OPERATION_ID_LIMIT_BYTES",
-    "TTL_LIMIT_MS",
-    "Request",
-    "parse",
-    "timeout_of_write_ms",
-]
-
 CONTEXT_LIMIT_BYTES = 8_192
 NOTHING_SLIDES = "sliding: a sliding value needs a TTL, from the request or from its namespace's default_ttl"
 

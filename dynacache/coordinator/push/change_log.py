@@ -30,8 +30,6 @@ from dynacache.wire.change_codes import CODE_BYTES, EVERYTHING, epoch_code, key_
 from dynacache.wire.epoch_names import parse_epoch_name
 from dynacache.wire.messages import SUBSCRIBED
 
-__all__ = ["FOLLOWERS_LIMIT", "LOG_LIMIT_COUNT", "TOKEN_LOGS_LIMIT", "ChangeLog", "Follower"]
-
 FOLLOWERS_LIMIT = 4_096
 """Near caches per node."""
 

@@ -28,8 +28,6 @@ from dynacache.wire.messages import (
 from dynacache.wire.patterns import compile_pattern
 from dynacache.wire.requests import fields_of
 
-__all__ = ["LISTENERS_LIMIT", "PATTERNS_LIMIT", "TURN_LIMIT_BYTES", "Channels", "Listener"]
-
 LISTENERS_LIMIT = 4_096
 """Subscriptions to channels per node."""
 

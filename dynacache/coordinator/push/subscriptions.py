@@ -19,17 +19,6 @@ from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import DONE, HAPPENED
 from dynacache.wire.requests import field_of, fields_of
 
-__all__ = [
-    "BATCH_LIMIT_BYTES",
-    "BATCH_LIMIT_COUNT",
-    "IDLE_LIMIT_S",
-    "WAIT_LIMIT_MS",
-    "Batch",
-    "Queue",
-    "Subscriber",
-    "Subscriptions",
-]
-
 BATCH_LIMIT_COUNT = 1_024
 """Queued events in one answer."""
 

@@ -7,8 +7,6 @@ from dynacache.datatypes.reading import View
 from dynacache.versioning.attachments import sliding_ms_of
 from dynacache.versioning.kernel import SLIDING
 
-__all__ = ["near_terms"]
-
 _RENEWAL_SHARE = 8
 """A sliding TTL is renewed only by reads that reach a node, so an entry lasts for this part of it."""
 

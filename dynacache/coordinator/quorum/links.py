@@ -14,8 +14,6 @@ from dynacache.config.coordination import CoordinationConfig
 from dynacache.events import ConnectionId
 from dynacache.types import NodeId
 
-__all__ = ["Link", "Links"]
-
 _LATENCY_WINDOW = 64
 _FIRST_CONNECT_S = 2.0
 

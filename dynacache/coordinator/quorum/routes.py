@@ -17,8 +17,6 @@ from dynacache.coordinator.quorum.tally import Tally, required_answers
 from dynacache.events import ConnectionId
 from dynacache.types import Level, NodeId
 
-__all__ = ["Route", "Routes", "Target"]
-
 
 @attrs.define(unsafe_hash=True)
 class Target:

@@ -11,8 +11,6 @@ import attrs
 from dynacache import fast_paths
 from dynacache.types import Level, NodeId
 
-__all__ = ["Tally", "required_answers"]
-
 _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 
 

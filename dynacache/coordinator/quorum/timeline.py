@@ -10,8 +10,6 @@ from collections.abc import Container
 
 import attrs
 
-__all__ = ["TIMEOUT_CLASSES_MS", "Timeline", "timeout_class_ms"]
-
 TIMEOUT_CLASSES_MS = (
     *(1, 2, 3, 5, 7, 10, 15, 20, 30, 50, 70, 100, 150, 200, 300, 500, 700),
     *(1_000, 1_500, 2_000, 3_000, 5_000, 7_000, 10_000, 15_000, 20_000, 30_000, 45_000, 60_000),

@@ -28,8 +28,6 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.wire.messages import GROUP_LIMIT_KEYS, MISS, PAYLOAD_FLAGS, READ, VALUE
 
-__all__ = ["HEDGES_LIMIT", "Asker", "FastItem", "ReadBatch"]
-
 FastItem = tuple[ConnectionId, int, bytes, bytes | None, int, int, int, int]
 """(client connection, rid, key, record held here, offset of its payload, partition, level, timeout in ms)."""
 

@@ -32,8 +32,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.collected import SLIDES, member_count
 from dynacache.wire.messages import RESULT
 
-__all__ = ["Caller"]
-
 
 @attrs.define(eq=False)
 class Caller:

@@ -23,8 +23,6 @@ from dynacache.events import ConnectionId, Message
 from dynacache.types import Level, NodeId
 from dynacache.versioning import packed
 
-__all__ = ["CHECKS_LIMIT", "CHECKS_PER_S", "REST_S", "KeysInUse"]
-
 CHECKS_PER_S: Final = 40
 """Reads per second while they find nothing missing."""
 

@@ -25,8 +25,6 @@ from dynacache.datatypes.reading import View, read
 from dynacache.events import ConnectionId
 from dynacache.wire.messages import DONE
 
-__all__ = ["LEASES_LIMIT", "Leases"]
-
 LEASES_LIMIT: Final = 8_192
 """Leases on one node, about 2 MB in all. Beyond that, the one that was renewed longest ago is forgotten."""
 

@@ -11,8 +11,6 @@ import attrs
 
 from dynacache.types import Level, MissReason, NodeId
 
-__all__ = ["MISSES_LIMIT", "Miss", "MissMemory"]
-
 MISSES_LIMIT = 2_048
 """How many misses a node remembers."""
 

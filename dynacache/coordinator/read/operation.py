@@ -37,19 +37,6 @@ from dynacache.versioning.extension import marked
 from dynacache.versioning.sketches import from_answer, is_large, sketch
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_RECORD
 
-__all__ = [
-    "CONFIRMED_REPAIR_VERSION",
-    "FLAG_EXTEND",
-    "FLAG_IN_USE",
-    "FLAG_UPDATE",
-    "RESTARTS_LIMIT",
-    "STRICT_LEVELS",
-    "Concluded",
-    "Questioner",
-    "ReadOperation",
-    "Then",
-]
-
 CONFIRMED_REPAIR_VERSION = 3
 """The protocol version from which a confirmed hit is stored on owners that have evicted the key."""
 

@@ -13,8 +13,6 @@ from dynacache.errors import DynacacheError
 from dynacache.events import Message
 from dynacache.wire.messages import FLAG_LENGTH, NUMBER, PAYLOAD_COMPRESSED, PAYLOAD_FLAGS, VALUE
 
-__all__ = ["reply_with_part"]
-
 
 def reply_with_part(request: Request, operation: ReadOperation, outcome: Concluded) -> None:
     """Answer a read with the value's length or a range of it."""

@@ -26,8 +26,6 @@ from dynacache.versioning.packed import HEADER_BYTES, SLIDING, version_prefix
 from dynacache.versioning.packed import VALUE as KIND_VALUE
 from dynacache.wire.messages import FLAG_MAY_MISS, FLAG_NEAR, MISS, PAYLOAD_FLAGS, VALUE
 
-__all__ = ["Reader"]
-
 _ONE, _ALL = int(Level.ONE), int(Level.ALL)
 """Looking up an enum member is too slow for the hot path."""
 

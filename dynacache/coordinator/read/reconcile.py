@@ -17,8 +17,6 @@ from dynacache.coordinator.turn import NOBODY, Turn
 from dynacache.errors import DynacacheError
 from dynacache.types import Level
 
-__all__ = ["LIMIT", "VERIFY_LIMIT", "Reconciler"]
-
 LIMIT = 8
 """Collections that a node reconciles at a time."""
 

@@ -15,8 +15,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.sketches import gain, is_large
 from dynacache.wire.messages import WRITE
 
-__all__ = ["RepairGroup"]
-
 
 @attrs.define(eq=False)
 class RepairGroup(Pending):

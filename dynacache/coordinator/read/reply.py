@@ -33,8 +33,6 @@ from dynacache.wire.messages import (
     VALUE,
 )
 
-__all__ = ["metadata_of", "note_miss", "reply_to_read"]
-
 
 def reply_to_read(operation: ReadOperation, outcome: Concluded, extra: dict[str, Any] | None = None) -> None:
     """Send the client its value, miss or error. ``extra`` is added to the metadata."""

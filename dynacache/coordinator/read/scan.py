@@ -34,8 +34,6 @@ from dynacache.wire.messages import FLAG_EXPORT, FLAG_ONE_PARTITION, KEY_LIMIT_B
 from dynacache.wire.patterns import compile_pattern, match_cost
 from dynacache.wire.requests import fields_of
 
-__all__ = ["EXPORT_LIMIT_BYTES", "LOOKED_LIMIT_COUNT", "PAGE_COUNT", "PAGE_LIMIT_BYTES", "Scanner", "scan_fields"]
-
 PAGE_COUNT = 1_000
 """The default number of keys in a page."""
 

@@ -18,8 +18,6 @@ from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.versioning.marks import make_mark, parse_mark
 
-__all__ = ["FLAG_MARK", "follow", "has_seen", "level_for", "mark_of"]
-
 FLAG_MARK: Final = 256
 """An internal read flag, outside the range that clients can set: include a mark in the reply."""
 

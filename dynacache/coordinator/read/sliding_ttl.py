@@ -30,9 +30,6 @@ from dynacache.versioning.kernel import COLLECTION
 from dynacache.versioning.layout import ENTRY_BYTES, HEADER_BYTES, decode
 from dynacache.wire.messages import DONE
 
-__all__ = ["PATIENCE_S", "SLIDES_LIMIT", "Slider", "life_of"]
-
-
 PATIENCE_S = 1.0
 """How long after starting a renewal another one may be tried, unless the first succeeded."""
 

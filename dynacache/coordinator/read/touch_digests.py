@@ -23,15 +23,6 @@ from dynacache.storage.engine import Engine
 from dynacache.types import NodeId
 from dynacache.wire.messages import TOUCHED
 
-__all__ = [
-    "DIGESTS_A_TURNOVER",
-    "DIGEST_LIMIT_COUNT",
-    "HASH_BYTES",
-    "INTERVAL_S",
-    "LEAST_INTERVAL_S",
-    "TouchDigests",
-]
-
 INTERVAL_S = 10.0
 """The longest interval between digests."""
 

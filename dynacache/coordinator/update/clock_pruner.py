@@ -21,8 +21,6 @@ from dynacache.versioning.actors import FLOOR, active_since
 from dynacache.versioning.layout import decode
 from dynacache.wire.messages import DONE
 
-__all__ = ["ClockPruner"]
-
 _KEYS_LIMIT = 64
 """Keys that one node prunes at a time."""
 

@@ -14,8 +14,6 @@ from dynacache.errors import InvalidContext
 from dynacache.versioning.context import covers
 from dynacache.versioning.fill_tokens import FillToken, make_fill_token, parse_fill_token
 
-__all__ = ["FillLimits", "fill_token", "may_fill", "parse_fill"]
-
 
 @attrs.define
 class FillLimits:

@@ -59,8 +59,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import KEYED, REQUESTS
 
-__all__ = ["Change", "Operations", "Update"]
-
 _VALUE_FLAGS = packed.RAW | packed.FILL | packed.TAGGED | packed.SLIDING | packed.COMPRESSED
 """Flags that a value keeps when it is rewritten."""
 

@@ -17,8 +17,6 @@ from dynacache.versioning.collected import is_emptied
 from dynacache.wire.messages import CALL, DELETE, FLAG_APPEND, FLAG_PREVIOUS, INCREMENT, SET, TOUCH
 from dynacache.wire.requests import ACCUMULATING
 
-__all__ = ["always_reads", "is_enough", "level_of_read", "may_be_blind", "needs_first_owner", "overwrites"]
-
 _UPSERTS = ACCUMULATING | {SET}
 _ADDING = frozenset(
     {

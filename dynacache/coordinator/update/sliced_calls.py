@@ -19,8 +19,6 @@ from dynacache.errors import UncertainError, error_from_code
 from dynacache.events import ConnectionId, Message
 from dynacache.wire.messages import ERROR, RESULT
 
-__all__ = ["ITSELF", "InParts"]
-
 ITSELF: Final = -(1 << 62)
 """The connection on which a node answers itself."""
 

@@ -42,8 +42,6 @@ from dynacache.versioning.collected import is_emptied
 from dynacache.versioning.extension import lacks_mark
 from dynacache.wire.messages import BATCH_LIMIT_BYTES, BATCHED, CALL, DELETE, SET, TOUCH
 
-__all__ = ["Job", "Updater"]
-
 _READS_LIMIT = 3
 """Quorum reads for one touch. It reads again if the key was written while it waited."""
 

@@ -13,8 +13,6 @@ from dynacache.events import ConnectionId
 from dynacache.types import NodeId
 from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 
-__all__ = ["BatchGroup"]
-
 
 @attrs.define(eq=False)
 class BatchGroup(WriteGroup):

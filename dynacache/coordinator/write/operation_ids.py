@@ -6,8 +6,6 @@ attempt's version. Ids live in two generations, so expiring them needs no queue 
 
 import attrs
 
-__all__ = ["OperationIds"]
-
 
 @attrs.define(eq=False)
 class OperationIds:

@@ -11,8 +11,6 @@ from dynacache.versioning import kernel, packed
 from dynacache.versioning.context import Context, make_context, parse_context
 from dynacache.versioning.layout import decode
 
-__all__ = ["find_rival", "write_above"]
-
 
 def find_rival(local: LocalStore, partition: int, key: bytes, record: bytes) -> bytes | None:
     """Return the context that an arriving write must cover to win at this replica, or None if it wins already."""

@@ -27,8 +27,6 @@ from dynacache.versioning import packed
 from dynacache.versioning.packed import MANY, TAGGED
 from dynacache.wire.messages import DONE, GROUP_LIMIT_KEYS
 
-__all__ = ["Writer"]
-
 _QUORUM = int(Level.QUORUM)
 _SPREAD_TIMEOUT_MS = 1_000
 _GROUP_LIMIT_BYTES = 4 * 1024 * 1024

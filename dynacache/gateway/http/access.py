@@ -21,8 +21,6 @@ from dynacache.gateway.security import restricted
 from dynacache.parsing import format_address
 from dynacache.server.access import secret_grant
 
-__all__ = ["TLS_SESSION", "check_access", "check_access_again"]
-
 TLS_SESSION: Final = "tls_session"
 """In a connection's state: its `TlsSession`, if it has one."""
 _CHALLENGE: Final = {"www-authenticate": 'Bearer realm="dynacache"'}

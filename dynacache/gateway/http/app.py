@@ -19,8 +19,6 @@ from dynacache.gateway.http.endpoints import Endpoint, Gateway
 from dynacache.gateway.http.problems import Problem, problem_of
 from dynacache.gateway.http.routes import ENDPOINTS
 
-__all__ = ["AUTHENTICATED", "App"]
-
 AUTHENTICATED: Final = "authenticated"
 """In a connection's state: the function to call when a request has passed the access check."""
 

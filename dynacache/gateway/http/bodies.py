@@ -10,8 +10,6 @@ from starlette.types import Receive, Scope
 from dynacache.errors import InvalidRequest, Overloaded
 from dynacache.gateway.http.problems import Problem
 
-__all__ = ["BUFFERED_BODIES", "FREE_BYTES", "BoundedRequest", "Buffers"]
-
 BUFFERED_BODIES: Final = 8
 """All requests together may hold this many times the limit of one body."""
 FREE_BYTES: Final = 64 * 1024

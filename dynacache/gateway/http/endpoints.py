@@ -15,8 +15,6 @@ from dynacache.node import Node
 from dynacache.security.rules import Rule
 from dynacache.server.server import Server
 
-__all__ = ["Endpoint", "Gateway", "Handler", "HttpCounts", "json_response"]
-
 
 @attrs.define
 class HttpCounts:

@@ -9,8 +9,6 @@ from dynacache.errors import InvalidRequest, NotReady
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
 from dynacache.parsing import parse_bool
 
-__all__ = ["ENDPOINTS"]
-
 
 async def _healthz(gateway: Gateway, request: Request) -> Response:
     return json_response({"status": "alive"})

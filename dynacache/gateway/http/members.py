@@ -10,8 +10,6 @@ from dynacache.gateway.http.endpoints import Gateway
 from dynacache.parsing import bracket_ipv6
 from dynacache.server.monitor import FORMER_PLACES
 
-__all__ = ["REPORT_TIMEOUT_S", "ask_members", "present_members"]
-
 REPORT_TIMEOUT_S: Final = 1.0
 
 _Report = Mapping[str, Any]

@@ -22,8 +22,6 @@ from dynacache.security.rules import REPORTS
 from dynacache.server.monitor import METRICS_OFF
 from dynacache.server.server import Server
 
-__all__ = ["ENDPOINTS", "SNAPSHOT_LIFETIME_S"]
-
 SNAPSHOT_LIFETIME_S: Final = 0.5
 _TEXT_FORMAT: Final = "text/plain; version=0.0.4"
 

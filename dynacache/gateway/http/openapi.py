@@ -12,8 +12,6 @@ from dynacache.gateway.http import problems
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
 
-__all__ = ["describing"]
-
 _PROBLEM: Final = {
     "description": "An error, as an RFC 9457 problem document.",
     "content": {problems.MEDIA_TYPE: {"schema": problems.SCHEMA}},

@@ -9,8 +9,6 @@ from starlette.responses import Response
 from dynacache import errors
 from dynacache.gateway.http.endpoints import json_response
 
-__all__ = ["MEDIA_TYPE", "SCHEMA", "Problem", "problem_of"]
-
 MEDIA_TYPE: Final = "application/problem+json"
 SCHEMA: Final = {
     "type": "object",

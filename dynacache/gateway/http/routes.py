@@ -6,8 +6,6 @@ from dynacache.gateway.http import health, monitoring, openapi
 from dynacache.gateway.http.api import channels, collections, keys
 from dynacache.gateway.http.dashboard import explain, page
 
-__all__ = ["ENDPOINTS"]
-
 ENDPOINTS: Final = [
     *keys.ENDPOINTS,
     *collections.ENDPOINTS,

@@ -33,8 +33,6 @@ from dynacache.server.listener import bind_stream
 from dynacache.server.server import Server
 from dynacache.server.tls_stream import TlsStream
 
-__all__ = ["DRAIN_S", "HEADERS_LIMIT_BYTES", "HttpService"]
-
 DRAIN_S: Final = 1.0
 """Time for requests in flight to finish when the node stops."""
 HEADERS_LIMIT_BYTES: Final = 64 * 1024

@@ -7,23 +7,6 @@ from typing import Final
 
 from dynacache.gateway.resp.replies import NOT_AN_INTEGER, CommandError
 
-__all__ = [
-    "INTEGER_MAX",
-    "NOT_A_FLOAT",
-    "at_least",
-    "count_of",
-    "counted_keys",
-    "double",
-    "each_option",
-    "integer",
-    "one_of",
-    "options",
-    "pairs",
-    "slice_of",
-    "syntax_error",
-    "wrong_count",
-]
-
 INTEGER_MAX: Final = 2**63 - 1
 NOT_A_FLOAT: Final = "ERR value is not a valid float"
 _INTEGER: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")

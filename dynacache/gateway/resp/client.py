@@ -14,8 +14,6 @@ from dynacache.gateway.resp.table import Command
 from dynacache.namespaces.names import DEFAULT, prefix, qualify
 from dynacache.wire.messages import USER_KEY_LIMIT_BYTES
 
-__all__ = ["Client", "Host", "Shared", "Transaction"]
-
 
 class Host(Protocol):
     """The node that the listener belongs to."""

@@ -18,8 +18,6 @@ from dynacache.server.connections import Connection
 from dynacache.server.data_loop import DataLoop
 from dynacache.server.listener import Listener
 
-__all__ = ["RespConnection", "RespListener"]
-
 _UNREAD_LIMIT_BYTES: Final = 256 * 1024
 """Input that a connection may hold while earlier commands run."""
 _FINISH_S: Final = 2.0

@@ -21,19 +21,6 @@ from dynacache.errors import ProtocolError
 from dynacache.namespaces.names import DEFAULT
 from dynacache.wire.messages import PAYLOAD_COMPRESSED, PAYLOAD_MSGPACK, PAYLOAD_RAW
 
-__all__ = [
-    "DATABASES",
-    "NAME_TYPES",
-    "element_bytes",
-    "member_bytes",
-    "member_of",
-    "namespace_of_database",
-    "number_text",
-    "stored_element",
-    "stored_member",
-    "value_bytes",
-]
-
 DATABASES: Final = 16
 NAME_TYPES = _TEXT, _BYTES = b"\x03", b"\x04"
 """The first bytes of text and of binary members in `dynacache.client.members`."""

@@ -25,8 +25,6 @@ from dynacache.wire.messages import (
     VALUE,
 )
 
-__all__ = ["Entry", "call", "call_in_parts", "delete", "fetch", "get", "joined", "pop", "put", "result", "touch"]
-
 _NUMBERS: Final = {operation.name: number for number, operation in OPERATIONS.items()}
 
 

@@ -13,8 +13,6 @@ from typing import Final
 
 import attrs
 
-__all__ = ["ARGUMENT_BYTES", "LINE_LIMIT_BYTES", "Parser"]
-
 LINE_LIMIT_BYTES: Final = 64 * 1024
 """The longest inline command or header."""
 ARGUMENT_BYTES: Final = 128

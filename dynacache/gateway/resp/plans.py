@@ -16,8 +16,6 @@ from dynacache.events import Message
 from dynacache.gateway.resp.replies import CommandError, translated
 from dynacache.wire.messages import ERROR
 
-__all__ = ["Ask", "Plan", "Request", "Script", "Sleep", "converted", "each", "gather", "or_none", "run"]
-
 T = TypeVar("T")
 
 Request = list[Any]

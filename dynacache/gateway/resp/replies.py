@@ -20,23 +20,6 @@ from dynacache.errors import (
     WrongType,
 )
 
-__all__ = [
-    "NOT_AN_INTEGER",
-    "NULL_ARRAY",
-    "OK",
-    "WRONG_TYPE",
-    "CommandError",
-    "Pairs",
-    "Push",
-    "Several",
-    "Text",
-    "Unordered",
-    "encode",
-    "score_text",
-    "shown",
-    "translated",
-]
-
 OK: Final = "OK"
 NULL_ARRAY: Final = object()
 """The null that RESP2 sends in place of an array."""

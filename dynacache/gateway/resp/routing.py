@@ -17,8 +17,6 @@ from dynacache.gateway.resp.plans import Request
 from dynacache.wire.messages import GET, SET
 from dynacache.wire.requests import build, keys_of, only_reads, position
 
-__all__ = ["LARGE_BYTES", "MASK", "PIN_S", "Pins"]
-
 PIN_S: Final = 3.0
 MASK: Final = (1 << 15) - 1
 LARGE_BYTES: Final = BULK_BYTES // 4

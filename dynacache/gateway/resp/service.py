@@ -24,8 +24,6 @@ from dynacache.server.memory import ResidentMemory
 from dynacache.server.server import Server
 from dynacache.wire.messages import LISTEN
 
-__all__ = ["RespService"]
-
 _STARTING = "this node has not joined a cluster yet"
 
 

@@ -39,8 +39,6 @@ from dynacache.wire.messages import (
 )
 from dynacache.wire.requests import OPERATION_ID_AT, only_reads
 
-__all__ = ["EARLY_LIMIT_BYTES", "OUTPUT_LIMIT_BYTES", "STRANGER_LIMIT_BYTES", "STRONG_WINDOW", "WINDOW", "Session"]
-
 WINDOW: Final = 1_024
 """Commands started and not yet answered, and requests in flight."""
 STRONG_WINDOW: Final = 128

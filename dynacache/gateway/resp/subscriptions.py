@@ -19,8 +19,6 @@ from dynacache.gateway.resp.mapping import value_bytes
 from dynacache.gateway.resp.replies import CommandError, translated
 from dynacache.server.data_loop import DataLoop
 
-__all__ = ["Subscriptions"]
-
 _Done = Callable[[CommandError | None], None]
 
 

@@ -8,19 +8,6 @@ import attrs
 from dynacache.gateway.resp.arguments import wrong_count
 from dynacache.gateway.resp.replies import CommandError, shown
 
-__all__ = [
-    "ALL_KEYS",
-    "COMMANDS",
-    "NO_KEYS",
-    "READ",
-    "TWO_KEYS",
-    "UNSUPPORTED",
-    "WRITE",
-    "Command",
-    "Group",
-    "lookup",
-]
-
 F = TypeVar("F", bound=Callable[..., Any])
 
 READ: Final = "readonly"

@@ -18,8 +18,6 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from dynacache.errors import InvalidOption
 from dynacache.security.tls.files import replace_file
 
-__all__ = ["AUTHORITY_DAYS", "Authority", "Issued", "subject_name"]
-
 AUTHORITY_DAYS: Final = 3_650
 _BACKDATED: Final = timedelta(hours=1)
 """So that a machine whose clock is behind accepts a new certificate."""

@@ -7,8 +7,6 @@ from collections.abc import Iterable, Sequence
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 
-__all__ = ["chain_expiry_s", "has_issued", "parse_all"]
-
 _DEPTH_LIMIT = 8
 
 

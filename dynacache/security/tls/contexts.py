@@ -7,8 +7,6 @@ from typing import NoReturn
 from dynacache.errors import DynacacheError, InvalidRequest
 from dynacache.security.tls.session import explain
 
-__all__ = ["client_context", "context_of", "load_identity", "load_trust"]
-
 _Path = str | os.PathLike[str]
 
 

@@ -11,8 +11,6 @@ from pathlib import Path
 
 from dynacache.errors import InvalidOption
 
-__all__ = ["editing", "replace_file"]
-
 
 def replace_file(path: Path, content: bytes, mode: int) -> None:
     """Write a file durably. A new one gets ``mode``; an existing one keeps its owner, group, mode and ACL.

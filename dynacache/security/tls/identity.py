@@ -15,8 +15,6 @@ from dynacache.security.tls.chain import chain_expiry_s, has_issued, parse_all
 from dynacache.security.tls.contexts import client_context, load_identity, load_trust
 from dynacache.security.tls.session import TlsSession
 
-__all__ = ["NodeTls", "is_node_certificate"]
-
 
 @lru_cache(maxsize=256)
 def is_node_certificate(der: bytes | None) -> bool:

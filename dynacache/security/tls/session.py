@@ -10,8 +10,6 @@ from typing import Final
 
 from dynacache.errors import TlsFailed
 
-__all__ = ["HANDSHAKE_BYTE", "TlsSession", "explain"]
-
 HANDSHAKE_BYTE: Final = 0x16
 """The first byte of every TLS connection. No frame, HTTP request or Redis command begins with it."""
 _RECORD_BYTES: Final = 16 * 1024

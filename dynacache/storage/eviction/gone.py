@@ -14,8 +14,6 @@ import attrs
 from dynacache.storage.merkle.contributions import REST_BITS, digest
 from dynacache.types import MissReason
 
-__all__ = ["PLACES", "GoneKeys", "cells_of"]
-
 PLACES = 4
 """Keys that a cell remembers."""
 

@@ -11,8 +11,6 @@ from collections.abc import Iterable
 
 import attrs
 
-__all__ = ["TRACE_LIMIT", "Watermarks"]
-
 TRACE_LIMIT = 8_192
 """Traces in each of the two generations, about 1 MiB. Beyond it the older generation joins the watermarks early."""
 

@@ -8,8 +8,6 @@ from typing import Final
 
 import attrs
 
-__all__ = ["OTHER", "TENANTS_LIMIT", "Census", "Tenant"]
-
 TENANTS_LIMIT: Final = 1_000
 OTHER: Final = b""
 """The prefix that stands for all namespaces beyond the limit."""

@@ -15,22 +15,6 @@ import mmh3
 
 from dynacache.versioning import packed
 
-__all__ = [
-    "CONTRIBUTION_MASK",
-    "DELETED",
-    "LEAVES_TOMBSTONE",
-    "PLAIN_HEADS",
-    "PLAIN_PREFIX",
-    "PREFIX_BITS",
-    "PREFIX_MASK",
-    "REST_BITS",
-    "REST_MASK",
-    "contribution",
-    "digest",
-    "fingerprint",
-    "key_hash",
-]
-
 PREFIX_BITS = 14
 """Bits of a key's hash, below those of its partition, by which leaves are told apart."""
 

@@ -15,8 +15,6 @@ from dynacache.client.requests import Requests
 from dynacache.client.steps import Steps, perform
 from tests.fake_cluster import FakeCluster
 
-__all__ = ["Cores"]
-
 
 class Cores(Typed[AtOnce]):
     """A client of three nodes."""

@@ -21,8 +21,6 @@ from dynacache.cluster.swim.messages import Message, encode_claim
 from dynacache.cluster.swim.state import Address, Member, NodeState
 from dynacache.config.membership import MembershipConfig
 
-__all__ = ["Bench", "Change", "Network", "Node", "node_name"]
-
 WALL_EPOCH_MS = 1_700_000_000_000
 
 

@@ -4,8 +4,6 @@ from hypothesis import strategies as st
 
 from dynacache.cluster.swim.state import Claim, Member, NodeState
 
-__all__ = ["claims", "members", "texts"]
-
 
 def texts(limit_bytes: int) -> st.SearchStrategy[str]:
     """Texts that are not empty and whose UTF-8 form has at most so many bytes."""

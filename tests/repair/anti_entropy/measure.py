@@ -18,8 +18,6 @@ from dynacache.config.storage import StorageSettings
 from dynacache.wire.messages import COMPARE, RECORDS, WRITE_ACK
 from tests.repair.anti_entropy.world import World
 
-__all__ = ["ExchangeFigures", "filled_world", "measure_differences", "measure_rest"]
-
 PARTITIONS = 1024
 VALUE_BYTES = 64
 REPAIR = RepairConfig(repair_bytes_per_s=1 << 30)

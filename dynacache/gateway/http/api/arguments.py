@@ -18,27 +18,6 @@ from dynacache.parsing import parse_bool, parse_duration
 from dynacache.types import Level
 from dynacache.versioning.attachments import TAGS_LIMIT
 
-__all__ = [
-    "BOOLEAN",
-    "COMMON",
-    "ENCODING",
-    "INTEGER",
-    "KEY",
-    "KEYS",
-    "KEYS_LIMIT",
-    "MEMBER",
-    "NUMBER",
-    "PATTERN",
-    "TAGS",
-    "TIMEOUT_LIMIT_S",
-    "TTL",
-    "VALUE",
-    "Field",
-    "list_of",
-    "map_of",
-    "read_arguments",
-]
-
 KEYS_LIMIT: Final = 1000
 TIMEOUT_LIMIT_S: Final = 60.0
 _ALIASES: Final = {"level": "consistency_level"}

@@ -26,8 +26,6 @@ from dynacache.gateway.http.api.operations import Invocation, endpoint, success,
 from dynacache.gateway.http.api.values import key_to_json, to_json
 from dynacache.server.server import Server
 
-__all__ = ["ENDPOINTS", "KEEP_ALIVE_S"]
-
 KEEP_ALIVE_S: Final = 15.0
 """A quiet stream gets a comment this often, so that proxies keep it open."""
 

@@ -34,8 +34,6 @@ from dynacache.gateway.http.api.operations import Invocation, endpoint, success,
 from dynacache.gateway.http.api.values import to_json
 from dynacache.gateway.http.endpoints import Endpoint
 
-__all__ = ["ENDPOINTS"]
-
 _METHODS: Final[dict[type[Handle[Any]], tuple[str, str]]] = {
     SetOf: ("members contains size", "add remove pop"),
     Hash: ("get get_all size", "set set_many remove increment"),

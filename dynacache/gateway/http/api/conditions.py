@@ -6,8 +6,6 @@ from starlette.datastructures import Headers
 
 from dynacache.errors import ConditionFailed, InvalidRequest
 
-__all__ = ["CONDITIONS", "check_conditions", "etag", "is_modified", "write_condition"]
-
 CONDITIONS: Final = ("If-Match", "If-None-Match")
 
 

@@ -29,8 +29,6 @@ from dynacache.gateway.http.endpoints import Endpoint, json_response
 from dynacache.gateway.http.problems import Problem, problem_of
 from dynacache.types import Level, MissReason
 
-__all__ = ["BATCH_LIMIT_BYTES", "ENDPOINTS"]
-
 BATCH_LIMIT_BYTES: Final = 16 * 1024 * 1024
 """The stored size of the entries that one batch get returns."""
 _BATCH_STEP: Final = 32

@@ -13,8 +13,6 @@ from dynacache.gateway.http.api.conditions import CONDITIONS, check_conditions
 from dynacache.gateway.http.endpoints import Endpoint, Gateway, json_response
 from dynacache.security.rules import NO_KEYS, READ, Rule
 
-__all__ = ["PREFIX", "Invocation", "endpoint", "json_content", "object_schema", "success", "success_schema"]
-
 PREFIX: Final = "/api/v1/cache"
 
 

@@ -24,18 +24,6 @@ from dynacache.client.values import DEPTH_LIMIT, checked_size, decode_value, enc
 from dynacache.errors import InvalidRequest, ProtocolError
 from dynacache.wire.messages import PAYLOAD_MSGPACK
 
-__all__ = [
-    "CODEC",
-    "ELEMENTS_LIMIT",
-    "EXTENDED",
-    "from_extended",
-    "hashable",
-    "key_to_json",
-    "parse_json",
-    "shown",
-    "to_json",
-]
-
 ELEMENTS_LIMIT: Final = 100_000
 """Array items and object members in one body. Each costs the event loop far more time and memory than its text."""
 EXTENDED: Final = "extended"

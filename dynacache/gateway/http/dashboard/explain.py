@@ -14,8 +14,6 @@ from dynacache.namespaces.names import qualify
 from dynacache.observability.explanation import COLUMNS, explain_key
 from dynacache.security.rules import NO_KEYS, READ, Rule
 
-__all__ = ["ENDPOINTS"]
-
 _FIELDS: Final = {"key": KEY, "namespace": COMMON["namespace"]}
 
 

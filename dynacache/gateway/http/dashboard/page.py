@@ -8,8 +8,6 @@ from starlette.responses import Response
 
 from dynacache.gateway.http.endpoints import Endpoint, Gateway
 
-__all__ = ["ENDPOINTS"]
-
 _MEDIA_TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 _POLICY: Final = (
     "default-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "

@@ -17,8 +17,6 @@ from dynacache.gateway.resp.plans import Ask, Script, run
 from dynacache.gateway.resp.replies import CommandError
 from dynacache.gateway.resp.table import READ, WRITE, Group
 
-__all__ = ["command"]
-
 command = Group("Bitmaps")
 
 _BAD_OFFSET: Final = "ERR bit offset is not an integer or out of range"

@@ -11,22 +11,6 @@ from dynacache.gateway.resp.plans import Ask, Script, Sleep, gather
 from dynacache.gateway.resp.replies import CommandError
 from dynacache.wire.messages import PAYLOAD_RAW, VALUE_LIMIT_BYTES
 
-__all__ = [
-    "NOT_ATOMIC",
-    "OPTIMISTIC",
-    "POLLED",
-    "blocking",
-    "check_length",
-    "drawn",
-    "hand_over",
-    "multiple_pop",
-    "random_count",
-    "replace",
-    "retries",
-    "rewrite",
-    "timeout_ms_of",
-]
-
 T = TypeVar("T")
 
 NOT_ATOMIC: Final = "Reads the sources, then replaces the destination. Not atomic."

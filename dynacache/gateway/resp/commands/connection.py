@@ -13,8 +13,6 @@ from dynacache.gateway.resp.replies import OK, CommandError, Text, shown
 from dynacache.gateway.resp.table import NO_KEYS, Group
 from dynacache.namespaces.names import DEFAULT, check_name
 
-__all__ = ["REDIS_VERSION", "command", "namespace_of"]
-
 command = Group("Connection", NO_KEYS)
 
 REDIS_VERSION: Final = "7.0.15"

@@ -12,8 +12,6 @@ from dynacache.gateway.resp.replies import CommandError, shown
 from dynacache.gateway.resp.table import READ, WRITE, Group
 from dynacache.namespaces.settings import NEVER_MS
 
-__all__ = ["command", "ttl_ms_of"]
-
 command = Group("Keys")
 
 _CHECKED_FIRST: Final = "`NX`, `XX`, `GT` and `LT` read the TTL, then set it."

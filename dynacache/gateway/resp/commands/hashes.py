@@ -15,8 +15,6 @@ from dynacache.gateway.resp.replies import OK, WRONG_TYPE, CommandError, Pairs
 from dynacache.gateway.resp.table import READ, WRITE, Group
 from dynacache.wire.messages import PAYLOAD_RAW
 
-__all__ = ["command", "get_fields"]
-
 command = Group("Hashes")
 
 

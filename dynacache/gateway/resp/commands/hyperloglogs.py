@@ -10,8 +10,6 @@ from dynacache.gateway.resp.plans import Ask, Script, gather
 from dynacache.gateway.resp.replies import OK
 from dynacache.gateway.resp.table import ALL_KEYS, READ, WRITE, Group
 
-__all__ = ["command"]
-
 command = Group("HyperLogLogs")
 
 

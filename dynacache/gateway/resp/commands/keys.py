@@ -14,8 +14,6 @@ from dynacache.gateway.resp.replies import OK, CommandError
 from dynacache.gateway.resp.table import ALL_KEYS, READ, TWO_KEYS, WRITE, Group
 from dynacache.types import WriteCondition
 
-__all__ = ["command", "type_name"]
-
 command = Group("Keys")
 
 _TYPE_NAMES: Final = {SET: "set", HASH: "hash", SORTED_SET: "zset", LIST: "list"}

@@ -21,8 +21,6 @@ from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, each, gat
 from dynacache.gateway.resp.replies import NULL_ARRAY, OK, CommandError
 from dynacache.gateway.resp.table import NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
-__all__ = ["command"]
-
 command = Group("Lists")
 
 _SIDES: Final = (b"LEFT", b"RIGHT")

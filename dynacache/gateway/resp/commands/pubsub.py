@@ -11,8 +11,6 @@ from dynacache.namespaces.names import DEFAULT
 from dynacache.wire.messages import PAYLOAD_RAW, PUBLISH
 from dynacache.wire.patterns import compile_pattern
 
-__all__ = ["command", "deliver"]
-
 command = Group("Pub/sub", NO_KEYS)
 
 _FLAGS: Final = "pubsub subscribed no_multi"

@@ -21,8 +21,6 @@ from dynacache.wire.cursors import PAGE_LIMIT_COUNT, pack_cursor, unpack_cursor
 from dynacache.wire.messages import SCAN, USER_KEY_LIMIT_BYTES
 from dynacache.wire.patterns import compile_pattern, literal_prefix
 
-__all__ = ["ONE_PAGE", "command", "scan_collection"]
-
 command = Group("Keys", NO_KEYS)
 
 ONE_PAGE: Final = "Returns the whole collection as one page."

@@ -12,8 +12,6 @@ from dynacache.gateway.resp.table import COMMANDS, NO_KEYS, READ, WRITE, Command
 from dynacache.wire.messages import INVALIDATE
 from dynacache.wire.patterns import compile_pattern
 
-__all__ = ["command"]
-
 command = Group("Server", NO_KEYS)
 
 _WHOLE_NAMESPACE: Final = ord("f")

@@ -14,8 +14,6 @@ from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, gather
 from dynacache.gateway.resp.replies import Unordered
 from dynacache.gateway.resp.table import ALL_KEYS, NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
-__all__ = ["command", "intersection_limit"]
-
 command = Group("Sets")
 
 _Combine = Callable[..., set[bytes]]

@@ -10,8 +10,6 @@ from dynacache.gateway.resp.mapping import NAME_TYPES, member_bytes
 from dynacache.gateway.resp.plans import Ask, gather
 from dynacache.gateway.resp.replies import CommandError, Pairs
 
-__all__ = ["Scored", "by_member", "read_range", "score_bounds", "scored", "shown_range"]
-
 Scored = list[tuple[bytes, float]]
 """Stored members with their scores."""
 

@@ -35,8 +35,6 @@ from dynacache.gateway.resp.plans import Ask, Plan, Script, converted, gather, r
 from dynacache.gateway.resp.replies import NULL_ARRAY, CommandError, score_text
 from dynacache.gateway.resp.table import NO_KEYS, READ, TWO_KEYS, WRITE, Group
 
-__all__ = ["command"]
-
 command = Group("Sorted sets")
 
 _FLAGS: Final = {b"NX": ONLY_NEW, b"XX": ONLY_PRESENT, b"GT": ONLY_HIGHER, b"LT": ONLY_LOWER, b"CH": COUNT_CHANGED}

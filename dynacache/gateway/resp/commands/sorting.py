@@ -15,8 +15,6 @@ from dynacache.gateway.resp.plans import Ask, Script, each, or_none
 from dynacache.gateway.resp.replies import WRONG_TYPE, CommandError
 from dynacache.gateway.resp.table import READ, WRITE, Group
 
-__all__ = ["command"]
-
 command = Group("Keys")
 
 _OPTIONS: Final = {b"ASC": 0, b"DESC": 0, b"ALPHA": 0, b"LIMIT": 2, b"BY": 1, b"GET": 1}

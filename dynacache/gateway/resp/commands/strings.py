@@ -23,8 +23,6 @@ from dynacache.namespaces.settings import NEVER_MS
 from dynacache.types import WriteCondition
 from dynacache.wire.messages import FLAG_APPEND, FLAG_METADATA, FLAG_PREVIOUS, INCREMENT, PAYLOAD_MSGPACK
 
-__all__ = ["FLOATS", "command", "float_of", "read", "string_of", "whole"]
-
 command = Group("Strings")
 
 FLOATS: Final = "Adds 64-bit floats, so `0.1` and `0.2` make `0.30000000000000004`."

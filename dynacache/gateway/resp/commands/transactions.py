@@ -23,8 +23,6 @@ from dynacache.namespaces.names import namespace_of
 from dynacache.wire.messages import BATCH, BATCH_LIMIT_COUNT, SET
 from dynacache.wire.requests import IN_BATCH, only_reads, positions
 
-__all__ = ["command", "enqueue"]
-
 command = Group("Transactions", NO_KEYS)
 
 _Queued = tuple[Command, Sequence[bytes]]
