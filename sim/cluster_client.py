@@ -1,13 +1,7 @@
-"""The client of a simulated cluster, for tests: the operations of `dynacache.Client`, in virtual time.
+"""The client of a simulated cluster: the operations of `dynacache.Client` in virtual time.
 
-What: ``SimulatedClient`` has each operation twice. Called on the client it lets virtual time run until the answer is
-there, and returns or raises what the real client would; called on ``begin`` it is sent and left under way, and a
-``Pending`` stands for its end.
-
-Invariant: what an operation takes, means and raises is written down in `dynacache.client` alone; here it is carried
-over the simulated network, by the same state machine that carries the operations of a drawn workload.
-
-Why both forms: a story is easiest to read one call after the other, and races need calls that overlap.
+An operation blocks until its reply arrives. Called on ``begin``, it returns a ``Pending`` at once, so that calls
+can race. Arguments, results and errors all come from `dynacache.client`.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -40,14 +34,14 @@ from .world.running import Running
 from .world.scans import walk_of
 
 TEXT_LIMIT: Final = 60
-"""Characters of one value in a story."""
+"""The most characters of one value in a story."""
 
 R = TypeVar("R")
 
 
 @attrs.define(eq=False, repr=False)
 class Pending(Generic[R]):
-    """A call under way; ``result`` lets time run until it has ended, and returns or raises what it ended with."""
+    """A call in progress."""
 
     client: "SimulatedClient"
     call: Call[R]
@@ -61,7 +55,7 @@ class Pending(Generic[R]):
         return f"<{self.client.name} {self.text}: {'done' if self.done else 'under way'}>"
 
     def wait(self) -> "Pending[R]":
-        """Let time run until the call has ended, whatever it ended with."""
+        """Advance time until the call succeeds or fails."""
         __tracebackhide__ = True
         self.client.run_until_done(self)
         return self
@@ -73,7 +67,7 @@ class Pending(Generic[R]):
         return self.call.result(self.client.wall_ms())
 
     def ended(self) -> None:
-        """Take note that the call has its answer or its error."""
+        """Record the call's result or error."""
         self.done = True
         if self.client.memory is not None:
             self.client.memory.end(self.opened)
@@ -92,7 +86,7 @@ class Caller(SimClient):
     runtime: SimRuntime = attrs.field(init=False, default=attrs.Factory(SimRuntime, takes_self=True))
 
     def call(self, pending: Pending[Any]) -> None:
-        """Send one call; ``pending`` hears of its end."""
+        """Send one call, and report its outcome to ``pending``."""
         call = pending.call
         call.waiter = pending
         self._number += 1
@@ -128,7 +122,7 @@ def _carried_out(build: Function) -> Function:
 @bind(requests=_begun, result=Pending)
 @attrs.define(eq=False, repr=False)
 class Beginning(ClientOperations[Any]):
-    """The operations of a client, started and left under way; each returns a ``Pending``."""
+    """The non-blocking operations of a client. Each returns a ``Pending``."""
 
     _client: "SimulatedClient"
 
@@ -138,11 +132,11 @@ class Beginning(ClientOperations[Any]):
         return self._client.requests
 
     def carry(self, call: Call[R]) -> Pending[R]:
-        """Send a call of a handle: ``client.begin.set_of("tags").add("red")``."""
+        """Start a handle's call: ``client.begin.set_of("tags").add("red")``."""
         return self._client.begun(call, _said_of(call))
 
     def carry_steps(self, steps: Steps[Any]) -> Pending[Any]:
-        """Refuse what takes several calls."""
+        """Reject operations that need several calls."""
         raise InvalidRequest("an operation over several keys takes more than one step, and is not left under way")
 
 
@@ -155,7 +149,7 @@ class SimulatedClient(ClientOperations[AtOnce]):
     requests: Requests
     _caller: Caller
     run_until_done: Callable[[Pending[Any]], None]
-    """Lets virtual time run until a call has ended."""
+    """Advances virtual time until a call completes."""
     tell: Callable[[str], None]
     """Adds a line to the story."""
     memory: SessionMemory | None = None
@@ -169,12 +163,12 @@ class SimulatedClient(ClientOperations[AtOnce]):
         return f"<simulated client {self.name}>"
 
     def carry(self, call: Call[R]) -> R:
-        """Carry a call of a handle to its end: ``client.set_of("tags").add("red")``."""
+        """Run a handle's call: ``client.set_of("tags").add("red")``."""
         __tracebackhide__ = True
         return self.begun(call, _said_of(call)).result()
 
     def carry_steps(self, steps: Steps[R]) -> R:
-        """Carry calls to their ends, one batch after the other, and return what they come to."""
+        """Run a multi-step operation and return its result."""
         __tracebackhide__ = True
 
         def take(calls: Any) -> None:
@@ -211,22 +205,21 @@ class SimulatedClient(ClientOperations[AtOnce]):
 
     @property
     def begin(self) -> Beginning:
-        """The same operations, started and left under way: ``client.begin.increment("visits")``."""
+        """The same operations without blocking: ``client.begin.increment("visits")``."""
         return Beginning(self)
 
     def namespace(self, name: str) -> "SimulatedClient":
-        """Return the operations on another namespace, "" being the default one; raises InvalidRequest for a name that
-        is none."""
+        """Return a client for another namespace, "" being the default. Raises InvalidRequest for an invalid name."""
         return attrs.evolve(self, requests=self.requests.of_namespace(name))
 
     def session(self, token: str | None = None) -> "SimulatedClient":
-        """Return the operations of one user, as `dynacache.Client.session` does; ``token`` goes on with another's."""
+        """Return a session, as `dynacache.Client.session` does. ``token`` resumes an earlier one."""
         memory = SessionMemory() if token is None else parse_token(token)
         return attrs.evolve(self, requests=requests_of_session(self.requests), memory=memory)
 
     @property
     def token(self) -> str:
-        """What the session has seen until now; for a client without one, what a new one would have."""
+        """The session's token, or that of a new session if this client has none."""
         return (self.memory or SessionMemory()).token()
 
     def scan(
@@ -259,7 +252,7 @@ class SimulatedClient(ClientOperations[AtOnce]):
         raise_failed(self._all(delete_calls(self.requests, keys, level, None), "delete_many"))
 
     def close(self) -> None:
-        """Do nothing: there is nothing to give back."""
+        """Do nothing, because the client holds no resources."""
 
     def __enter__(self) -> "SimulatedClient":
         return self
@@ -279,7 +272,7 @@ class SimulatedClient(ClientOperations[AtOnce]):
         return calls
 
     def wall_ms(self) -> int:
-        """Return what this client's clock shows."""
+        """Return this client's wall-clock time."""
         return self._caller.clock.now_ms(self._caller.heap.now_s)
 
 
@@ -289,7 +282,7 @@ def _said(build: Callable[..., Any], args: tuple[Any, ...], kwargs: Mapping[str,
 
 
 def _said_of(call: Call[Any]) -> str:
-    """Return what a call of a handle asks for, as a story shows it."""
+    """Describe a handle's call for the story."""
     if call.message[0] != CALL:
         return short(call.message)
     given = ", ".join(map(short, call.message[4]))
@@ -297,6 +290,6 @@ def _said_of(call: Call[Any]) -> str:
 
 
 def short(value: object) -> str:
-    """Return a value as a story shows it, cut where it is long."""
+    """Format a value for the story, truncating a long one."""
     text = repr(value)
     return text if len(text) <= TEXT_LIMIT else text[: TEXT_LIMIT - 3] + "..."

@@ -1,10 +1,6 @@
-"""What a run is made of: the cluster, its limits, the workload, the weather.
+"""The options of a run: cluster, limits, workload and faults.
 
-What: ``Options`` is frozen and complete. ``drawn_options`` draws them from a seed; ``node_config`` turns them into the
-configuration of the nodes.
-
-Invariant: every default is that of fair weather and of a plain workload, so that a scenario that was written before an
-option existed still means the same.
+Every default means a plain workload without faults, so adding an option does not change a stored scenario.
 """
 
 from typing import Final
@@ -24,26 +20,26 @@ class Options:
     nodes: int = 3
     """Founders."""
     joiners: int = 0
-    """Nodes outside the founders that may come in by a fault ``join``."""
+    """Nodes that a ``join`` fault may add."""
     zones: int = 1
     replication_factor: int = 3
     partition_count: int = 64
     write_level: int = Level.QUORUM.value
     read_level: int = Level.QUORUM.value
     level_mix: float = 0.0
-    """Share of operations that name another level than the run's."""
+    """Share of operations at another consistency level than the run's."""
     clients: int = 3
     client_timeout_s: float = 4.0
     keys: int = 12
     counters: int = 3
-    """Keys beside ``keys`` that are only incremented (and read)."""
+    """Additional keys that are only incremented and read."""
     operations_per_s: float = 20.0
     duration_s: float = 30.0
-    """Length of the safety phase; the workload and the faults lie in it."""
+    """Length of the safety phase, which contains the workload and the faults."""
     value_bytes_minimum: int = 16
     value_bytes_maximum: int = 128
     ttl_share: float = 0.0
-    """Share of writes with a time to live."""
+    """Share of writes with a TTL."""
     ttl_minimum_s: float = 1.0
     ttl_maximum_s: float = 10.0
     read_share: float = 0.5
@@ -52,11 +48,11 @@ class Options:
     touch_share: float = 0.0
     increment_share: float = 0.1
     first_factor: int = 0
-    """Copies of what the first namespace beside the default one holds; 0: as many as of everything."""
+    """Replication factor of the first named namespace, or 0 for the cluster's."""
     namespaces: int = 0
-    """Namespaces beside the default one; the keys are dealt out among them all."""
+    """Named namespaces. Keys are spread over them and the default one."""
     tags: int = 0
-    """Different tags there are."""
+    """Number of distinct tags."""
     tag_share: float = 0.0
     """Share of values with tags."""
     fill_share: float = 0.0
@@ -64,53 +60,53 @@ class Options:
     invalidate_share: float = 0.0
     """Share of writes that invalidate: by tag, pattern, version, or all."""
     scan_share: float = 0.0
-    """Share of writes, so to speak, that are scans."""
+    """Share of writes that are replaced by scans."""
     key_orders: bool = False
-    """Scans keep an order of every partition, as the product does of those with thousands of keys."""
+    """Whether scans keep every partition's keys sorted, as they otherwise do only for large partitions."""
     configure_share: float = 0.0
     """Share of writes that change settings of a namespace."""
     last_write_wins: bool = False
-    """Whether most namespaces, the default one among them, begin in this mode, and changes of settings choose one."""
+    """Whether most namespaces, including the default one, start in this mode, and settings changes choose a mode."""
     unnamed_share: float = 0.0
-    """Share of the reads and writes of values that leave their level to the namespace, whose settings say it."""
+    """Share of reads and writes of values that use the namespace's default level."""
     compressing: bool = False
-    """Whether changes of settings say if large values are compressed."""
+    """Whether settings changes turn compression on and off."""
     collection_types: tuple[str, ...] = ()
-    """Types of collections that the run has, by name (``collection_calls``); empty for none."""
+    """The collection types in use (``collection_calls``)."""
     collections: int = 0
     """Keys of each of those types."""
     calls_per_s: float = 5.0
     """Calls on collections, beside all other operations."""
     bulk_share: float = 0.0
-    """Share of the writing calls that bring dozens of members."""
+    """Share of collection writes that add dozens of members."""
     collection_delete_share: float = 0.0
     """Share of the calls that delete the collection instead."""
     collection_ttl_share: float = 0.0
-    """Share of the calls that give the collection another life instead."""
+    """Share of the calls that change the collection's TTL instead."""
     page_members: int = 0
-    """Members of a page of a collection; 0: as the product has it. Never drawn, see ``replaced``."""
+    """Members per collection page, or 0 for the usual size. Never drawn; see ``replaced``."""
     sliding_share: float = 0.0
-    """Share of the values with a time to live whose reads renew it."""
+    """Share of TTLs that are sliding."""
     sessions: int = 0
-    """Users who read and write in sessions, each at whichever client."""
+    """Number of sessions. Each moves between clients."""
     subscribers: int = 0
-    """Hosts that are told of changes to keys."""
+    """Hosts that subscribe to key events."""
     event_queue_limit: int = 8_192
     """Events that wait for one subscriber at one node."""
     event_batch_limit: int = 1_024
     subscription_idle_s: float = 30.0
     subscriber_pause_s: float = 0.0
-    """What a subscriber leaves between two questions until the faults end."""
+    """A subscriber's pause between two polls, until the faults end."""
     near_staleness_s: float = 0.0
     """The bound of a host that reads through a near cache and publishes messages; 0 for no such host."""
     looked_at_one_in: int = 16
-    """Of so many requests a node looks at one to tell which keys are read most."""
+    """A node samples one in this many requests to find hot keys."""
     hot_keys_limit: int = 256
-    """Keys that a node counts for that."""
+    """Keys that a node tracks to find the hot ones."""
     miss_prefixes_limit: int = 1_024
     """Prefixes by which it counts misses."""
     prefix_delimiter: str = ":"
-    """What ends those."""
+    """The delimiter of those prefixes."""
     tag_epochs_limit: int = 50_000
     batches_per_s: float = 0.0
     """Batches a second, with single reads and writes of the same keys among them (``batches``)."""
@@ -137,19 +133,19 @@ class Options:
     storage_limit_bytes: int = 64 * 1024 * 1024
     eviction: str = "lru"
     ghost_share: float = 0.03
-    """Small stores get more, so that what they evicted is remembered for longer than a moment."""
+    """Larger in small stores, so that they remember evictions long enough."""
     hint_target_limit_bytes: int = 64 * 1024 * 1024
     hint_target_limit_count: int = 200_000
     hint_limit_bytes: int = 256 * 1024 * 1024
     hint_lifetime_ms: int = 30 * 60 * 1000
     hint_settle_s: float = 5.0
     tombstone_grace_ms: int = 24 * 60 * 60 * 1000
-    """Tombstones are reaped after this, or after the least grace that hints allow if that is longer."""
+    """The tombstone grace period. It is raised to the minimum that hints require."""
     replica_timeout_ms: int = 500
     read_timeout_ms: int = 1_000
     write_timeout_ms: int = 2_000
     longest_timeout_ms: int = 60_000
-    """Longest timeout that a client may ask for; the least grace of tombstones is above it."""
+    """The longest timeout that a client may request. The minimum grace period exceeds it."""
     operation_id_limit: int = 100_000
     peer_high_water_bytes: int = 32 * 1024 * 1024
     delay_minimum_s: float = 0.0002
@@ -159,7 +155,7 @@ class Options:
     reorder_rate: float = 0.0
     corrupt_rate: float = 0.0
     clock_offset_ms: int = 0
-    """Wall clocks lie within this of the truth, either way."""
+    """The largest error of a wall clock, in either direction."""
     clock_drift_ppm: int = 0
     faults_per_minute: float = 6.0
     fault_kinds: tuple[str, ...] = ()
@@ -173,17 +169,18 @@ class Options:
     young_ms: int = 2_000
     transfer_page_bytes: int = 64 * 1024
     transfer_snapshots: int = 16
-    """Copies that one source gives away at the same time, where they take more than a page."""
+    """Concurrent multi-page state transfers per source."""
     transfer_patience_s: float = 5.0
     hints_wait_s: float = 60.0
     auto_remove_after_s: float = 0.0
     join_undo_after_s: float = 60.0
     change_interval_s: float = 10.0
     healing: bool = True
-    """Whether nodes compare and fill their copies by themselves. Never drawn False: only in scenarios of bugs that this
-    would hide; there hints and one read of each key repair what they can, and a lost memory stays incomplete."""
+    """Whether anti-entropy and state transfer run. Never drawn False: it is for bugs that they would hide. Without
+    them, only hints and one read of each key repair, and a restarted node stays incomplete.
+    """
     drain_limit_s: float = 120.0
-    """All must be well within this after the faults ended: changes ended, hints gone, copies complete and equal."""
+    """Time after the faults within which ring changes finish, hints are delivered and replicas converge."""
 
 
 def factor_of(options: Options, namespace: str) -> int:

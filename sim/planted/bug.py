@@ -1,12 +1,7 @@
-"""A planted bug: a fault in the product that can be switched on, the invariant that must catch it, and where it shows.
+"""Planted bugs, which prove that the checkers can fail.
 
-What: ``Bug`` replaces one method or function of the product (rarely two that belong together) while ``active``; its
-``scenario`` is directed: written so that the bug must show. ``Script`` writes such scenarios.
-
-Invariant: outside ``active`` the product is untouched, whatever happened inside. The same scenario without the bug
-holds, so that it is the bug that is caught and not the scenario.
-
-Why: a judge that was never seen red proves nothing.
+A ``Bug`` patches the product while ``active``, and names the invariant that must catch it. Its directed
+``scenario``, written with ``Script``, must violate that invariant with the bug and hold without it.
 """
 
 from collections.abc import Callable, Iterator
@@ -29,7 +24,7 @@ from ..workload.operations import Operation
 
 @attrs.frozen
 class Patch:
-    """``wrap`` takes the original attribute of ``owner`` (a class or module) and returns what stands there instead."""
+    """``wrap`` takes the original attribute of ``owner`` (a class or module) and returns its replacement."""
 
     owner: Any
     name: str
@@ -47,12 +42,12 @@ class Bug:
     patches: tuple[Patch, ...]
     scenario: Callable[[], Scenario]
     needs: Callable[[Scenario], bool] | None = None
-    """Without which the bug cannot show, whatever happens: a random seed that lacks it counts as tried, unrun."""
+    """The options that the bug requires. A random seed without them counts as tried, and is not run."""
 
 
 @contextmanager
 def active(bug: Bug | None) -> Iterator[None]:
-    """Switch a bug on for the length of a ``with`` block; None switches nothing on."""
+    """Enable a bug within a ``with`` block. None enables nothing."""
     undone: list[tuple[Any, str, Any]] = []
     try:
         for patch in bug.patches if bug is not None else ():
@@ -67,14 +62,14 @@ def active(bug: Bug | None) -> Iterator[None]:
 
 
 def _place(patch: Patch) -> Any:
-    """Return where the attribute is written down: a class may have it from one that it is made of."""
+    """Return the class or module that defines the attribute, which may be a base class."""
     kinds = patch.owner.__mro__ if isinstance(patch.owner, type) else (patch.owner,)
     return next((kind for kind in kinds if patch.name in vars(kind)), patch.owner)
 
 
 @attrs.define
 class Script:
-    """A scenario in the making: fair weather, and exactly what is written down."""
+    """Builds a scenario that has only the given operations and faults."""
 
     options: Options
     operations: list[Operation] = attrs.field(factory=list)
@@ -82,7 +77,7 @@ class Script:
 
     @classmethod
     def of(cls, **fixed: Any) -> "Script":
-        """Begin one for three nodes (or as fixed), whose clients have learnt who owns what."""
+        """Start a scenario, of three nodes by default, whose clients know the topology."""
         plain = {"seed": 1, "faults_per_minute": 0.0, "keys": 1, "counters": 0, "clients": 2}
         script = cls(Options(**(plain | fixed)))
         for client in range(script.options.clients):
@@ -94,7 +89,7 @@ class Script:
         return owners_of(self.options, node_names(self.options), key)
 
     def owners_with(self, joiner: str, key: bytes = b"k0") -> tuple[str, ...]:
-        """Return a key's owners once a joiner has its place, and all others after them, nearest first."""
+        """Return a key's owners after a join, followed by the other nodes in preference order."""
         placement = placement_of(self.options, (*node_names(self.options), joiner))
         return placement.preference(key_hash(key) >> placement.shift)
 
@@ -131,7 +126,7 @@ class Script:
         self.faults.append(Fault(at_s, kind, arguments))
 
     def part(self, begin_s: float, end_s: float, side: list[str]) -> None:
-        """Split these nodes from all others for a while; clients reach everyone."""
+        """Partition these nodes from the others for a while. Clients reach all nodes."""
         self.fault(begin_s, "split", side=side, duration_s=end_s - begin_s)
 
     def disconnect(self, at_s: float, node: str) -> None:
@@ -141,22 +136,22 @@ class Script:
                 self.fault(at_s, "reset", first=node, second=other)
 
     def cut(self, begin_s: float, end_s: float, sources: list[str], targets: list[str]) -> None:
-        """Let nothing from some nodes reach some others for a while."""
+        """Drop traffic in one direction between two groups of nodes for a while."""
         self.fault(begin_s, "cut", sources=sources, targets=targets, duration_s=end_s - begin_s)
 
     def between(self, begin_s: float, end_s: float, some: list[str], others: list[str]) -> None:
-        """Cut both ways between some nodes and some others for a while."""
+        """Drop traffic in both directions between two groups of nodes for a while."""
         self.cut(begin_s, end_s, some, others)
         self.cut(begin_s, end_s, others, some)
 
     def hide(self, begin_s: float, end_s: float, client: int, nodes: list[str]) -> None:
-        """Keep these nodes from one client for a while."""
+        """Make these nodes unreachable for one client for a while."""
         name, duration_s = f"client{client}", end_s - begin_s
         self.fault(begin_s, "cut", sources=[name], targets=nodes, duration_s=duration_s)
         self.fault(begin_s, "cut", sources=nodes, targets=[name], duration_s=duration_s)
 
     def scenario(self, length_s: float = 0.0) -> Scenario:
-        """Return it, as long as its last event asks for, or longer."""
+        """Return the scenario, which lasts at least until its last event."""
         moments = [operation.at_s for operation in self.operations] + [fault.at_s for fault in self.faults]
         last_s = max([0.0, *moments])
         options = attrs.evolve(self.options, duration_s=max(length_s, last_s + 1.0))

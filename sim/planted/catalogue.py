@@ -1,12 +1,7 @@
 """The catalogue of planted bugs.
 
-What: ``BUGS`` lists them by name. ``directed`` runs a bug's own scenario, ``hunt`` also random seeds until one of them
-shows it; ``searched`` does one chunk of a larger hunt.
-
-Invariant: a bug counts as caught only when the invariant that it names is violated; whatever else is violated on the
-way does not count.
-
-Why both: the directed scenario proves the judge, the seeds prove that the draw of scenarios reaches such a place.
+A bug is caught only if the invariant that it names is violated. Its directed scenario tests the checker, and the
+random seeds test that drawn scenarios reach the bug.
 """
 
 from collections.abc import Mapping
@@ -81,7 +76,7 @@ def directed(bug: Bug, *, planted: bool = True) -> Result:
 
 
 def searched(chunk: Chunk) -> Searched:
-    """Do one chunk: some seeds, or (none) the directed scenario."""
+    """Run one chunk of seeds, or the directed scenario if the chunk has none."""
     bug = BUGS[chunk.name]
     if not chunk.count:
         return Searched(chunk, catches(bug, directed(bug)), 0)

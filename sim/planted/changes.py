@@ -1,9 +1,6 @@
-"""Planted bugs in changes of the ring: members that join, leave, are removed and come back.
+"""Planted bugs in joins, leaves and removals.
 
-What: each leaves out one rule of ``dynacache.cluster.placement`` or of ``cluster.rebalance.change`` and its transfers.
-
-Invariant: as in ``bug``. Rules whose breach shows only in rarer schedules are left out one at a time in the model
-(``sim.ring``), which is faster by far and shares no code with the product.
+Rules that matter only in rare schedules are tested by mutations of the much faster model in ``sim.ring``.
 """
 
 from collections.abc import Callable
@@ -36,7 +33,7 @@ def _false(original: Callable[..., Any]) -> Callable[..., bool]:
 
 
 def _one_joins() -> Scenario:
-    """A node takes over partitions of which there is one copy, and is read."""
+    """A node takes over partitions that have one replica, and is then read."""
     script = Script.of(joiners=1, replication_factor=1, **_QUICK)
     script.fault(2.0, "join", node="j1")
     for number in range(24):

@@ -1,8 +1,6 @@
-"""Planted bugs in namespaces with a replication factor of their own.
+"""Planted bugs that use the cluster's replication factor instead of a namespace's.
 
-What: each mistakes the cluster's factor for that of a namespace.
-
-Invariant: as in ``bug``. A namespace of five copies in a cluster of three is where the two differ most.
+The scenarios have a namespace with five replicas where the cluster's factor is three.
 """
 
 from collections.abc import Callable
@@ -18,7 +16,7 @@ from ..runner.run import Scenario
 from .bug import Bug, Patch, Script
 
 _CLUSTERS = 3
-"""The replication factor of a cluster that says nothing else."""
+"""The default replication factor."""
 
 
 def _by_the_cluster(original: Callable[[int, int], int]) -> Callable[[int, int], int]:

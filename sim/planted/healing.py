@@ -1,9 +1,7 @@
-"""Planted bugs in healing: copies that were away, repair, transfers, eviction and the trees.
+"""Planted bugs in repair, state transfer, eviction and Merkle trees.
 
-What: each lets a rule of ``dynacache.repair`` or of what it rests on go unkept. Scenarios are scaled down: hints live
-for three seconds and the grace of tombstones is nine, so an absence beyond both fits into twenty.
-
-Invariant: as in ``bug``.
+The scenarios are scaled down: hints last three seconds and tombstones nine, so an outage that outlasts both fits
+into twenty.
 """
 
 from collections.abc import Callable
@@ -53,7 +51,7 @@ def _none_excluded(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _away_too_long() -> Scenario:
-    """An owner is away while a value is deleted and everybody else forgets it."""
+    """An owner is down while a value is deleted and its tombstones expire."""
     script = Script.of(**_SCALED)
     last = script.owners()[2]
     script.set(0.5, level=4)
@@ -63,7 +61,9 @@ def _away_too_long() -> Scenario:
 
 
 def _late_hint() -> Scenario:
-    """A fallback keeps a write for an owner, and is away until the key has been deleted and forgotten."""
+    """A fallback node keeps a hint, and is unreachable until the key has been deleted and its tombstones have
+    expired.
+    """
     script = Script.of(nodes=5, **_SCALED)
     owners = script.owners()
     fallbacks = [name for name in ("n1", "n2", "n3", "n4", "n5") if name not in owners]
@@ -76,7 +76,7 @@ def _late_hint() -> Scenario:
 
 
 def _reads_while_filled() -> Scenario:
-    """One owner missed writes for longer than they are let in, another lost its memory; strict reads ask these two."""
+    """One owner missed writes for longer than hints last, and another lost its memory. Strict reads ask these two."""
     script = Script.of(hint_settle_s=40.0, exchange_interval_s=60.0)
     first, second, last = owners = script.owners()
     script.part(1.0, 9.0, [last])
@@ -126,7 +126,7 @@ def _more_than_fits() -> Scenario:
 
 
 def _wrong_clock() -> Scenario:
-    """A clock runs a minute ahead while values live that end within it."""
+    """A clock runs a minute ahead while values have less than a minute to live."""
     script = Script.of()
     for step in range(8):
         script.set(0.5 + step / 10, key=b"k%d" % step, ttl_s=30.0)
@@ -183,4 +183,4 @@ BUGS = (
         _wrong_clock,
     ),
 )  # fmt: skip
-"""Bugs in healing."""
+"""Bugs in repair."""

@@ -1,9 +1,7 @@
-"""Planted bugs in replication: quorums, hints, repair, memory that is not complete.
+"""Planted bugs in quorums, hints, read repair and incomplete replicas.
 
-What: each lets a promise of ``dynacache.coordinator`` or ``dynacache.repair`` go unkept while the answer to the client
-stays the same.
-
-Invariant: as in ``bug``. Most scenarios end with the loss of one memory, which is what the acknowledgement was for.
+The client's answer stays the same, so most scenarios end with one node losing its memory, which an acknowledged
+write must survive.
 """
 
 from collections.abc import Callable
@@ -71,7 +69,7 @@ def _one_is_enough(original: Any) -> Any:
 
 
 def _before_it_left() -> Scenario:
-    """What the coordinator sends is held up, and then its memory is lost."""
+    """The coordinator's messages are delayed, and then it loses its memory."""
     script = Script.of()
     first, *others = script.owners()
     script.set(0.5)
@@ -167,7 +165,7 @@ def _loses_memory(scenario: Scenario) -> bool:
 
 
 def _is_strict(scenario: Scenario) -> bool:
-    """Return whether strict writes and strict reads occur: only they promise what a fallback must not stand in for."""
+    """Return whether the run has strict writes and reads, the only ones for which a fallback node must not count."""
     strict = [each for each in scenario.operations if each.arguments.get("level") in (Level.STRICT_QUORUM, Level.ALL)]
     return len({each.kind is OperationKind.GET for each in strict}) == 2
 

@@ -1,12 +1,7 @@
-"""Planted bugs: the rules of ring changes, each broken in whole nodes.
+"""Planted bugs in the rules of ring changes: the fence, joint write sets, SETTLING, N-W+1 sources, and handoff.
 
-What: rules that the model (``sim.ring``) leaves out one at a time are left out of the product here: the fence, joint
-write sets, SETTLING, N-W+1 sources, and that a removed node hands over what it holds.
-
-Invariant: as in ``bug``. Each scenario cuts single pairs of nodes at exact moments, since in open weather a node learns
-of a change within milliseconds and every breach is hidden by that.
-
-Why as well as the model: the model shares no code with the product, so it proves the rules and not that they are built.
+The model in ``sim.ring`` proves these rules, and the bugs here show that the product implements them. Each scenario
+partitions single pairs of nodes at exact times, because gossip otherwise hides a violation within milliseconds.
 """
 
 from collections.abc import Callable
@@ -80,11 +75,11 @@ def _drop_what_is_lost(original: Callable[..., None]) -> Callable[..., None]:
 
 
 class _Joining:
-    """A joiner comes in, while the nodes see each other only in part. The keys are new: a strict read that finds
-    something brings it to a quorum of each set of owners first, and so would hide the breach.
+    """A node joins during a partial network partition.
 
-    It shares its zone with ``last`` alone, so it can only take the place of that one; and can be filled when it sees no
-    other. ``first`` and ``second`` keep their places; ``client0`` reaches the first and the last, ``client1`` the
+    The keys are new, because a strict read that finds a value first repairs a quorum of each owner set, which would
+    hide the bug. The joiner shares its zone only with ``last``, so it replaces that owner and needs no other
+    source. ``first`` and ``second`` remain owners. ``client0`` reaches ``first`` and ``last``, and ``client1`` the
     others.
     """
 
@@ -110,9 +105,9 @@ class _Joining:
 
 
 def _writer_behind() -> Scenario:
-    """A coordinator hears late that an owner leaves; what it writes reaches that one after it was copied.
+    """A coordinator learns late that an owner is leaving, and its write arrives there after the state transfer.
 
-    The owner that stays hears of all and is heard no more, so that the change stops in RETIRING.
+    The remaining owner receives everything but can no longer send, so the change stops in RETIRING.
     """
     script = Script.of(**(_STILL | {"joiners": 0, "nodes": 4}))
     leaver, writer, reader, gainer = node_names(script.options)  # the first and the last share a zone
@@ -134,7 +129,7 @@ def _writer_behind() -> Scenario:
 
 
 def _writer_apart() -> Scenario:
-    """The two owners on one side take writes; the joiner was filled before, and is read with the third."""
+    """The two owners on one side accept writes. The joiner got its data earlier, and is read with the third."""
     story = _Joining()
     script, first, second, last = story.script, story.first, story.second, story.last
     script.between(2.0, 20.0, [first], [second, _JOINER])
@@ -147,7 +142,7 @@ def _writer_apart() -> Scenario:
 
 
 def _reader_behind() -> Scenario:
-    """Two owners that know of the join, and not of its end, are read; the joiner and the third are written."""
+    """Reads go to two owners that have not seen the join finish, and writes to the joiner and the third."""
     story = _Joining()
     script, first, second, last = story.script, story.first, story.second, story.last
     script.between(2.0, 10.0, [_JOINER], [first, second])
@@ -158,14 +153,14 @@ def _reader_behind() -> Scenario:
 
 
 def _filled_from_one() -> Scenario:
-    """One owner missed writes, another lost its memory and is filled; strict reads ask these two."""
+    """One owner missed writes, and another is recovering from a memory loss. Strict reads ask these two."""
     script = Script.of(hint_settle_s=60.0, exchange_interval_s=60.0, young_ms=500)
     names = (b"k%d" % number for number in range(200))
     owners = next(each for each in map(script.owners, names) if each[2] < each[1])
     first, second, last = owners  # of two, the one with the lower name is asked for the lowest partitions
     keys = script.keys_of(owners, 8)
     script.between(1.0, 3.0, [first], [last])
-    script.fault(2.9, "reset", first=first, second=last)  # what is on its way would come after all
+    script.fault(2.9, "reset", first=first, second=last)  # messages in flight would still arrive
     script.between(1.0, 18.0, [second], [last])  # these two would repair each other
     for step, key in enumerate(keys):
         script.set(1.5 + step / 20, key=key, level=_STRICT)
@@ -189,8 +184,10 @@ def _two_memories_lost() -> Scenario:
 
 
 def _removed_while_cut_off() -> Scenario:
-    """An owner is cut off for so long that the others remove it; it alone has what was written. The keys are many: it
-    may hand some over before it hears of its removal."""
+    """The only owner that has some writes is unreachable for so long that the others remove it.
+
+    There are many keys, because it may hand some off before it learns of its removal.
+    """
     script = Script.of(nodes=4, replication_factor=1, auto_remove_after_s=5.0, change_interval_s=0.5)
     owners = script.owners()
     for step, key in enumerate(script.keys_of(owners, 40)):

@@ -1,9 +1,7 @@
-"""Planted bugs in versions: dots, clocks, merging, touches.
+"""Planted bugs in dots, clocks, merging and touches.
 
-What: each breaks one rule of ``dynacache.versioning``, or the use that a coordinator makes of it.
-
-Invariant: as in ``bug``. The scenarios use two clients: client 1 reaches every node and so writes at the first owner,
-client 0 is kept from it for a while and writes at the next one; that makes concurrent versions.
+To create concurrent versions, client 1 writes at the first owner, while client 0 cannot reach it and writes at the
+next one.
 """
 
 from collections.abc import Callable, Mapping
@@ -50,7 +48,7 @@ def _resume_own(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _own_base_resumed() -> Scenario:
-    """The first owner evicts what it alone held, and has the version before it back from another."""
+    """The first owner evicts a version that only it held, and gets the previous version back from another."""
     script = Script.of(hint_settle_s=12.0, healing=False)
     first = script.owners()[0]
     script.hide(0.0, 9.0, 0, [first])

@@ -1,15 +1,11 @@
-"""The ledger of all dots: which were minted where and when, by whom superseded, where they were stored, why they left.
+"""The ledger of every dot: where it was created, what superseded it, where it was stored and why it was removed.
 
-What: ``Ledger.of`` reads the store events of a run in order. A version that a coordinator stores and nobody held before
-is a ``Mint``; what the coordinator's record held and no longer holds is what that mint superseded. Everything that
-comes to or goes from a place (a store, or the hints for one target) is entered with its cause, and what the events do
-not account for is entered as a ``Breach``.
+To a client, a lost write looks like a superseded one. Only the chain of superseding versions tells them apart (I1,
+I3, I4, I14).
 
-Invariant: the ledger is derived from packed records alone, by rules of its own (set algebra on dots and clocks), and
-calls none of the product's merging; so it does not share the product's mistakes.
-
-Why chains: to a client a lost write looks like a superseded one. Only who superseded whom, back to something that still
-lives, expired or was evicted, tells them apart (invariants I1, I3, I4, I14).
+The ledger is derived from the store events, with its own set algebra on dots and clocks, so that it cannot share a
+bug with the product's merge. A *place* is a store, or the hints for one target. A ``Mint`` is a new version stored
+by its coordinator, and a ``Breach`` is an event that no rule explains.
 """
 
 from collections.abc import Iterable, Mapping
@@ -24,21 +20,21 @@ from dynacache.versioning.layout import decode
 from .history import StoreCause, StoreEvent
 
 _FORGETTING = (StoreCause.EXPIRE, StoreCause.DISCARD, StoreCause.INVALIDATE)
-"""Causes for which a place may lawfully forget what it had seen."""
+"""Causes for which a place may forget versions that it has seen."""
 
 _MAKING_WAY = (StoreCause.EVICT, StoreCause.EXPIRE)
-"""Causes for which a record may go between the mint that follows it and the put of what was minted."""
+"""Causes that may remove a record between the creation of its successor and the put."""
 
 _WRITER_OFFSETS = frozenset(times * WRITER_STEP % 2**31 for times in range(16))
 _FLOOR: Actor = (0, 0)
-"""The key under which a pruned clock holds its floor."""
+"""The key under which a pruned clock holds its pruning horizon."""
 
 Name = tuple[bytes, Dot]
-"""A dot of a key. Actors are unique in a cluster, but a base is not unique among the keys of a broken one."""
+"""A key and a dot. The dot alone is not unique if the cluster has a bug."""
 
 
 class Seen(NamedTuple):
-    """What a record knows to have been: a version vector, and single dots that a change of a collection brought."""
+    """A record's causal history: a version vector, and single dots from collection deltas."""
 
     clock: Mapping[Actor, int]
     cloud: frozenset[Dot] = frozenset()
@@ -49,34 +45,34 @@ _NOTHING_SEEN = Seen({})
 
 @attrs.frozen
 class Mint:
-    """A version came into being."""
+    """A new version."""
 
     event: StoreEvent
     dot: Dot
     version: Version
     superseded: tuple[Dot, ...]
-    """What its coordinator held and replaced by it."""
+    """The versions that it replaced at its coordinator."""
     beyond: tuple[Dot, ...]
-    """What it covers beside that, and what the coordinator held had not covered: known from a context."""
+    """Further versions that it covers because of the client's context."""
     beside: tuple[Dot, ...]
-    """What lives on beside it in the coordinator's record."""
+    """Its siblings in the coordinator's record."""
     is_rewrite: bool = False
     """The coordinator repeated its own write, with the same value and expiry, above a version a replica reported."""
 
 
 @attrs.frozen
 class Change:
-    """A dot came to a place, or left it."""
+    """A dot was added to a place or removed from it."""
 
     event: StoreEvent
     dot: Dot
     lawful: bool = True
-    """Of a departure: whether what was stored instead covers the dot."""
+    """For a removal, whether the new record covers the dot."""
 
 
 @attrs.frozen
 class Breach:
-    """Something that no rule accounts for."""
+    """An event that no rule explains."""
 
     invariant: str
     key: bytes
@@ -92,7 +88,7 @@ class Ledger:
     arrivals: dict[Name, list[Change]] = attrs.field(factory=dict)
     departures: dict[Name, list[Change]] = attrs.field(factory=dict)
     superseders: dict[Name, list[Dot]] = attrs.field(factory=dict)
-    """By whom a dot was superseded, first hand."""
+    """The versions that directly superseded each dot."""
     life_ms: dict[Name, int] = attrs.field(factory=dict)
     """The longest expiry that a dot was ever given, 0 for never."""
     expiries_ms: dict[Name, set[int]] = attrs.field(factory=dict)
@@ -104,7 +100,7 @@ class Ledger:
     _floors: dict[bytes, int] = attrs.field(factory=dict)
     _forms: dict[Name, Version] = attrs.field(factory=dict)
     _made_way_s: dict[tuple[str, str, bytes], float] = attrs.field(factory=dict)
-    """When a record last made way in a place: (node, place, key) to the moment."""
+    """When a record was last removed to make room, by (node, place, key)."""
     _decoded: dict[bytes, tuple[Mapping[Dot, Version], Seen]] = attrs.field(factory=dict)
 
     @classmethod
@@ -121,7 +117,7 @@ class Ledger:
         return self._dots.get(key, [])
 
     def ancestors(self, key: bytes, dot: Dot) -> set[Dot]:
-        """Return all that a version superseded, first hand or through others."""
+        """Return everything that a version superseded, directly or indirectly."""
         found: set[Dot] = set()
         left = [dot]
         while left:
@@ -133,7 +129,7 @@ class Ledger:
         return found
 
     def successors(self, key: bytes, dot: Dot) -> set[Dot]:
-        """Return all that superseded a version, first hand or through others."""
+        """Return everything that superseded a version, directly or indirectly."""
         found: set[Dot] = set()
         left = [dot]
         while left:
@@ -143,11 +139,11 @@ class Ledger:
         return found
 
     def left_by(self, key: bytes, dot: Dot, cause: StoreCause) -> int:
-        """Return how many nodes a dot left for this cause."""
+        """Return how many nodes removed a dot for this cause."""
         changes = self.departures.get((key, dot), [])
         return len({change.event.node_id for change in changes if change.event.cause is cause})
 
-    # Inside
+    # Internals
 
     def _read(self, event: StoreEvent) -> None:
         before, had_seen = self._decode(event.before)
@@ -179,7 +175,7 @@ class Ledger:
             self._made_way_s[event.node_id, event.place, event.key] = event.at_s
 
     def _prune(self, key: bytes, gone: Mapping[Dot, Version], after: Mapping[Dot, Version], seen: Seen) -> None:
-        """Enter what the first node to raise a floor dropped: siblings that lost, and cells added to an older one."""
+        """Record what pruning first dropped: losing siblings, and counter cells folded into an older one."""
         for dot, version in gone.items():
             for heir, kept in after.items():
                 is_sum = version.kind == kept.kind == COUNTER and heir < dot and _is_pruned(seen, heir)
@@ -195,7 +191,7 @@ class Ledger:
         return (dot[0][1] - event.incarnation) % 2**31 in _WRITER_OFFSETS or dot[0][0] == event.incarnation
 
     def _meet(self, event: StoreEvent, dot: Dot, version: Version, new_here: bool) -> None:
-        """A dot has one version for ever; only its life may be raised, and it may expire."""
+        """Check that a dot's version never changes. It may only get a later expiry, or expire."""
         name = (event.key, dot)
         known = self._forms.get(name)
         if known is None:
@@ -240,11 +236,10 @@ class Ledger:
             self.superseders.setdefault((key, each), []).append(dot)
 
     def _held_more(self, event: StoreEvent) -> bool:
-        """Return whether a coordinator may have held more of its own when it minted than its put found in this place.
+        """Return whether a coordinator may have held more of its own versions than its put found in this place.
 
-        A stand-in goes on from any hint that it keeps of the key, so also from one for another owner. And what is
-        stored may first have made the record go that it follows, in the same moment: it had expired, or a batch, which
-        mints all its versions before it makes room for them, evicted it.
+        A fallback node continues from any hint for the key, even one for another owner. The previous record may
+        also have been removed in the same turn: it expired, or a batch evicted it after creating all its versions.
         """
         made_way_s = self._made_way_s.get((event.node_id, event.place, event.key))
         return bool(event.place) or (event.before is None and made_way_s == event.at_s)
@@ -296,12 +291,12 @@ def covered(seen: Seen, dot: Dot) -> bool:
 
 
 def _is_pruned(seen: Seen, dot: Dot) -> bool:
-    """Return whether a dot's actor was born before the floor of a clock."""
+    """Return whether a dot's actor is older than a clock's pruning horizon."""
     return 0 < dot[0][0] < seen.clock.get(_FLOOR, 0)
 
 
 def dots_of(record: bytes | None) -> tuple[Dot, ...]:
-    """Return the dots that live in a record."""
+    """Return the dots of a record's current versions."""
     return () if record is None else tuple(decode(record).dots)
 
 

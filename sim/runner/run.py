@@ -1,17 +1,11 @@
-"""One run: a cluster is born, lives through its faults, is healed, and is judged.
+"""One simulator run, from a seed (``run``) or from a given scenario (``run_scenario``).
 
-What: ``run`` takes a seed and draws everything; ``run_scenario`` takes options, operations and faults that somebody
-chose (shrinking, planted bugs, regression seeds). Both return a ``Result``.
+The phases are: bootstrap; safety, with the workload and faults; the end of all faults; convergence
+(``world.rest``); a read of every key at level all, which must find nothing to repair; and the checkers.
 
-Phases: birth; safety, with workload and faults; faults end (network whole, clocks right, everybody started); the
-cluster comes to rest by itself (``world.rest``); nothing moves any more; every key is read once at level all, which
-finds nothing to repair; then all checkers judge the evidence.
-
-Invariant: a pure function of its arguments and the code. The trace hash says so: the same seed gives the same hash in
-every process.
-
-Verdicts: ``held``; ``violated``, with at least one violation; ``unknown`` where the run could not come to a judgement,
-because the cluster was never born, never settled though nothing was wrong any more, or a judge gave up its search.
+A run is a pure function of its arguments, so a seed has the same trace hash in every process. The verdict is
+``held``, ``violated`` or ``unknown``. It is unknown if the cluster never formed or never settled, or if a checker
+gave up its search.
 """
 
 import traceback
@@ -45,14 +39,14 @@ _BIRTH_LIMIT_S = 90.0
 _SETTLE_LIMIT_S = 60.0
 _REST_S = 3.0
 _CLOCKWORK_S = 20.0
-"""What happens by the clock, such as expiry or the retirement of an invalidation, reaches all nodes within this."""
+"""Timed events, such as expiry or the retirement of an invalidation, reach all nodes within this."""
 _INSTANT_S = 0.01
-"""Many nodes that compare twice a second are seldom between two questions all at once (seed 2269)."""
+"""A large cluster with frequent anti-entropy is rarely idle on all nodes at once."""
 _LONGEST_REST_S = 12.0
 _EXCHANGES_S = 4.5
-"""Two nodes compare once in two exchange intervals, a tenth more or less; so this many see each ask at least once."""
+"""Two nodes compare once in two intervals, with 10% jitter, so each starts at least once in this time."""
 _TELLING_LIMIT_S = 20.0
-"""Subscribers have heard of everything within this, however long they had to wait before they tried again."""
+"""Subscribers receive every event within this time, including their longest backoff."""
 _FINAL_NUMBER = 1_000_000
 """Final reads are numbered from here."""
 
@@ -61,7 +55,7 @@ Judge = Callable[[Evidence], Sequence[Violation]]
 
 @attrs.frozen
 class Scenario:
-    """All that decides a run."""
+    """Everything that determines a run."""
 
     options: Options
     operations: tuple[Operation, ...]
@@ -70,7 +64,7 @@ class Scenario:
 
 @attrs.frozen
 class Result:
-    """What became of one run."""
+    """The result of one run."""
 
     seed: int
     verdict: str
@@ -82,7 +76,7 @@ class Result:
     operations: int
     events: int
     reason: str = ""
-    """Why the verdict is unknown, or what left a core."""
+    """Why the verdict is unknown, or the exception that a core raised."""
     evidence: Evidence | None = attrs.field(default=None, repr=False)
 
     @property
@@ -120,7 +114,7 @@ def run(seed: int, *, keep: bool = False, **fixed: Any) -> Result:
 
 
 def run_scenario(scenario: Scenario, *, keep: bool = False, judge: Judge | None = None) -> Result:
-    """Run a scenario; ``judge`` takes the place of all checkers."""
+    """Run a scenario. ``judge`` replaces all checkers."""
     with replaced(scenario.options):
         return _run(scenario, keep, judge)
 
@@ -149,7 +143,7 @@ def _run(scenario: Scenario, keep: bool, judge: Judge | None) -> Result:
 
 
 def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
-    """Go through the phases; return why no judgement is possible (empty), and what was seen of the end."""
+    """Run the phases. Return why the run cannot be checked (empty if it can), and the final observations."""
     options = scenario.options
     world.begin(scenario.faults)
     if any(fault.at_s < 0 for fault in scenario.faults):
@@ -202,7 +196,7 @@ def _live(world: World, scenario: Scenario) -> tuple[str, dict[str, Any]]:
 
 
 def _rest_s(options: Options) -> float:
-    """Return how long to look at a cluster at rest: every node asks every other one, where that is not too long."""
+    """Return how long to observe an idle cluster: until every pair has compared, up to a limit."""
     return min(_LONGEST_REST_S, max(_REST_S, _EXCHANGES_S * options.exchange_interval_s))
 
 
@@ -255,15 +249,15 @@ def _final_reads(history: Sequence[OperationRecord]) -> tuple[OperationRecord, .
 
 
 def _judge(world: World, evidence: Evidence, judge: Judge | None) -> tuple[tuple[Violation, ...], str]:
-    """Return what is violated, and what could not be judged (empty if everything was)."""
+    """Return the violations, and what could not be checked."""
     if world.error is not None:
         trace = "".join(traceback.format_exception(world.error)[-3:])
         return (Violation("P10", None, f"{world.failure}\n{trace}"),), ""
     if not world.safety_began_s:
-        return (), ""  # there never was a cluster to judge
+        return (), ""  # the cluster never formed
     if judge is not None:
         return tuple(judge(evidence)), ""
-    from ..checkers import check_all, undecided  # the checkers know runs no more than runs know checkers
+    from ..checkers import check_all, undecided  # runs and checkers do not depend on each other
 
     return tuple(check_all(evidence)), undecided(evidence)
 

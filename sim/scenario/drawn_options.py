@@ -1,16 +1,12 @@
-"""The options of a seed: every one is another cluster, another workload, other weather.
+"""Draws the options of a run from its seed (swarm testing).
 
-What: ``draw`` draws each field of ``Options`` from its own stream, and takes any of them fixed.
+Bugs appear where limits are small, timeouts tight and mixes lopsided, so every seed gets another configuration.
+Rates are often zero. Each field has its own random stream, so ``--seed 17 --nodes 3`` is seed 17 with three nodes.
+Related fields stay consistent: the replication factor is at most the number of nodes.
 
-Invariant: fixing one field changes no other field's draw, so ``--seed 17 --nodes 3`` is seed 17 with three nodes. The
-fields are in range together: the replication factor is at most the number of nodes.
-
-Why draws instead of one good configuration: bugs live where limits are small, timeouts tight and mixes lopsided
-(swarm testing). Rates are drawn to be zero often, so that some runs show what is clean without them.
-
-A few runs are *absences*: long, on a quiet network, with machines that stay away for most of a minute. Only there do
-suspicions run out unexcused, hints grow old and tombstones outlive their grace. In half of the runs time is *scaled*:
-hints live for seconds, and the grace of tombstones is little more, so that any long fault is an absence beyond both.
+A few runs are *absences*: long, on a quiet network, with machines down for most of a minute. Only there do
+suspicions time out unexcused, hints age and tombstones outlive their grace period. Half of the runs are *scaled*:
+hints and tombstones last only seconds, so that any long fault outlasts both.
 """
 
 from typing import Any, Final
@@ -27,8 +23,7 @@ _HOT_KEYS_SHARE: Final = 0.03
 _ROOMY_STORE_BYTES: Final = 1024 * 1024
 """A store in which the empty tables of another replication factor have room."""
 _SMALL_STORE_BYTES: Final = 160_000
-"""A store of which the empty tables take a good part (just under a half at 128 partitions, the most that the product
-accepts); what is written into it is often drawn to be too much."""
+"""A store whose empty tables take nearly half of it at 128 partitions, the most allowed. It often overflows."""
 _LEVELS: Final = [
     ((Level.QUORUM, Level.QUORUM), 5.0),
     ((Level.STRICT_QUORUM, Level.STRICT_QUORUM), 3.0),
@@ -38,15 +33,15 @@ _LEVELS: Final = [
     ((Level.QUORUM, Level.STRICT_QUORUM), 0.5),
     ((Level.STRICT_QUORUM, Level.QUORUM), 0.5),
 ]
-"""Levels of writes and reads: what is promised, is promised to those who use levels that fit each other."""
+"""Write and read levels. The guarantees apply only to matching pairs."""
 _COLLECTION_TYPES: Final = ("set", "hash", "sorted_set", "list", "bitmap", "hyperloglog", "mixed")
-"""The last is a key that is asked for as several of them."""
+"""The last stands for a key that is used as several types."""
 _KIND_SHARES: Final = {"crash": 1.4, "split": 1.2}
-"""How much likelier than others a kind of fault is to be among those of a run."""
+"""Relative probabilities that a run includes a fault kind."""
 
 
 def draw(seed: int, **fixed: Any) -> Options:
-    """Return the options of a seed, with these fields fixed; raises TypeError for a name that is none."""
+    """Return a seed's options, with these fields fixed. Raises TypeError for an unknown field."""
     draws = Draws(seed)
     drawn: dict[str, Any] = {"seed": seed}
     for part in (_cluster, _workload, _limits, _weather, _hot_keys):
@@ -176,7 +171,7 @@ def _invalidates(draws: Draws) -> bool:
 
 
 def _settings(draws: Draws) -> dict[str, Any]:
-    """In two runs of five settings change; namespaces of their own are in those and in some that invalidate."""
+    """Two in five runs change settings. These, and some that invalidate, have named namespaces."""
     share = _stream(draws, "configure_share").weighted([(0.0, 3), (0.02, 1), (0.06, 1)])
     namespaces = _stream(draws, "namespaces").choice([0, 0, 1, 2]) if _invalidates(draws) else 0
     if share:
@@ -187,8 +182,7 @@ def _settings(draws: Draws) -> dict[str, Any]:
 
 
 def _wide_settings(draws: Draws) -> dict[str, Any]:
-    """In half of the runs whose settings change, some say what becomes of concurrent writes, at which level requests
-    are served that name none, and whether values are compressed. All others are as if nobody could say so."""
+    """Half of the runs that change settings also change the mode, the default levels and compression."""
     if not _stream(draws, "wide settings").chance(0.5):
         return {}
     return {
@@ -199,7 +193,7 @@ def _wide_settings(draws: Draws) -> dict[str, Any]:
 
 
 def _subscribers(draws: Draws) -> dict[str, Any]:
-    """In some runs somebody follows what happens to keys, here and there more slowly than it happens."""
+    """Some runs have subscribers to key events, a few of them too slow to keep up."""
     count = _stream(draws, "subscribers").weighted([(0, 5), (1, 2), (2, 1)])
     if not count:
         return {}
@@ -213,7 +207,7 @@ def _subscribers(draws: Draws) -> dict[str, Any]:
 
 
 def _counting(draws: Draws) -> dict[str, Any]:
-    """What nodes count of requests changes nothing else, so its limits are small in most runs."""
+    """Request statistics affect nothing else, so their limits are small in most runs."""
     return {
         "looked_at_one_in": _stream(draws, "looked_at_one_in").choice([16, 1, 1]),
         "hot_keys_limit": _stream(draws, "hot_keys_limit").choice([256, 2, 5]),
@@ -223,7 +217,7 @@ def _counting(draws: Draws) -> dict[str, Any]:
 
 
 def _collections(draws: Draws) -> dict[str, Any]:
-    """A third of the runs have collections, of some types, in few keys; in some they grow large, or end."""
+    """A third of the runs have a few collections. In some they grow large, or are deleted or expire."""
     if not _stream(draws, "collections").chance(0.35):
         return {}
     types = _stream(draws, "collection_types").sample(_COLLECTION_TYPES, _stream(draws, "type count").integer(1, 4))
@@ -280,7 +274,7 @@ def _weather(draws: Draws) -> dict[str, Any]:
 
 
 def _intervals(draws: Draws) -> dict[str, Any]:
-    """Return intervals short enough for a run; and in half of them lives so short that any long fault outlasts them."""
+    """Return intervals that fit a run. In half of the runs, any long fault outlasts hints and tombstones."""
     intervals: dict[str, Any] = {
         "exchange_interval_s": _stream(draws, "exchange_interval_s").choice([0.5, 1.0, 1.5]),
         "walk_interval_s": _stream(draws, "walk_interval_s").choice([5.0, 20.0, 600.0]),
@@ -316,7 +310,7 @@ def _ghost_share(draws: Draws) -> float:
 
 
 def _eviction(draws: Draws) -> str:
-    """Return a policy; whether it evicts at all is drawn as it always was, and which one apart from that."""
+    """Draw whether to evict, and the policy from a separate stream."""
     if _stream(draws, "eviction").weighted([(True, 4), (False, 1)]):
         return _stream(draws, "policy").weighted([("s3fifo", 3), ("lru", 2), ("lfu", 1), ("ttl", 1), ("random", 1)])
     return "noeviction"

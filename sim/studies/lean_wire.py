@@ -1,14 +1,10 @@
-"""Real nodes on a wire that only carries and counts: for costs of an operation, and for its timing.
+"""Real nodes on a lossless network that measures the cost and timing of operations.
 
-What: ``LeanWire`` runs N founders whose frames cross as packed bytes after a delay that a function gives, in order on
-each connection. Nothing is lost and nobody fails. Every turn of a node is metered by its part in the operation: taking
-the client's frame (``coordinate``), serving the coordinator (``replica``), taking the replicas' answers (``complete``),
-all else (``housekeeping``).
+Frames cross as packed bytes, in order, after a given delay. Each turn is metered as ``coordinate`` (the client's
+frame), ``replica`` (serving the coordinator), ``complete`` (the replicas' answers) or ``housekeeping``. A turn
+includes decoding and encoding, but not sockets and the scheduler.
 
-Invariant: without a clock it is a pure function of its arguments. A turn's cost includes decoding what arrived and
-encoding what leaves, as in a real process, and excludes sockets and the scheduler.
-
-Why not ``sim.world``: that one breaks things and keeps a record for judges, and its price would be measured too.
+``sim.world`` is not used, because the cost of its fault injection and recording would be measured too.
 """
 
 import math
@@ -84,8 +80,7 @@ class LeanWire:
         self.meter = Meter()
 
     def ask(self, name: str, messages: list[Message]) -> list[int]:
-        """Send client messages (kind first, then the fields after the request id) to a node in one frame, now; return
-        their request ids."""
+        """Send client messages (without request ids) to a node in one frame, and return their request ids."""
         first = self._next_rid
         self._next_rid += len(messages)
         numbered = [[message[0], first + offset, *message[1:]] for offset, message in enumerate(messages)]

@@ -19,24 +19,24 @@ from ..recording.evidence import NodeReport
 
 
 def reads_collection(message: Message) -> bool:
-    """Tell whether a request asks something of a collection and changes nothing."""
+    """Return whether a request is a read-only collection call."""
     return message[0] == CALL and not OPERATIONS[message[3]].writes
 
 
 @attrs.define(eq=False, repr=False)
 class Counts:
-    """The truth about one process."""
+    """The true counts of one process."""
 
     node: Node
     halved_s: float
-    """When everything that was read last began to weigh half."""
+    """When the read counts were last halved."""
     missed: Counter[tuple[bytes, int]] = attrs.field(factory=Counter)
     """By key and reason."""
     read: Counter[bytes] = attrs.field(factory=Counter)
     reads: int = 0
     requests: int = 0
     window_s: float = 0.0
-    """What the reads before ``halved_s`` stand for."""
+    """The period that the reads before ``halved_s`` represent."""
 
     def add_requests(self, messages: list[Message]) -> None:
         """Count a client's batch."""
@@ -50,7 +50,7 @@ class Counts:
         self.missed.update((without_factor(miss[0]), miss[3]) for miss in misses)
 
     def halve(self) -> None:
-        """Let everything read so far weigh half."""
+        """Halve the read counts."""
         now_s = self.node.turn.now_s
         self.window_s = (self.window_s + now_s - self.halved_s) / 2
         self.halved_s = now_s
@@ -58,7 +58,7 @@ class Counts:
         self.reads >>= 1
 
     def report(self, node_id: str) -> NodeReport:
-        """Return what the node tells now, and what is so."""
+        """Return the node's reports and the true counts."""
         node = self.node
         return NodeReport(
             node_id=node_id,

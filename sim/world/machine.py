@@ -45,9 +45,9 @@ from .traffic import send_effects
 
 _LAG_NOTICE_S = 0.05
 _EXIT_S = 0.05
-"""From the end of a graceful stop to the end of the process: what was sent leaves."""
+"""The time from a graceful stop to the exit, in which pending output is sent."""
 _SUPERVISOR_S = 2.0
-"""A process that ended by itself is started again after this."""
+"""The delay before a process that exited by itself is restarted."""
 
 
 @attrs.define(eq=False, repr=False)
@@ -62,7 +62,7 @@ class Machine:
     recorder: Recorder
     table_changed: Callable[["Machine", Node], None]
     failed: Callable[["Machine", BaseException], None]
-    """Called when an exception left the core."""
+    """Called when the core raises an exception."""
     clock: WallClock = attrs.field(factory=WallClock)
     process: Process | None = None
     paused: bool = False
@@ -84,7 +84,7 @@ class Machine:
     _orphans: list[End] = attrs.field(factory=list)
 
     def __attrs_post_init__(self) -> None:
-        """Stand at the network."""
+        """Attach to the network."""
         self.name = self.settings.name
         self.network.hosts[self.settings.address] = self
         if self.config.persistence.data_dir:
@@ -95,7 +95,7 @@ class Machine:
         """The core that runs here now."""
         return self.process.node if self.process is not None else None
 
-    # Lives
+    # Process lifecycle
 
     def start(self, bootstrap: Bootstrap | None = None) -> None:
         """Start a process, unless one runs. ``bootstrap`` is given for one that changes to another cluster."""
@@ -111,7 +111,7 @@ class Machine:
             bootstrap = bootstrap_of(settings, incarnation)
             bootstrap.is_durable = self.disk is not None
         else:
-            bootstrap.incarnation = incarnation  # the nonces of a life are drawn by it
+            bootstrap.incarnation = incarnation  # it seeds the process's nonces
         if self.disk is not None:
             self._logged = Logged(self.disk, self.heap, self.recorder, bootstrap, lambda: self.disk_extra_s, self._soon)
         hellos = Hellos(settings, self.draws, bootstrap)
@@ -123,7 +123,7 @@ class Machine:
         self._tend_bootstrap()
 
     def crash(self, silent: bool = False, tamper: Callable[[Disk], None] | None = None) -> None:
-        """Kill the process; ``silent``: as if the power went, so that nobody is told. ``tamper`` harms the disk."""
+        """Kill the process. ``silent`` is a power failure, which peers do not notice. ``tamper`` damages the disk."""
         self._is_tampered |= tamper is not None and self.process is not None
         process = self._end("crashed")
         if process is None:
@@ -140,12 +140,12 @@ class Machine:
                 self.heap.after(UNACKNOWLEDGED_LIMIT_S, self.network.break_stream, other)
         else:
             for other in others:
-                # The kernel of the dead process says so behind what was sent.
+                # The kernel closes the dead process's streams after their pending output.
                 if other.other is not None:
                     self.network.send(other.other, None)
 
     def _power_on(self) -> None:
-        """The machine of a silent crash is back: streams of before are refused from now on."""
+        """Power on after a silent crash. Earlier streams are refused from now on."""
         self.network.silent.discard(self.name)
         orphans, self._orphans = self._orphans, []
         for other in orphans:
@@ -153,7 +153,7 @@ class Machine:
                 self.network.send(other.other, None)
 
     def stop(self, within_s: float) -> None:
-        """Ask the node to stop without giving up its place."""
+        """Ask the node to stop without leaving the ring."""
         process = self.process
         if process is None or process.stopping:
             return
@@ -167,13 +167,13 @@ class Machine:
         self.heap.after(within_s + 2.0, self._exit, process)
 
     def pause(self) -> None:
-        """Let the process stand still."""
+        """Suspend the process."""
         if not self.paused:
             self.paused = True
             self.recorder.machine(self.name, "paused")
 
     def resume(self) -> None:
-        """Let it go on, late for everything."""
+        """Resume the process."""
         if self.paused:
             self.paused = False
             self.recorder.machine(self.name, "resumed")
@@ -206,7 +206,7 @@ class Machine:
         self.recorder.machine(self.name, kind, process.incarnation, **detail)
         return process
 
-    # The network's side
+    # Network callbacks
 
     def accept(self, end: End) -> bool:
         """Take a stream, if a process listens."""
@@ -217,7 +217,7 @@ class Machine:
         return True
 
     def arrived(self, end: End, data: bytes | None) -> None:
-        """Take what came on a stream, now or when the process has time."""
+        """Handle stream data, now or when the process is free."""
         if self.process is None:
             return
         self.recorder.delivered(self.settings.index, 1 if data else 0, end.number, data or b"")
@@ -229,7 +229,7 @@ class Machine:
         self._turn()
 
     def datagram(self, payload: bytes, address: Address) -> None:
-        """Take a datagram likewise."""
+        """Handle a datagram, now or when the process is free."""
         process = self.process
         if process is None or process.node is None:
             return
@@ -318,7 +318,7 @@ class Machine:
             self.heap.at(due_s, self._wake, process, due_s)
 
     def _wake(self, process: Process, wake_s: float) -> None:
-        """A deadline has come; one that was overtaken is ignored."""
+        """Handle a deadline, unless it was superseded."""
         if self.process is not process or process.wake_s != wake_s:
             return
         if self.paused or self._busy_until_s > self.heap.now_s:
@@ -364,7 +364,9 @@ class Machine:
             return
         bootstrap, now_s = process.bootstrap, self.heap.now_s
         if not self.paused:
-            if bootstrap.next_cluster is not None:  # the server replaces its node; a new life loses the same
+            if (
+                bootstrap.next_cluster is not None
+            ):  # the server replaces its node, which loses the same state as a restart
                 self.recorder.coverage["a node changed to the other half of a split cluster"] += 1
                 self.crash(tamper=Disk.wipe)
                 bootstrap.rejoin()

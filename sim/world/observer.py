@@ -25,7 +25,7 @@ _IS_BATCH_AT = 7
 
 @attrs.define(eq=False, repr=False)
 class Observer:
-    """What the observed classes of one process share: what each place holds."""
+    """The observed state of one process."""
 
     node_id: str
     node: Node
@@ -34,12 +34,12 @@ class Observer:
     """What clients ask of the node, if that is counted."""
     held: dict[tuple[str, bytes], bytes] = attrs.field(factory=dict)
     refused: set[bytes] = attrs.field(factory=set)
-    """Keys of which the store has refused a merge for want of room, and has not changed since."""
+    """Keys whose merge the store refused for lack of room, and that have not changed since."""
     witnessed: set[int] = attrs.field(factory=set)
     """The fingerprints among them that this store was asked to remember."""
 
     def changed(self, place: str, key: bytes, after: bytes | None, cause: StoreCause) -> None:
-        """Tell one change; nothing is told when the record is the one that was held."""
+        """Record a change, unless the record is the same as before."""
         held = self.held
         name = (place, key)
         if self.refused and not place:
@@ -56,22 +56,24 @@ class Observer:
         self._tell(place, key, before, after, cause)
 
     def replaced(self, key: bytes, record: bytes, cause: StoreCause) -> None:
-        """Tell a replacement, and before it, if what was replaced had ended, its expiry: a plain value stays in the
-        store until its second, and what comes after its expiry follows nothing."""
+        """Record a replacement, preceded by an expiry if the old record had expired.
+
+        An expired value stays in the store for up to a second, and a write in that time does not supersede it.
+        """
         held = self.held.get(("", key))
         if held is not None and packed.clean(held, self.node.turn.now_ms) is None:
             self.changed("", key, None, StoreCause.EXPIRE)
         self.changed("", key, record, cause)
 
     def note_witnessed(self, versions: Iterable[tuple[int, int, int, int, bool]]) -> None:
-        """Take note of what repair asked of a full store (seed 4225)."""
+        """Record a version that repair asked a full store to remember."""
         for fingerprint, _, time, _, _ in versions:
             self.witnessed.add(fingerprint)
             self.recorder.witnessed.setdefault(fingerprint, set()).add(time)
 
     @contextmanager
     def unless_refused(self, key: bytes) -> Iterator[None]:
-        """Take back what is told within when the store refuses it in the end."""
+        """Discard the events recorded in this block if the store refuses the write."""
         events, held = self.recorder.store_events, self.held.get(("", key))
         told = len(events)
         try:
@@ -84,14 +86,14 @@ class Observer:
             raise
 
     def lost(self, cause: StoreCause = StoreCause.LOST) -> None:
-        """Tell that the process is gone with its memory."""
+        """Record that the process has lost its memory."""
         for (place, key), record in self.held.items():
             self._tell(place, key, record, None, cause)
         self.held.clear()
         self.recorder.reports += self.reports()
 
     def reports(self) -> list[NodeReport]:
-        """Return what the node tells now of its hot keys and misses, if that is counted."""
+        """Return the node's reports of hot keys and misses, if they are tracked."""
         return [] if self.counts is None else [self.counts.report(self.node_id)]
 
     def _tell(self, place: str, key: bytes, before: bytes | None, after: bytes | None, cause: StoreCause) -> None:
@@ -128,13 +130,13 @@ class Observer:
         self.recorder.batches.append(BatchTaken(begin_sequence, end_sequence, self.node_id, hint_for or "", brought))
 
     def discarded(self, key: bytes, count: int) -> None:
-        """Tell that the store counted values that lost their place to a concurrent write."""
+        """Record values that the store discarded in favor of a concurrent write."""
         sequence = self.recorder.next_sequence()
         self.recorder.discarded.append(Discarded(sequence, self.node_id, without_factor(key), count))
         self.recorder.coverage["a value lost its place to a concurrent one"] += count
 
     def answered_stale(self, record: bytes, cutoff: int) -> None:
-        """Take note of what a reader is to believe of a stale copy's answer, if that is a part of it (seed 307)."""
+        """Record a stale replica's answer, if the reader may trust only part of it."""
         believed = packed.since(record, cutoff)
         if believed is not None and believed is not record:
             sequence = self.recorder.next_sequence()
@@ -142,14 +144,14 @@ class Observer:
                 self.recorder.without_context.setdefault(dot, sequence)
 
     def catalogued(self, name: bytes, stamp: int, value: bytes) -> None:
-        """Tell that the node took an entry into its catalogue."""
+        """Record a new entry in the node's catalogue."""
         sequence, at_s = self.recorder.stamp()
         incarnation = self.node.local.issuer.incarnation
         event = CatalogueEvent(sequence, at_s, self.node_id, incarnation, name, stamp, value)
         self.recorder.catalogue.append(event)
 
     def happened(self, change: int, key: bytes) -> None:
-        """Tell that there was an event for subscribers; with an empty key, whether there are any."""
+        """Record a key event, or with an empty key whether there are subscribers."""
         sequence, at_s = self.recorder.stamp()
         incarnation = self.node.local.issuer.incarnation
         event = KeyHappening(

@@ -1,12 +1,6 @@
-"""What an operator does to a node: asks it for something, and starts its process with another setting.
+"""Operator commands, called directly on a node between two turns.
 
-What: ``command`` calls a running node between two of its turns and performs what comes of it, as a command from a
-client would within one; ``wants_to_join`` has the next process of a machine take a place in the ring.
-
-Invariant: what the node refuses, and what a paused process is asked, changes nothing.
-
-Why not over a connection: what is tested is the change of the ring, under any network; the way of the operator's
-request to the node has tests of its own.
+They bypass the network, so that ring changes can be tested under any fault. The admin protocol has its own tests.
 """
 
 from collections.abc import Callable
@@ -21,7 +15,7 @@ from .machine import Machine
 
 
 def command(machine: Machine, what: Callable[[Node], None]) -> bool:
-    """Ask a machine's node for something; False where none runs, it stands still, it is stopping or it refuses."""
+    """Run a command on a machine's node. Return False if the node is down, paused or stopping, or refuses."""
     process = machine.process
     if process is None or process.node is None or machine.paused or process.node.closing.is_ending:
         return False

@@ -1,12 +1,8 @@
-"""A machine's outbound side: links to peers, dialled until they stand, and the questions of a bootstrap.
+"""A machine's outbound connections, with the backoff and limits of ``dynacache.server.peer_links`` and
+``bootstrap``.
 
-What: ``Peering.connect`` keeps two links to a node (requests and bulk), dialled again with growing waits when they
-break; ``ask`` carries one question of the bootstrap machine over a short stream of its own.
-
-Invariant: a link has at most one stream at any moment; what was asked of an address ends once, in an answer or in
-nothing. After ``end`` nothing more is dialled.
-
-Why like runtime/peer_links.py and runtime/bootstrap.py: the waits and limits are part of what a cluster lives with.
+Each peer has two links, for requests and for bulk data, with at most one stream each. Each bootstrap question uses
+its own stream and completes exactly once.
 """
 
 from collections.abc import Callable
@@ -85,7 +81,7 @@ class Peering:
                 self.connections.close(link.connection)
 
     def end(self) -> None:
-        """The process is over."""
+        """Stop dialling, because the process has exited."""
         self.ended = True
 
     # Links
@@ -129,7 +125,7 @@ class Peering:
         stream = self.draws.stream("backoff", self.host.name, link.node_id, link.role.name, int(self.heap.now_s * 1000))
         self.heap.after(full_s * stream.uniform(0.5, 1.0), self._dial, link)
 
-    # Questions
+    # Bootstrap questions
 
     def ask(self, address: Address, message: dict[str, Any], is_anonymous: bool = False) -> None:
         """Carry one question of the bootstrap machine."""
@@ -152,7 +148,7 @@ class Peering:
         self._questions[connection.number] = question
 
     def bootstrap_progress(self, connection: Connection, messages: list[Any], greeted: bool) -> None:
-        """Go on with a question: send it after the hello, take the answer."""
+        """Send a question once the handshake is done, or handle its answer."""
         question = self._questions.get(connection.number)
         if question is None:
             return

@@ -1,6 +1,6 @@
-"""A machine's data directory at work: what the server's disk thread does, in virtual time.
+"""The work of the server's disk thread, in virtual time.
 
-A batch takes effect when its time is over. If the process dies before that, any number of its steps have been done.
+A batch takes effect when it completes. If the process dies earlier, any number of its steps may have been done.
 """
 
 from collections import deque

@@ -25,7 +25,7 @@ from .recorder import Recorder
 
 @attrs.frozen
 class Settings:
-    """What all lives of one machine have in common."""
+    """What all processes of one machine share."""
 
     name: str
     index: int
@@ -43,7 +43,7 @@ class Settings:
 
 @attrs.define(eq=False, repr=False)
 class Hellos:
-    """The hellos of one process, with what it knows of its cluster at that moment."""
+    """Creates one process's handshakes, with its current cluster id."""
 
     settings: Settings
     draws: Draws
@@ -51,11 +51,11 @@ class Hellos:
     _nonces: int = 0
 
     def acceptor(self) -> Acceptor:
-        """Return the hello of a stream that somebody opened."""
+        """Return the handshake of an incoming stream."""
         return NodeAcceptor(self.bootstrap, self.settings.secret, self._nonce(), lambda: None)
 
     def initiator(self, role: Role) -> Initiator:
-        """Return the hello of a stream that this process opens."""
+        """Return the handshake of an outgoing stream."""
         return Initiator(role, self.bootstrap.cluster_id, self.settings.name, self.settings.secret, self._nonce())
 
     def _nonce(self) -> bytes:
@@ -66,7 +66,7 @@ class Hellos:
 
 @attrs.define(eq=False, repr=False)
 class Process:
-    """One life."""
+    """One process, from its start to its exit."""
 
     incarnation: int
     bootstrap: Bootstrap
@@ -84,7 +84,7 @@ class Process:
     digest: int = 0
 
     def begin(self, node: Node, recorder: Recorder) -> None:
-        """Let the node run here from now on, with somebody who notes what it does and is asked."""
+        """Install the node, with its observer and counts."""
         self.node = node
         self.observer = observe(self.hellos.settings.name, node, recorder)
         self.observer.counts = follow(node)

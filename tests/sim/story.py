@@ -1,8 +1,7 @@
-"""Made-up evidence: a few nodes, one step at a time, told as the world would tell it.
+"""Builds evidence for checker tests, one step at a time.
 
-What: a ``Story`` does by hand what a cluster does (a node mints, merges, expires, evicts, loses its memory) with the
-product's own packed records, and keeps the store events and operations. ``evidence`` freezes it. A lie is told by
-handing ``put`` or ``merge`` a record that no correct node would have come to.
+A ``Story`` performs a cluster's actions with the product's packed records, and collects the store events and
+operations. To simulate a bug, pass ``put`` or ``merge`` a record that no correct node would produce.
 """
 
 from collections.abc import Sequence

@@ -49,7 +49,7 @@ def test_a_long_chain_is_accounted_for() -> None:
 
 
 @pytest.mark.parametrize("cause", [StoreCause.REMOVE, StoreCause.DISCARD])
-def test_what_was_dropped_for_a_full_store_that_only_remembers_it_counts_as_evicted_there(cause: StoreCause) -> None:
+def test_a_version_that_a_full_store_only_witnessed_counts_as_evicted(cause: StoreCause) -> None:
     """An owner handed its place over, or a stale copy met a complete one."""
     story = Story()
     story.mint("a", b"1:")
@@ -66,7 +66,7 @@ def test_what_was_dropped_for_a_full_store_that_only_remembers_it_counts_as_evic
     assert not Case.of(attrs.evolve(evidence, snapshots=refusing)).evicted(KEY, dot), "nobody remembers it"
 
 
-def test_a_full_store_may_know_what_it_left_out_by_the_millisecond_alone() -> None:
+def test_a_full_store_may_remember_a_version_by_its_millisecond() -> None:
     """Owners that compare tell each other no more of a version's time."""
     story = Story()
     story.mint("a", b"1:")

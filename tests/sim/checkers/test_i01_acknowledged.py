@@ -59,7 +59,7 @@ def test_two_lost_memories_are_outside_the_fault_model() -> None:
     assert check(story.evidence()) == []
 
 
-def test_with_one_replica_no_memory_may_be_lost_and_nobody_is_accused() -> None:
+def test_with_one_replica_a_memory_loss_is_excused() -> None:
     story = Story(Options(replication_factor=1))
     story.set("a", b"1:")
     story.restart("a")
@@ -86,7 +86,7 @@ def test_a_lost_hint_is_not_silent_when_it_was_noted_and_excuses_no_other() -> N
     assert [violation.key for violation in check(story.evidence(notes=()))] == [KEY, b"k9"]
 
 
-def test_what_a_stale_copy_drops_is_lost_unless_a_full_store_was_brought_it() -> None:
+def test_what_a_stale_replica_drops_is_lost_unless_a_full_store_witnessed_it() -> None:
     """Of two owners one lost its memory; who joined remembers of the other's siblings that it had no room."""
     story = Story()
     story.set("a", b"1:")

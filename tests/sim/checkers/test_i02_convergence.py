@@ -103,11 +103,11 @@ def test_hints_that_did_not_drain_are_found() -> None:
     assert [violation.key for violation in check(Story().evidence(converged=False))] == [None]
 
 
-def test_a_run_that_ended_early_is_not_judged() -> None:
+def test_a_run_that_ended_early_is_not_checked() -> None:
     assert check(Story().evidence(converged=False, stopped_early="an exception")) == []
 
 
-def test_who_was_filled_by_a_former_owner_that_had_evicted_a_version_has_taken_over_what_it_remembers() -> None:
+def test_state_transfer_passes_on_the_sources_evictions() -> None:
     """D evicted the key, and c, which has been given its place, was filled by it."""
     story = Story(names=("a", "b", "c", "d"))
     story.set("a", b"1:", "b", "d")

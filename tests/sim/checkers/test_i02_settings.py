@@ -29,7 +29,7 @@ def test_all_hold_what_was_acknowledged_or_what_came_later() -> None:
     assert judged(*[{b"Ns1": (8, b"newer")}] * 3) == []
 
 
-def test_nodes_that_say_different_things_are_a_breach() -> None:
+def test_nodes_that_disagree_are_a_violation() -> None:
     assert judged({b"Ns1": NEW}, {b"Ns1": NEW}, {b"Ns1": OLD}) == [
         "the settings of b's1' differ: a 7, b 7, c 5",
         "operation 0 (configure, acknowledged as version 7) is undone at c",
@@ -43,7 +43,7 @@ def test_that_a_namespace_was_dropped_may_be_forgotten() -> None:
     assert judged({b"Ns1": dropped}, {}, {}, history=(unknown,)) == []
 
 
-def test_an_acknowledged_change_that_is_nowhere_is_a_breach() -> None:
+def test_a_lost_acknowledged_change_is_a_violation() -> None:
     assert judged(*[{b"Ns1": OLD}] * 3) == ["operation 0 (configure, acknowledged as version 7) is undone at a, b, c"]
 
 
@@ -76,10 +76,10 @@ def test_nodes_that_restart_one_after_the_other_keep_the_settings() -> None:
     ]
 
 
-def test_a_change_that_came_after_all_were_down_is_held_to() -> None:
+def test_a_change_after_a_full_outage_must_survive() -> None:
     early = tuple(MachineEvent(0, 0.0, "a", kind, 1) for kind in ("serving", "crashed"))
     assert len(judged(*[{b"Ns1": OLD}] * 3, machines=early)) == 1
 
 
-def test_nothing_is_judged_before_all_is_at_rest() -> None:
+def test_nothing_is_checked_before_convergence() -> None:
     assert judged({b"Ns1": NEW}, {}, {}, converged=False) == []

@@ -31,7 +31,7 @@ def strict(story: Story, value: bytes | None = b"1:", **metadata: Any) -> None:
     record.metadata.update(metadata)
 
 
-def test_what_was_read_before_or_written_after_is_no_breach() -> None:
+def test_earlier_reads_and_later_writes_are_no_violation() -> None:
     story = Story()
     tagged(story)
     strict(story)
@@ -51,7 +51,7 @@ def test_an_invalidated_value_that_is_read_is_found() -> None:
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
-def test_only_reads_that_asked_a_quorum_of_owners_are_judged(level: Level) -> None:
+def test_only_quorum_reads_are_checked(level: Level) -> None:
     story = Story()
     tagged(story)
     invalidate(story)
@@ -74,7 +74,7 @@ def test_a_wrong_clock_excuses_only_its_own_time(at_s, holds):
     assert (check(story.evidence(faults=(wrong,))) == []) is holds
 
 
-def test_what_was_not_acknowledged_or_is_beyond_the_fault_model_binds_nobody() -> None:
+def test_unacknowledged_invalidations_and_those_beyond_the_fault_model_are_excused() -> None:
     for given in ({"outcome": Outcome.UNKNOWN}, {"level": Level.ONE}):
         story = Story()
         tagged(story)
@@ -117,7 +117,7 @@ def crash(story: Story, node: str) -> MachineEvent:
     return MachineEvent(story.step(), story.now_s, node, "crashed", 1)
 
 
-def test_an_epoch_that_died_with_all_who_knew_it_binds_no_store() -> None:
+def test_a_marker_lost_with_all_its_holders_is_excused() -> None:
     """A node that was cut off took an invalidation, and crashed before anybody else had heard of it."""
     story = Story()
     tagged(story)
@@ -130,7 +130,7 @@ def test_an_epoch_that_died_with_all_who_knew_it_binds_no_store() -> None:
     assert len(check(story.evidence(catalogue=both, machines=(*crashed, crash(story, "c"))))) == 3
 
 
-def test_an_older_epoch_that_others_know_binds_when_the_latest_is_lost() -> None:
+def test_an_older_marker_applies_when_the_latest_is_lost() -> None:
     story = Story()
     tagged(story)
     known = heard(story, "b")
@@ -203,7 +203,7 @@ def test_a_write_over_the_version_of_what_was_invalidated_is_found() -> None:
         assert [violation.invariant for violation in check(story.evidence())] == ["I3"] * (ended and applied)
 
 
-def test_a_version_that_was_invalidated_by_name_and_lives_on_is_found() -> None:
+def test_a_surviving_invalidated_version_is_found() -> None:
     for replaced in (False, True):
         story = Story()
         tagged(story)
@@ -217,7 +217,7 @@ def test_a_version_that_was_invalidated_by_name_and_lives_on_is_found() -> None:
 
 @pytest.mark.parametrize("kind", [OperationKind.SET, OperationKind.SET_IF_ABSENT])
 @pytest.mark.parametrize("node", ["a", "b"])
-def test_who_is_told_of_a_write_that_was_over_as_it_came_is_found(kind: OperationKind, node: str) -> None:
+def test_an_acknowledged_write_that_was_invalidated_on_arrival_is_found(kind: OperationKind, node: str) -> None:
     story = Story()
     taken = CatalogueEvent(story.step(), 0.0, node, 100, epoch_name(FLUSH, b""), (story.now_ms() + 500) << 16, b"")
     begun = story.step()

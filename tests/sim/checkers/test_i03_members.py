@@ -34,7 +34,7 @@ def test_a_member_that_is_read_after_its_tag_was_invalidated_is_found() -> None:
     assert texts(story.evidence()) == ["operation 4 shows b'u1', which was invalidated"]
 
 
-def test_what_is_written_again_or_has_another_tag_or_was_ended_at_one_alone_may_be_there() -> None:
+def test_rewritten_members_other_tags_and_level_one_invalidations_are_excused() -> None:
     story = Story()
     written(story, b"t")
     invalidate(story)

@@ -14,7 +14,7 @@ def texts(story: Story, **more: object) -> list[str]:
     return [violation.text for violation in found]
 
 
-def test_a_life_with_writes_deletes_expiry_and_touches_is_clean() -> None:
+def test_writes_deletes_expiry_and_touches_are_clean() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.read(b"1:")
@@ -41,7 +41,7 @@ def test_a_deleted_value_that_lives_at_the_end_is_found() -> None:
     assert any("held at the end" in text for text in texts(story))
 
 
-def test_a_superseder_that_was_evicted_or_lost_binds_nobody() -> None:
+def test_an_evicted_or_lost_successor_excuses_the_old_version() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.set("a", b"2:", "b")
@@ -50,7 +50,7 @@ def test_a_superseder_that_was_evicted_or_lost_binds_nobody() -> None:
     assert texts(story) == []
 
 
-def test_a_superseder_whose_own_successor_was_evicted_binds_nobody() -> None:
+def test_a_successor_whose_own_successor_was_evicted_excuses_the_old_version() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.set("a", b"2:", "b")
@@ -97,7 +97,7 @@ def test_a_node_that_takes_back_what_it_saw_superseded_is_found() -> None:
     assert any("took back" in text for text in texts(story))
 
 
-def test_a_read_after_the_end_of_a_life_is_found() -> None:
+def test_a_read_after_expiry_is_found() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c", ttl_ms=1_000)
     story.now_s += 1.5
@@ -151,7 +151,7 @@ def test_a_touch_that_drops_a_version_is_found() -> None:
     assert any("a touch at a" in text for text in texts(story))
 
 
-def test_a_replica_that_lengthens_a_life_is_found() -> None:
+def test_a_replica_that_extends_a_ttl_is_found() -> None:
     story = Story()
     story.set("a", b"1:", ttl_ms=1_000)
     story.put("b", packed.touch(packed.strip_local(story.held["a", KEY]), 0), cause=StoreCause.MERGE)

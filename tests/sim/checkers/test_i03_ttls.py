@@ -68,7 +68,7 @@ def written(story: Lived, life_ms: int, asked_ms: int = 0) -> None:
         ({"maximum_ttl_ms": 2_000}, 0, 2_000),
     ],
 )
-def test_a_write_has_the_life_that_it_and_its_namespace_say(
+def test_a_write_gets_the_ttl_that_it_and_its_namespace_specify(
     settings: dict[str, int], asked_ms: int, life_ms: int
 ) -> None:
     story = Lived()
@@ -83,7 +83,7 @@ def test_a_write_has_the_life_that_it_and_its_namespace_say(
     assert "was given a TTL of" in other.texts()[0]
 
 
-def test_settings_count_as_the_coordinator_held_them_of_late() -> None:
+def test_the_coordinators_recent_settings_apply() -> None:
     story = Lived()
     story.configure("a", maximum_ttl_ms=1_000)
     story.configure("b", maximum_ttl_ms=5_000)
@@ -97,7 +97,7 @@ def test_settings_count_as_the_coordinator_held_them_of_late() -> None:
     assert "expected 2000 ms" in story.texts()[0]
 
 
-def test_a_read_renews_a_sliding_life_up_to_its_own() -> None:
+def test_a_read_renews_a_sliding_ttl_up_to_its_length() -> None:
     story = Lived()
     story.slide("a", 3_000)
     story.now_s += 1.0
@@ -107,7 +107,7 @@ def test_a_read_renews_a_sliding_life_up_to_its_own() -> None:
     assert "expected at most 3000 ms" in story.texts()[0]
 
 
-def test_a_renewal_beyond_the_maximum_is_a_breach() -> None:
+def test_a_renewal_beyond_the_maximum_is_a_violation() -> None:
     story = Lived()
     story.slide("a", 3_000)
     story.now_s += 10.0
@@ -119,7 +119,7 @@ def test_a_renewal_beyond_the_maximum_is_a_breach() -> None:
     assert "expected at most 2000 ms" in story.texts()[0]
 
 
-def test_a_life_that_nobody_renewed_is_a_breach() -> None:
+def test_an_extension_without_a_renewal_is_a_violation() -> None:
     story = Lived()
     written(story, 3_000, 3_000)
     story.renew("a", 4_000)
@@ -131,7 +131,7 @@ def test_a_life_that_nobody_renewed_is_a_breach() -> None:
     assert story.texts() == []
 
 
-def test_without_settings_and_sliding_values_nothing_is_judged() -> None:
+def test_without_settings_and_sliding_values_nothing_is_checked() -> None:
     story = Lived()
     story.options = Options()
     written(story, 3_000, 1_000)

@@ -54,7 +54,7 @@ def test_a_version_beside_the_one_that_superseded_it_is_found() -> None:
     assert ["superseded the second" in violation.text for violation in check(story.evidence())] == [True]
 
 
-def test_what_was_kept_without_its_context_may_stand_beside_what_it_superseded() -> None:
+def test_a_version_kept_without_context_may_be_a_sibling_of_its_predecessor() -> None:
     """A copy that was out of touch for too long keeps what is young, and nothing of what that knew."""
     story = Story()
     story.set("a", b"1:", "b")
@@ -74,7 +74,7 @@ def test_what_was_kept_without_its_context_may_stand_beside_what_it_superseded()
     assert check(attrs.evolve(story.evidence(), store_events=tuple(events))) == []
 
 
-def test_what_a_reader_had_of_a_stale_copy_may_stand_beside_what_it_superseded() -> None:
+def test_a_version_read_from_a_stale_replica_may_be_a_sibling_of_its_predecessor() -> None:
     """A stale copy held something too old beside its last write, so a reader believed that write alone."""
     story = Story()
     story.set("a", b"0:", "c")

@@ -41,7 +41,7 @@ def test_a_change_is_stored_where_the_rest_is_held() -> None:
     assert "c holds a delta without its collection" in told(story.look("set.members"))
 
 
-def test_what_a_stale_copy_keeps_is_whole() -> None:
+def test_what_a_stale_replica_keeps_is_whole() -> None:
     """It hands over what is young, to one that has nothing yet."""
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b",))
@@ -55,7 +55,7 @@ def test_what_a_stale_copy_keeps_is_whole() -> None:
     assert "b holds a delta without its collection" in told(story.look("set.members"))
 
 
-def test_a_call_leaves_a_collection_its_life_and_a_touch_does_not() -> None:
+def test_only_a_touch_changes_a_collections_ttl() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
     begun = story.step()
@@ -67,7 +67,7 @@ def test_a_call_leaves_a_collection_its_life_and_a_touch_does_not() -> None:
     assert "without a touch" in told(story.look("set.members"))
 
 
-def test_of_lives_from_concurrent_writers_the_longest_is_kept() -> None:
+def test_the_longest_concurrent_ttl_is_kept() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
     begun = story.step()
@@ -83,7 +83,7 @@ def test_of_lives_from_concurrent_writers_the_longest_is_kept() -> None:
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
-def test_a_delete_ends_what_was_written_before_it_wherever_that_was(level: Level) -> None:
+def test_a_delete_removes_earlier_writes_on_every_node(level: Level) -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"], others=("b", "c"))
     story.perform("a", "set.add", [b"u2"], level=Level.ONE)

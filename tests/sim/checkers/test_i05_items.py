@@ -35,7 +35,7 @@ WRITES: list[tuple[str, list[Any], str, list[Any], str]] = [
 
 
 @pytest.mark.parametrize(("write", "given", "remove", "removed", "read"), WRITES)
-def test_what_was_acknowledged_is_there_unless_a_call_took_it_away(
+def test_acknowledged_items_remain_unless_removed(
     write: str, given: list[Any], remove: str, removed: list[Any], read: str
 ) -> None:
     story = Story()
@@ -162,7 +162,7 @@ def test_an_item_may_come_back_if_its_removal_was_lost_or_found_nothing() -> Non
     assert told(story.look("set.members")) == []
 
 
-def test_the_newer_of_two_values_stands() -> None:
+def test_the_newer_of_two_values_wins() -> None:
     story = Story()
     story.perform("a", "hash.set", [b"c0", 1, b"1"], others=("b", "c"))
     old = story.held["a", KEY]
@@ -225,7 +225,7 @@ def test_a_list_keeps_its_order(change: Callable[[list[bytes]], list[bytes]]) ->
     assert told(story.evidence())
 
 
-def test_two_elements_stand_in_every_reading_as_in_the_first() -> None:
+def test_two_elements_keep_their_order_in_every_read() -> None:
     story = Story()
     for value in (b"u1", b"u2"):
         story.perform("a", "list.push_right", [value])
@@ -236,7 +236,7 @@ def test_two_elements_stand_in_every_reading_as_in_the_first() -> None:
     assert told(story.evidence()) == ["shows b'u2' before b'u1'"]
 
 
-def test_a_key_without_a_reading_at_the_end_is_not_judged() -> None:
+def test_a_key_without_a_final_read_is_not_checked() -> None:
     story = Story()
     story.perform("a", "set.add", [b"u1"])
     story.restart("a")

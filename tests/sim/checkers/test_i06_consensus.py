@@ -55,6 +55,6 @@ def test_tenures_of_a_lock(second, fault):
 
 
 @pytest.mark.parametrize(("end_s", "holds"), [(0.9, True), (1.2, True), (1.6, False)])
-def test_a_history_is_cut_where_its_cluster_ended(end_s, holds):
+def test_a_history_is_split_where_its_cluster_ended(end_s, holds):
     history = ConsensusHistory([Action("k", "increment", at, at + 0.5, result=1) for at in (0, 1)])
     assert (not list(findings(until(history, end_s), 0.1))) == holds

@@ -68,7 +68,7 @@ def test_present_and_absent() -> None:
     assert search([write(1, 2, b"1"), deleted, compare(7, 8, ANY, b"2", False), read(9, 10, None)]) is Verdict.HELD
 
 
-def test_a_limit_of_states_accuses_nobody() -> None:
+def test_reaching_the_state_limit_is_no_violation() -> None:
     steps = [write(index, 100 + index, b"%d" % index) for index in range(12)]
     assert search([*steps, read(200, 201, b"none")], limit=50) is Verdict.INCONCLUSIVE
 
@@ -99,7 +99,7 @@ def test_versions_stand_for_the_values_that_were_read_with_them() -> None:
     assert inconclusive(Evidence(Options(), tuple(history))) == []
 
 
-def test_keys_are_judged_apart_and_weaker_levels_not_at_all() -> None:
+def test_keys_are_checked_separately_and_weaker_levels_not_at_all() -> None:
     history = (
         operation(1, OperationKind.SET, True, value=b"1"),
         operation(2, OperationKind.SET, True, key=b"k1", value=b"2"),

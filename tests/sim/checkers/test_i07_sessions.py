@@ -55,7 +55,7 @@ def test_others_and_other_sessions_may_be_behind() -> None:
     assert accused(story) == []
 
 
-def test_what_the_session_never_saw_is_judged_by_what_it_had_been_superseded_by() -> None:
+def test_a_version_the_session_never_saw_is_checked_by_its_successors() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c", level=Level.STRICT_QUORUM)
     story.set("a", b"2:", "b", level=Level.STRICT_QUORUM)
@@ -64,7 +64,7 @@ def test_what_the_session_never_saw_is_judged_by_what_it_had_been_superseded_by(
     assert len(accused(story)) == 1
 
 
-def test_concurrent_values_do_not_take_turns() -> None:
+def test_concurrent_values_do_not_alternate() -> None:
     story = Story()
     story.set("a", b"1:")
     story.set("b", b"2:")

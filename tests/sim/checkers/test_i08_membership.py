@@ -50,19 +50,19 @@ def test_a_machine_that_is_soon_back_need_not_be_noticed() -> None:
     assert check(attrs.evolve(case, snapshots=snapshots)) == []
 
 
-def test_a_verdict_on_a_healthy_member_is_found() -> None:
+def test_declaring_a_healthy_member_dead_is_found() -> None:
     alive_again = verdict(210, "a", "b", "alive")
     found = check(evidence(membership=(verdict(200, "a", "b"), alive_again)))
     assert ["held b dead" in violation.text for violation in found] == [True]
 
 
-def test_a_verdict_in_trouble_is_excused() -> None:
+def test_a_false_death_during_faults_is_excused() -> None:
     pause = Fault(180.0, "pause", {"node": "b", "duration_s": 10.0})
     events = (verdict(200, "a", "b"), verdict(210, "a", "b", "alive"))
     assert check(evidence(membership=events, faults=(pause,))) == []
 
 
-def test_a_verdict_soon_after_the_start_is_excused() -> None:
+def test_a_false_death_soon_after_startup_is_excused() -> None:
     events = (verdict(40, "a", "b"), verdict(50, "a", "b", "alive"))
     assert check(evidence(membership=events)) == []
 

@@ -41,7 +41,7 @@ def test_one_more_is_found_once(changed: dict[str, Any]) -> None:
     assert "1.000 s" in found[0].text
 
 
-def test_a_lowered_limit_is_reached_by_and_by() -> None:
+def test_a_lowered_limit_is_reached_gradually() -> None:
     squeeze = Fault(0.0, "memory", {"node": "a", "limit_bytes": 100, "duration_s": 9.0})
     assert check(Evidence(Options(storage_limit_bytes=200), gauges=(gauge(150),), faults=(squeeze,))) == []
 
@@ -62,7 +62,7 @@ def test_a_namespace_has_no_more_than_its_share_for_long() -> None:
     ]
 
 
-def test_who_stands_still_cleans_up_nothing() -> None:
+def test_a_paused_node_need_not_clean_up() -> None:
     pause = Fault(0.0, "pause", {"node": "a", "duration_s": 3.0})
     assert check(Evidence(Options(), gauges=shares(*[12_000] * 5), faults=(pause,))) == []
 

@@ -28,7 +28,7 @@ def evidence(*traffic: Traffic) -> Evidence:
     return Evidence(OPTIONS, traffic=traffic)
 
 
-def test_repair_in_proportion_and_silence_at_rest() -> None:
+def test_repair_is_proportional_and_silent_when_idle() -> None:
     safety = Traffic("safety", 0.0, 9.0, {"WRITE": 90, "READ": 20}, {"peer": 90_000}, 10_000_000)
     repair = Traffic("drain", 9.0, 10.0, {"WRITE": 5, "RECORDS": 3}, {}, ALLOWED, 3, 2)
     rest = Traffic("rest", 10.0, 20.0, {"DATAGRAM": 40, "COMPARE": 2, "WRITE": 0}, {}, 2 * BYTES_AT_REST, 0, 2)
@@ -48,7 +48,7 @@ def test_a_forgotten_entry_may_cost_one_difference() -> None:
     assert len(check(evidence(attrs.evolve(rest, repair_bytes=rest.repair_bytes + 1)))) == 1
 
 
-def test_records_at_rest_are_found() -> None:
+def test_records_sent_while_idle_are_found() -> None:
     for name in ("WRITE", "RECORDS", "PULL"):
         restless = Traffic("rest", 10.0, 20.0, {name: 1, "DATAGRAM": 9})
         assert ["at rest" in violation.text for violation in check(evidence(restless))] == [True]
@@ -85,7 +85,7 @@ def test_an_exchange_under_way_when_the_phase_began_is_paid_in_it() -> None:
         (3_000, "abc", 9.5, "c", False),  # no owner of it
     ],
 )
-def test_stale_copies_may_send_each_other_a_large_collection_whole(
+def test_stale_replicas_may_send_each_other_a_large_collection_whole(
     members: int, stale: str, met_at_s: float, peer: str, is_excused: bool
 ) -> None:
     record, _ = collect(None, ActorIssuer(1), 1, [Edit(b"%d" % number, b"", ()) for number in range(members)])

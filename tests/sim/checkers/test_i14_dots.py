@@ -13,7 +13,7 @@ def texts(story: Story) -> list[str]:
     return [violation.text for violation in check(story.evidence())]
 
 
-def test_a_life_with_siblings_restarts_and_eviction_is_clean() -> None:
+def test_siblings_restarts_and_eviction_are_clean() -> None:
     story = Story()
     story.set("a", b"1:", "b", "c")
     story.set("a", b"2:")

@@ -63,7 +63,7 @@ class Followed:
         return [violation.text for violation in found]
 
 
-def test_what_happened_and_is_told_in_order_holds() -> None:
+def test_events_delivered_in_order_hold() -> None:
     followed = Followed()
     followed.sets(3)
     for place in range(3):
@@ -72,7 +72,7 @@ def test_what_happened_and_is_told_in_order_holds() -> None:
     assert followed.texts() == []
 
 
-def test_a_loss_that_is_counted_rightly_holds() -> None:
+def test_a_correctly_counted_loss_holds() -> None:
     followed = Followed()
     followed.sets(4)
     followed.hear("lost", count=3)
@@ -82,7 +82,7 @@ def test_a_loss_that_is_counted_rightly_holds() -> None:
 
 
 @pytest.mark.parametrize("count", [1, 2])
-def test_a_loss_that_is_counted_wrongly_is_a_breach(count: int) -> None:
+def test_a_miscounted_loss_is_a_violation(count: int) -> None:
     followed = Followed()
     followed.sets(5)
     followed.hear("lost", count=count)
@@ -90,14 +90,14 @@ def test_a_loss_that_is_counted_wrongly_is_a_breach(count: int) -> None:
     assert "heard set of b'k0' of a" in followed.texts()[0]
 
 
-def test_what_is_left_out_silently_is_a_breach() -> None:
+def test_a_silently_dropped_event_is_a_violation() -> None:
     followed = Followed()
     followed.sets(2)
     followed.hear("event", 1)
     assert len(followed.texts()) == 1
 
 
-def test_what_is_told_twice_or_in_another_order_is_a_breach() -> None:
+def test_duplicate_or_reordered_events_are_a_violation() -> None:
     twice = Followed()
     twice.sets(2)
     twice.hear("event", 0)
@@ -110,7 +110,7 @@ def test_what_is_told_twice_or_in_another_order_is_a_breach() -> None:
     assert len(turned.texts()) == 1
 
 
-def test_an_answer_of_nothing_means_that_all_was_told() -> None:
+def test_an_empty_poll_means_that_everything_was_delivered() -> None:
     followed = Followed()
     followed.sets(2)
     followed.hear("event", 0)
@@ -118,7 +118,7 @@ def test_an_answer_of_nothing_means_that_all_was_told() -> None:
     assert len(followed.texts()) == 1
 
 
-def test_who_cannot_know_may_have_lost_any_number() -> None:
+def test_a_loss_of_unknown_size_may_cover_any_number() -> None:
     followed = Followed()
     followed.sets(5)
     followed.hear("subscribed", asked_sequence=followed.story.step())
@@ -137,7 +137,7 @@ def test_only_what_was_asked_for_counts() -> None:
     assert followed.texts() == []
 
 
-def test_an_event_for_nothing_is_a_breach() -> None:
+def test_an_event_without_a_cause_is_a_violation() -> None:
     followed = Followed()
     followed.sets(1)
     followed.had(SET)
@@ -148,7 +148,7 @@ def test_an_event_for_nothing_is_a_breach() -> None:
     assert "for nothing that happened" in followed.texts()[0]
 
 
-def test_expiry_and_eviction_are_told_by_what_the_store_did() -> None:
+def test_expiry_and_eviction_events_must_match_the_store() -> None:
     followed = Followed()
     followed.sets(1)
     followed.story.drop("a", StoreCause.EVICT)
@@ -159,7 +159,7 @@ def test_expiry_and_eviction_are_told_by_what_the_store_did() -> None:
     assert followed.texts() == []
 
 
-def test_a_version_without_an_event_is_a_breach() -> None:
+def test_a_version_without_an_event_is_a_violation() -> None:
     followed = Followed()
     followed.story.mint("a", b"v")
     assert "had no event" in followed.texts()[0]
@@ -176,7 +176,7 @@ def test_a_touch_may_mint_without_an_event() -> None:
     assert followed.texts() == []
 
 
-def test_a_delete_that_found_a_value_is_told() -> None:
+def test_a_delete_that_found_a_value_needs_an_event() -> None:
     followed = Followed()
     followed.sets(1)
     followed.story.delete("a")
@@ -185,7 +185,7 @@ def test_a_delete_that_found_a_value_is_told() -> None:
     assert followed.texts() == []
 
 
-def test_a_delete_that_found_nothing_need_not_be_told() -> None:
+def test_a_delete_that_found_nothing_needs_no_event() -> None:
     followed = Followed()
     followed.story.remove("a")
     assert followed.texts() == []
@@ -213,7 +213,7 @@ def test_a_delete_need_not_have_found_what_came_after_it_was_called() -> None:
     assert followed.texts() == []
 
 
-def test_an_expiry_is_told_once_when_all_is_calm() -> None:
+def test_an_expiry_has_one_event_on_a_healthy_cluster() -> None:
     followed = Followed()
     followed.sets(1)
     followed.story.merge("a", "b")
@@ -244,7 +244,7 @@ def test_at_the_end_every_node_was_asked() -> None:
     assert followed.texts(calm_sequence=1) == []
 
 
-def test_whoever_closed_is_not_kept_a_place_unless_others_are_there() -> None:
+def test_a_closed_subscription_keeps_no_slot_unless_others_exist() -> None:
     followed = Followed()
     ended = followed.story.step()
     asked = followed.story.step()
@@ -260,7 +260,7 @@ def test_whoever_closed_is_not_kept_a_place_unless_others_are_there() -> None:
     assert followed.texts(subscribers=(at_a_member_that_left,)) == []
 
 
-def test_without_subscribers_nothing_is_judged() -> None:
+def test_without_subscribers_nothing_is_checked() -> None:
     followed = Followed()
     followed.sets(1)
     followed.had(SET)

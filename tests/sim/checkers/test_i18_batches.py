@@ -51,7 +51,7 @@ def texts(story: Batches) -> list[str]:
     return [violation.text for violation in check(story.told())]
 
 
-def test_a_batch_that_is_whole_everywhere_is_content() -> None:
+def test_a_batch_that_is_complete_everywhere_holds() -> None:
     story = Batches()
     story.minted("a", b"1")
     story.brought("a", "b")
@@ -106,7 +106,7 @@ def test_a_batch_that_was_refused_leaves_nothing() -> None:
     assert texts(story) == ["batch 2 was refused, and a stored a part of it"]
 
 
-def test_a_batch_of_unknown_fate_may_have_come_to_nothing() -> None:
+def test_a_batch_with_an_unknown_outcome_may_be_absent() -> None:
     story = Batches()
     story.asked(b"1", Outcome.UNKNOWN)
     assert texts(story) == []

@@ -41,7 +41,7 @@ def test_the_level_is_one_that_the_coordinator_held_meanwhile(kind: OperationKin
     assert (texts(kind, level) == []) == is_right
 
 
-def test_who_names_a_level_or_has_no_answer_is_not_judged() -> None:
+def test_explicit_levels_and_unanswered_requests_are_not_checked() -> None:
     assert texts(OperationKind.SET, QUORUM, unnamed=False) == []
     assert texts(OperationKind.SET, QUORUM, Outcome.UNKNOWN) == []
     assert texts(OperationKind.SET, QUORUM, receipt=None) == []

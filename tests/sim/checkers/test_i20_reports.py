@@ -33,7 +33,7 @@ def texts(misses: dict[str, Any] | None = None, hot: dict[str, Any] | None = Non
     return [violation.text for violation in check(attrs.evolve(Evidence(OPTIONS), reports=(report,), **heard))]
 
 
-def test_reports_that_are_right_within_their_errors_are_content() -> None:
+def test_reports_within_their_error_bounds_hold() -> None:
     assert texts() == []
     assert texts(misses_heard={0: 5, int(MissReason.DELETED): 1}, reads_unheard=1) == []
 
@@ -66,7 +66,7 @@ def test_wrong_figures_of_hot_keys_are_seen(hot: dict[str, Any], found: str) -> 
     assert any(found in text for text in texts(hot=hot))
 
 
-def test_a_key_that_is_read_more_than_its_share_is_told() -> None:
+def test_a_key_read_more_than_its_share_must_be_reported() -> None:
     assert texts(hot={"keys": []}) == []
     reads = NodeReport("a", 1, MISSES | {"by_reason": NONE, "prefixes": [], "other": NONE}, HOT | {"keys": []}, {},
                        {b"k": 9}, 9, 9, 10.0)  # fmt: skip
@@ -74,7 +74,7 @@ def test_a_key_that_is_read_more_than_its_share_is_told() -> None:
     assert [violation.text for violation in found] == ["a does not tell of b'k', which was read 9 times"]
 
 
-def test_what_clients_heard_is_held_against_what_was_counted() -> None:
+def test_client_misses_are_compared_with_the_counts() -> None:
     assert ["clients were told of 7" in text for text in texts(misses_heard={0: 7, int(MissReason.DELETED): 1})] == [
         True
     ]

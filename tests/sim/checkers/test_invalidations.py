@@ -29,7 +29,7 @@ def seen(
     return Invalidations.of(Story().evidence(catalogue=(event, CatalogueEvent(2, 6.0, "a", 1, b"Nx", 9, b""))))
 
 
-def test_an_epoch_ends_what_is_not_later_and_of_its_kind() -> None:
+def test_a_marker_invalidates_earlier_values_in_its_scope() -> None:
     assert seen(FLUSH).ends(b"k", 100, ())
     assert not seen(FLUSH).ends(b"k", 101, ())
     assert not seen(FLUSH).ends(b"\x00\x01ak", 100, ())
@@ -53,7 +53,7 @@ def test_only_an_invalidation_that_had_not_returned_may_cover_a_write() -> None:
     assert not invalidations.may_cover(after, (b"t",))
 
 
-def test_an_operation_concerns_what_its_epoch_would() -> None:
+def test_an_operation_has_the_scope_of_its_marker() -> None:
     story = Story()
     flush = story.call(OperationKind.FLUSH, b"", namespace=b"a")
     tag = story.call(OperationKind.INVALIDATE_TAG, b"", tag=b"t")

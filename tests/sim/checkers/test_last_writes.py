@@ -56,12 +56,12 @@ def spread(story: Lossy, *, oldest: bool = False) -> Lossy:
     return story
 
 
-def test_an_acknowledged_write_may_end_for_a_later_one_in_this_mode_alone() -> None:
+def test_only_last_write_wins_may_discard_an_acknowledged_write() -> None:
     assert spread(concurrent()).broken() == set()
     assert spread(concurrent()).broken("causal") == {"I1", "I14"}
 
 
-def test_it_may_end_on_its_way_into_a_store() -> None:
+def test_a_write_may_be_discarded_on_arrival() -> None:
     story = Lossy()
     story.set("c", b"1:")
     story.set("a", b"2:", "b")
@@ -71,7 +71,7 @@ def test_it_may_end_on_its_way_into_a_store() -> None:
     assert "I1" in story.broken("causal")
 
 
-def test_it_may_not_end_for_an_earlier_one() -> None:
+def test_a_write_may_not_be_discarded_for_an_earlier_one() -> None:
     assert spread(concurrent(), oldest=True).broken() == {"I1", "I14"}
 
 
@@ -81,7 +81,7 @@ def test_a_loss_that_nobody_counted_is_seen() -> None:
     assert story.broken() == {"I1"}
 
 
-def test_a_later_write_that_ended_lawfully_accounts_for_what_it_beat() -> None:
+def test_a_legitimately_removed_later_write_accounts_for_the_one_it_beat() -> None:
     story = spread(concurrent())
     story.set("b", b"3:", "a", "c")
     story.delete("a", "b", "c")

@@ -18,7 +18,7 @@ def kept() -> Story:
     return story
 
 
-def test_nothing_is_lost_where_nobody_says_so() -> None:
+def test_no_hint_is_lost_without_a_note() -> None:
     story = kept()
     story.end_hint("b", "c")
     assert lost_hints(story.evidence()) == {}
@@ -65,7 +65,7 @@ def test_hints_that_stood_for_no_acknowledgement_are_no_loss() -> None:
     assert lost_hints(story.evidence()) == {}
 
 
-def test_a_version_is_excused_with_the_one_that_took_its_place() -> None:
+def test_a_version_is_excused_with_its_successor() -> None:
     story = Story()
     story.mint("a", b"1:")
     story.mint("a", b"2:")

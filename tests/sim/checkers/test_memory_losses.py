@@ -24,7 +24,7 @@ def exceeded(story: Story, needed: int = 2, tables: Sequence[TableEvent] = ()) -
     return [[event.node_id for event in losses.exceeded_by(KEY, dot)] for dot in ledger.dots(KEY)]
 
 
-def test_two_losses_without_a_copy_in_between_exceed_the_fault_model() -> None:
+def test_two_losses_without_a_replica_in_between_exceed_the_fault_model() -> None:
     story = Story()
     story.set("a", b"1", "b")
     story.restart("a")
@@ -33,7 +33,7 @@ def test_two_losses_without_a_copy_in_between_exceed_the_fault_model() -> None:
     assert exceeded(story, needed=3) == [[]]
 
 
-def test_the_last_owner_left_needs_to_lose_its_memory_but_once() -> None:
+def test_the_last_remaining_owner_exceeds_the_fault_model_with_one_loss() -> None:
     """Two of three had left."""
     story = Story()
     story.set("a", b"1", "b")
@@ -79,7 +79,7 @@ def test_a_successor_stands_for_what_it_superseded() -> None:
     assert exceeded(story) == [["a", "b"], []]
 
 
-def test_a_hint_is_a_copy_of_the_process_that_keeps_it() -> None:
+def test_a_hint_is_a_replica_of_the_process_that_keeps_it() -> None:
     story = Story()
     story.mint("a", b"1")
     story.keep_hint("a", "c", "b")
@@ -105,7 +105,7 @@ def lost_twice(*owners: str, notes: bool = False, **told: Any) -> Evidence:
     return story.evidence(tables=tables, partitions={KEY: 0}, converged=True)
 
 
-def test_a_loss_beyond_the_fault_model_must_be_told_by_somebody() -> None:
+def test_a_loss_beyond_the_fault_model_must_be_reported() -> None:
     silent = lost_twice("a", "b", "c")
     assert [violation.text.rpartition(": ")[2] for violation in check(silent)] == [
         "operation 0 (set at quorum) was lost with the memory of a, b, and no node logged that"
@@ -115,7 +115,7 @@ def test_a_loss_beyond_the_fault_model_must_be_told_by_somebody() -> None:
     assert check(lost_twice("a", "b", "c", notes=True, partitions=1, among_them=[5])) != []
 
 
-def test_what_nobody_could_know_of_need_not_be_told() -> None:
+def test_an_undetectable_loss_need_not_be_reported() -> None:
     assert check(lost_twice("a", "c")) == []
     story = Story()
     story.mint("a", b"1")
@@ -127,7 +127,7 @@ def test_what_nobody_could_know_of_need_not_be_told() -> None:
     assert Case.of(evidence).losses.were_logged([each for each in story.events if each.cause is StoreCause.LOST])
 
 
-def test_who_was_lost_before_a_cluster_was_founded_again_is_known_to_nobody() -> None:
+def test_a_loss_before_a_new_bootstrap_is_undetectable() -> None:
     """All founders were down at once."""
     silent = lost_twice("a", "b", "c")
     last = max(event.sequence for event in silent.store_events)

@@ -54,7 +54,7 @@ def test_a_context_supersedes_what_its_coordinator_never_held() -> None:
         (StoreCause.EVICT, 0.01, False),
     ],
 )
-def test_what_made_way_for_a_version_in_the_same_moment_was_superseded_by_it(
+def test_a_record_removed_for_a_version_in_the_same_turn_was_superseded_by_it(
     cause: StoreCause, later_s: float, is_followed: bool
 ) -> None:
     story = Story()
@@ -65,7 +65,7 @@ def test_what_made_way_for_a_version_in_the_same_moment_was_superseded_by_it(
     assert ledger.successors(KEY, first) == ({second} if is_followed else set())
 
 
-def test_siblings_stand_beside_each_other() -> None:
+def test_siblings_are_recorded() -> None:
     story = Story()
     token = story.mint("a", b"0:")
     story.mint("a", b"1:")
@@ -84,7 +84,7 @@ def test_one_node_loses_its_memory_once() -> None:
     assert ledger.left_by(KEY, ledger.dots(KEY)[0], StoreCause.LOST) == 1
 
 
-def test_a_sliding_life_is_renewed_by_a_coordinator_that_holds_the_value_and_by_nobody_else() -> None:
+def test_only_a_coordinator_that_holds_the_value_renews_a_sliding_ttl() -> None:
     story = Lived()
     story.slide("a", 3_000)
     story.merge("a", "b")
@@ -98,7 +98,7 @@ def test_a_sliding_life_is_renewed_by_a_coordinator_that_holds_the_value_and_by_
     assert ["another life than anyone had" in breach.text for breach in Ledger.of(story.events).breaches] == [True]
 
 
-def test_small_questions() -> None:
+def test_ledger_queries() -> None:
     assert covered(Seen({(1, 1): 2}), ((1, 1), 2))
     assert not covered(Seen({(1, 1): 2}), ((1, 1), 3))
     assert covered(Seen({(1, 1): 2}, frozenset({((1, 1), 4)})), ((1, 1), 4))

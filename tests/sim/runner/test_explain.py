@@ -30,7 +30,7 @@ def test_a_seed_that_holds_needs_no_explanation(capsys: pytest.CaptureFixture[st
 
 
 @pytest.mark.usefixtures("planted")
-def test_what_is_left_is_told_and_stored_and_can_be_replayed(
+def test_the_shrunk_scenario_is_printed_stored_and_replayable(
     capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     folder = tmp_path / "deep" / "er"
@@ -54,7 +54,7 @@ def test_as_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert json.loads(capsys.readouterr().out)["stored"] == str(tmp_path / "seed-1-i1.json")
 
 
-def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
+def test_an_existing_file_is_not_overwritten(tmp_path: Path) -> None:
     regression = loads((Path(__file__).parents[1] / "regressions/seed-21-i2.json").read_text(encoding="utf-8"))
     names = [store_in(tmp_path, regression).name for _ in range(3)]
     assert names == ["seed-21-i2.json", "seed-21-i2-2.json", "seed-21-i2-3.json"]
@@ -67,7 +67,7 @@ def test_the_folder_of_a_checkout_is_the_default(tmp_path: Path) -> None:
     assert folder_of((tmp_path,), checkout=tmp_path) == tmp_path
 
 
-def test_a_folder_that_is_none_is_refused_before_the_search(tmp_path: Path) -> None:
+def test_an_invalid_folder_is_refused_before_the_search(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("", encoding="utf-8")
     with pytest.raises(InvalidOption, match="which is a file, expected a folder"):
         explain(seed=11, store=(tmp_path / "file",))

@@ -1,4 +1,4 @@
-"""Before the bootstrap: strangers are answered, clients are told to come again, other links are closed."""
+"""During bootstrap, other starting nodes are answered, clients get ``NotReady``, and other links are closed."""
 
 from typing import Any
 
@@ -23,7 +23,7 @@ class Kept(Network):
         self.sent.append([] if data is None else FrameReader().feed(data))
 
 
-def test_each_is_answered_as_it_should_be() -> None:
+def test_each_kind_of_connection_is_answered_during_bootstrap() -> None:
     heap = Heap()
     network = Kept(heap, Draws(1), 0.001, 0.001)
     network.sent = []

@@ -1,4 +1,4 @@
-"""What the observer sees: whatever a store or the hints come to hold or let go, once, with its cause and its place."""
+"""The observer records every change of a store or of the hints once, with its cause and place."""
 
 from random import Random
 from types import SimpleNamespace
@@ -62,7 +62,7 @@ def causes(events: list[StoreEvent]) -> list[tuple[str, StoreCause, bool]]:
     return [(event.place, event.cause, event.after is not None) for event in events]
 
 
-def test_puts_merges_and_the_end_of_a_process_are_told() -> None:
+def test_puts_merges_and_process_exits_are_recorded() -> None:
     node, events, observer = watched()
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
@@ -89,7 +89,7 @@ def test_expiry_eviction_and_removal_have_their_cause() -> None:
     assert gone == [StoreCause.EXPIRE, StoreCause.EVICT, StoreCause.CLEANSE]
 
 
-def test_every_entry_of_a_mass_that_expires_is_told() -> None:
+def test_every_entry_of_a_mass_expiry_is_recorded() -> None:
     node, events, observer = watched()
     keys = [b"k%d" % number for number in range(40)]
     for key in keys:
@@ -154,7 +154,7 @@ def test_what_comes_from_elsewhere_is_no_mint() -> None:
     assert ["nobody minted" in breach.text for breach in Ledger.of(events).breaches] == [True, True]
 
 
-def test_a_tombstone_takes_the_place_of_a_value_in_one_event_and_is_reaped_in_another() -> None:
+def test_a_tombstone_replaces_a_value_in_one_event_and_is_reaped_in_another() -> None:
     node, events, _ = watched()
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
@@ -167,7 +167,7 @@ def test_a_tombstone_takes_the_place_of_a_value_in_one_event_and_is_reaped_in_an
     assert replayed(events) == {}
 
 
-def test_what_is_evicted_for_another_key_is_told_before_that_one_comes() -> None:
+def test_an_eviction_is_recorded_before_the_write_that_caused_it() -> None:
     node, events, _ = watched()
     large = bytes(10_000)
     node.engine.put(1, KEY, record(node.local.issuer, payload=large)[0])
@@ -189,7 +189,7 @@ def test_an_expired_victim_has_expired_and_was_not_evicted() -> None:
     assert causes(events)[1:] == [("", StoreCause.EXPIRE, False)]
 
 
-def test_a_dead_arrival_that_ends_what_was_held_is_an_expiry() -> None:
+def test_an_expired_arrival_that_removes_the_stored_value_is_an_expiry() -> None:
     node, events, _ = watched()
     other = ActorIssuer(8)
     first, sent = record(other, ttl_ms=10)
@@ -198,7 +198,7 @@ def test_a_dead_arrival_that_ends_what_was_held_is_an_expiry() -> None:
     assert causes(events)[1:] == [("", StoreCause.EXPIRE, False)]
 
 
-def test_a_hint_that_follows_its_key_is_told() -> None:
+def test_a_hint_that_follows_its_key_is_recorded() -> None:
     node, events, _ = watched()
     other = ActorIssuer(8)
     first, sent = record(other)
@@ -210,7 +210,7 @@ def test_a_hint_that_follows_its_key_is_told() -> None:
     assert replayed(events) == {(HINT + target, key): hint.record for target, key, hint in node.hints.items()}
 
 
-def test_what_had_expired_in_a_hint_is_told_before_what_is_merged_with_it() -> None:
+def test_a_hints_expiry_is_recorded_before_a_merge_into_it() -> None:
     node, events, _ = watched()
     for incarnation, begun_ms in ((8, NOW_MS), (9, NOW_MS + 20), (10, NOW_MS + 40)):
         time, end_ms = begun_ms << 16, begun_ms + 10
@@ -224,7 +224,7 @@ def test_what_had_expired_in_a_hint_is_told_before_what_is_merged_with_it() -> N
     assert replayed(events) == {(HINT + target, key): hint.record for target, key, hint in node.hints.items()}
 
 
-def test_a_hint_that_is_refused_is_not_told() -> None:
+def test_a_refused_hint_is_not_recorded() -> None:
     node, events, _ = watched()
     node.hints.settings = HintConfig(target_limit_count=1)
     assert node.hints.add("b", 1, KEY, record(ActorIssuer(8))[1], NOW_MS, counted=True)
@@ -276,7 +276,7 @@ def test_what_a_full_store_refuses_to_merge_is_noted_until_the_key_changes() -> 
     assert not observer.refused
 
 
-def test_what_an_epoch_ends_is_told_as_such() -> None:
+def test_an_invalidation_is_recorded_with_its_cause() -> None:
     node, events, observer = watched()
     local, _ = record(node.local.issuer)
     node.engine.put(1, KEY, local)
@@ -291,7 +291,7 @@ def test_what_an_epoch_ends_is_told_as_such() -> None:
 
 
 @pytest.mark.parametrize("has_ended", [True, False])
-def test_what_an_epoch_ends_as_it_comes_supersedes_only_what_had_not_expired(has_ended: bool) -> None:
+def test_a_write_invalidated_on_arrival_supersedes_only_unexpired_versions(has_ended: bool) -> None:
     node, events, _ = watched()
     first, _ = record(node.local.issuer, ttl_ms=300)
     node.engine.put(1, KEY, first)
@@ -303,7 +303,7 @@ def test_what_an_epoch_ends_as_it_comes_supersedes_only_what_had_not_expired(has
     assert Ledger.of(events).ancestors(KEY, new_dot) == (set() if has_ended else {old_dot})
 
 
-def test_a_peer_that_answers_with_its_time_is_told() -> None:
+def test_a_peers_clock_reply_is_recorded() -> None:
     node, _, observer = watched()
     watch = node.quarantine.watch
     ((peer, number),) = watch.questions(Instant(1.0, NOW_MS + 1_000), ["b"])
@@ -313,7 +313,7 @@ def test_a_peer_that_answers_with_its_time_is_told() -> None:
     assert observer.recorder.clock_answers == {"a": [1.2]}
 
 
-def test_what_is_refused_as_an_epoch_ends_it_was_never_there() -> None:
+def test_a_write_refused_while_being_invalidated_is_not_recorded() -> None:
     _, events, observer = watched()
 
     def refused() -> None:
@@ -327,7 +327,7 @@ def test_what_is_refused_as_an_epoch_ends_it_was_never_there() -> None:
 
 
 @pytest.mark.parametrize(("short_ms", "cause"), [(1_000, StoreCause.REAP), (4_000, StoreCause.REMOVE)])
-def test_a_partition_that_is_dropped_takes_what_was_to_be_reaped_lawfully(short_ms: int, cause: StoreCause) -> None:
+def test_dropping_a_partition_legitimately_drops_its_old_tombstones(short_ms: int, cause: StoreCause) -> None:
     node, events, _ = watched()
     tombstone, _ = packed.delete(None, ActorIssuer(7), NOW_MS << 16, NOW_MS)
     node.engine.put(3, KEY, tombstone)
@@ -336,7 +336,7 @@ def test_a_partition_that_is_dropped_takes_what_was_to_be_reaped_lawfully(short_
     assert [event.cause for event in events] == [StoreCause.PUT, cause]
 
 
-def test_what_repair_asks_of_a_full_store_is_told() -> None:
+def test_versions_witnessed_by_a_full_store_are_recorded() -> None:
     node, _, observer = watched()
     version = (node.engine.store.fingerprint(KEY), 4, NOW_MS << 16, 0, False)
     node.engine.replica.witness_many(3, [version])
@@ -353,7 +353,7 @@ def test_what_repair_asks_of_a_full_store_is_told() -> None:
 
 
 @pytest.mark.parametrize("says_so", [True, False])
-def test_what_a_full_store_cannot_remember_is_told(says_so: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_what_a_full_store_cannot_remember_is_recorded(says_so: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     node, _, observer = watched()
     node.engine.put(4, b"large", record(ActorIssuer(9), payload=bytes(1 << 20))[0])
     node.engine.store.set_limit(node.engine.store.usage().total_bytes)
@@ -365,7 +365,7 @@ def test_what_a_full_store_cannot_remember_is_told(says_so: bool, monkeypatch: p
     assert list(observer.recorder.witnessed.values()) == ([{NOW_MS << 16}] if says_so else [])
 
 
-def test_what_a_stale_copy_is_believed_without_its_context_is_told() -> None:
+def test_a_stale_answer_without_its_context_is_recorded() -> None:
     node, _, observer = watched()
     told = observer.recorder.without_context
     old, new = record(ActorIssuer(8))[1], record(ActorIssuer(9))[1]
@@ -383,7 +383,7 @@ def test_what_a_stale_copy_is_believed_without_its_context_is_told() -> None:
     assert told == {packed.live_dot(young): 1}
 
 
-def test_a_batch_that_is_brought_is_told_with_what_it_brings() -> None:
+def test_a_received_batch_is_recorded_with_its_versions() -> None:
     _, sent = record(ActorIssuer(8))
     node, events, observer = watched()
     plain = [1, 1, 0, 0, 500, None, [KEY, sent]]

@@ -1,4 +1,4 @@
-"""What an operator asks of a node is done, refused, or not heard, and what comes of it is sent."""
+"""Operator commands are run, refused or ignored, and their effects are sent."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def _refuse(node: Node) -> None:
     raise InvalidRequest("made up")
 
 
-def test_a_command_reaches_a_node_that_runs_and_stands_not_still(world: World) -> None:
+def test_a_command_reaches_only_a_running_unpaused_node(world: World) -> None:
     machine = world.machines["n1"]
     asked: list[str] = []
     assert command(machine, lambda node: asked.append(node.node_id))
@@ -33,17 +33,17 @@ def test_a_command_reaches_a_node_that_runs_and_stands_not_still(world: World) -
     assert not command(machine, _refuse)
     machine.stop(5.0)
     world.advance(0.01)
-    assert not command(machine, lambda node: asked.append(node.node_id)), "it is stopping (seed 4940)"
+    assert not command(machine, lambda node: asked.append(node.node_id)), "it is stopping"
     assert asked == ["n1"]
 
 
-def test_what_comes_of_a_command_is_sent(world: World) -> None:
+def test_the_effects_of_a_command_are_sent(world: World) -> None:
     machine = world.machines["n2"]
     assert command(machine, lambda node: node.repair_port.note("made.up"))
     assert world.recorder.coverage["note made.up"] == 1
 
 
-def test_a_machine_is_told_to_take_a_place(world: World) -> None:
+def test_a_machine_can_be_set_to_join_the_ring(world: World) -> None:
     machine = world.machines["j1"]
     wants_to_join(machine)
     machine.start()

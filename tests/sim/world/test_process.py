@@ -31,7 +31,7 @@ def test_no_nonce_is_used_twice() -> None:
     assert hellos.acceptor().nonce != _hellos("n2").acceptor().nonce
 
 
-def test_a_birth_knows_its_place() -> None:
+def test_bootstrap_knows_whether_to_join_the_ring() -> None:
     bootstrap = bootstrap_of(SETTINGS, 17)
     assert (bootstrap.node_id, bootstrap.incarnation, bootstrap.zone, bootstrap.founders) == ("n1", 17, "z0", 2)
     assert (bootstrap.seeds, bootstrap.partition_count, bootstrap.replication_factor) == ((("n2", 7400),), 64, 2)
