@@ -148,8 +148,8 @@ class _Batch(_Queue, BatchOperations[Noted]):
 class Batch(_Batch, _BlockingQueue):
     """An atomic batch of writes, from `Client.atomic`.
 
-    Each operation returns its position in ``results``. The batch is applied when the ``with`` block exits, unless it
-    exits with an exception. If the batch fails, one error is raised for all of it.
+    Each operation returns its position in ``results``. The writes are applied, all or none, when the ``with`` block
+    exits, unless it exits with an exception. If the batch fails, one error is raised for all of it.
     """
 
 
