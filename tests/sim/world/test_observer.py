@@ -5,6 +5,7 @@ import pytest
 
 from dynacache.errors import InvalidRequest
 from dynacache.versioning.actors import ActorIssuer
+from dynacache.wire.messages import WRITE
 from sim.recording.history import HINT, StoreCause
 from sim.world.heap import Heap
 from sim.world.observer import Observer
@@ -48,3 +49,12 @@ def test_catalogue_entries_are_recorded() -> None:
     told.catalogued(b"Nx", 5, b"v")
     (event,) = told.recorder.catalogue
     assert (event.name, event.stamp, event.value, event.node_id, event.incarnation) == (b"Nx", 5, b"v", "a", 7)
+
+
+@pytest.mark.parametrize(("options", "count"), [((), 0), ((False, True), 0), ((False, False, 5), 0), ((True,), 1)])
+def test_a_write_with_other_options_is_no_batch(options, count):
+    """A confirmed read repair carries a single key of a batch, which I18 allows."""
+    told = observer()
+    with told.writing((WRITE, 1, 0, 0, 100, None, [], *options)):
+        pass
+    assert len(told.recorder.batches) == count
