@@ -37,9 +37,10 @@ from dynacache.types import WriteCondition
 from dynacache.versioning import packed
 from dynacache.versioning.actors import active_since
 from dynacache.versioning.attachments import attach_life, join_tags
-from dynacache.versioning.context import Context, covers, current, make_context, may_end, parse_context
+from dynacache.versioning.context import Context, current, make_context, may_end, parse_context
 from dynacache.versioning.fill_tokens import FillToken
-from dynacache.versioning.kernel import longest
+from dynacache.versioning.kernel import FILL, REGISTER, clock_covers, longest
+from dynacache.versioning.layout import decode
 from dynacache.versioning.newest import keep_newest
 from dynacache.wire.messages import (
     CALL,
@@ -215,21 +216,25 @@ class Operations:
         """Without a version, the tombstone competes by timestamp: a replica outside the quorum may hold a value."""
         blind = update.blind or update.context is None
         time = update.time or self.turn.timestamp()
-        spares_value = self._spares_value(update)
-        if spares_value:
-            time = packed.time_of(update.held or b"") - 1
+        spared = self._spared_time(update)
+        if spared:
+            time = spared - 1
         stored, sent = packed.delete(update.held, self.local.issuer, time, self.turn.now_ms, update.context, blind)
-        if spares_value and stored[1] == packed.MANY:  # the tombstone has lost already, and only its clock is needed
+        if spared and stored[1] == packed.MANY:  # the tombstone has lost already, and only its clock is needed
             stored, sent = keep_newest(stored)[0], keep_newest(sent)[0]
         self.local.count_resolved(update.held)
-        return Change(stored, sent, (DONE, update.request.rid, update.found), spares_value=spares_value)
+        return Change(stored, sent, (DONE, update.request.rid, update.found), spares_value=bool(spared))
 
-    def _spares_value(self, update: Update) -> bool:
-        """Return whether a delete of an older version must lose to the current value, where the last write wins."""
+    def _spared_time(self, update: Update) -> int:
+        """Return the timestamp of a value that the delete of an older version must lose to, or 0.
+
+        That is needed only where the last write wins. A cache fill loses to a delete in every mode.
+        """
         held, context = update.held, update.context
-        if context is None or held is None or held[1] != packed.VALUE:
-            return False
-        return self.namespaces.keeps_newest(update.request.key) and not covers(context, held)
+        if context is None or held is None or not self.namespaces.keeps_newest(update.request.key):
+            return 0
+        unseen = [version for dot, version in decode(held).dots.items() if not clock_covers(context.clock, dot)]
+        return max([each.time for each in unseen if each.kind == REGISTER and not each.flags & FILL], default=0)
 
     def _increment(self, update: Update, route: Route) -> Change:
         ttl_ms = self._ttl_of_increment(update)

@@ -37,3 +37,36 @@ def test_a_delete_that_loses_to_the_last_write_is_no_key_event():
     assert [each.result for each in result.evidence.history if each.kind is OperationKind.INVALIDATE_VERSION] == [True]
     changes = {each.change for each in result.evidence.happenings if each.key}
     assert changes == {KeyChange.SET, KeyChange.EXPIRE}
+
+
+@pytest.mark.parametrize("mode", ["causal", "last_write_wins"])
+@pytest.mark.parametrize("coordinators", [("n1", "n1", "n1"), ("n1", "n2", "n3")])
+def test_a_write_stays_after_several_old_versions_are_invalidated(mode, coordinators):
+    nodes = Nodes(3)
+    cache = nodes.on("n1")
+    cache.configure({"mode": mode})
+    versions = []
+    for _ in coordinators:
+        cache.set("k", "old", ttl=1)
+        versions.append(cache.fetch("k").version)
+        nodes.run(3.0)
+    cache.set("k", "later")
+    for name, version in zip(coordinators, versions, strict=True):
+        nodes.on(name).invalidate_version("k", version)
+        assert [nodes.on(each).get("k", level="all") for each in nodes.nodes] == ["later"] * 3
+    cache.invalidate_version("k", cache.fetch("k").version)
+    assert cache.get("k", level="all") is None
+
+
+@pytest.mark.parametrize("mode", ["causal", "last_write_wins"])
+def test_a_later_number_and_its_increments_stay(mode):
+    nodes = Nodes(3)
+    cache = nodes.on("n1")
+    cache.configure({"mode": mode})
+    cache.set("k", "old", ttl=1)
+    old = cache.fetch("k").version
+    nodes.run(3.0)
+    cache.set("k", 40)
+    cache.increment("k", 2)
+    cache.invalidate_version("k", old)
+    assert [nodes.on(name).get("k", level="all") for name in nodes.nodes] == [42] * 3
