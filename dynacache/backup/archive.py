@@ -33,6 +33,9 @@ from dynacache.errors import InvalidRequest
 ID: Final = re.compile(r"\d{8}T\d{9}Z-[0-9a-f]{6}")
 ABANDONED_MS: Final = 24 * 3600 * 1000
 """An incomplete backup that began this long ago is no longer being written."""
+FULLER_FACTOR: Final = 2
+"""If an earlier backup has more than this many times the keys of a later one, data may have been lost in between."""
+FULLER_KEPT_MS: Final = 30 * 24 * 3600 * 1000
 
 _OWN_FILE: Final = re.compile(r"(chunk-\d+\.gz|manifest\.json)(\.tmp)?")
 _ITEM_BYTES: Final = 12
@@ -58,6 +61,11 @@ class Listed:
         """``complete``, ``incomplete`` or ``unreadable``."""
         return "complete" if self.manifest else "unreadable" if self.problem else "incomplete"
 
+    @property
+    def keys(self) -> int:
+        """The number of keys; 0 without a manifest."""
+        return self.manifest.keys if self.manifest else 0
+
 
 @attrs.frozen
 class Archive:
@@ -77,9 +85,10 @@ class Archive:
         except DamagedBackup as error:
             return Listed(backup_id, None, f"{MANIFEST}: {error}")
 
-    def listing(self) -> list[Listed]:
-        """Return all backups, oldest first. Some S3 servers go on listing an emptied directory."""
-        return [each for each in map(self.look, self.ids()) if each.state != "incomplete" or self.target.files(each.id)]
+    def listing(self, after_id: str = "") -> list[Listed]:
+        """Return all backups, or those after one, oldest first. Some S3 servers go on listing an emptied directory."""
+        found = [self.look(each) for each in self.ids() if each > after_id]
+        return [each for each in found if each.state != "incomplete" or self.target.files(each.id)]
 
     def latest(self) -> Listed | None:
         """Return the newest backup that has a manifest, even an unreadable one."""
@@ -88,7 +97,7 @@ class Archive:
     def newest_above(self, keys: int, before_id: str) -> Listed | None:
         """Return the newest backup before another that has more than this many keys."""
         older = (self.look(each) for each in reversed(self.ids()) if each < before_id)
-        return next((each for each in older if each.manifest and each.manifest.keys > keys), None)
+        return next((each for each in older if each.keys > keys), None)
 
     def write(
         self, backup_id: str, items: Iterable[Item], describe: Callable[[tuple[Chunk, ...]], Manifest]
@@ -132,22 +141,32 @@ class Archive:
             advance(chunk.keys)
         return problems
 
-    def prune(self, keep: int, newest_id: str, now_ms: int) -> list[str]:
+    def prune(
+        self, keep: int, newest_id: str, now_ms: int, spare: Callable[[Listed], None] = lambda _: None
+    ) -> list[str]:
         """Keep a new backup and the ``keep - 1`` newest others that have keys; return the ids that were deleted.
 
         Empty backups go once they are older than those, and so do abandoned incomplete ones. Unreadable ones stay: a
-        later release may have written them.
+        later release may have written them. The fullest backup stays too if it is much fuller than all that are kept,
+        and is passed to ``spare``. That ends once a previous backup is ``FULLER_KEPT_MS`` newer, so the first backup
+        after a loss never deletes it, however rare backups are.
         """
         others = [self.look(each) for each in reversed(self.ids()) if each != newest_id]
-        old, kept = [], 1
+        old, kept = [], [self.look(newest_id)]
         for each in others:
-            if each.manifest and kept >= keep:
-                old.append(each.id)
-            elif each.manifest and each.manifest.keys:
-                kept += 1
+            if each.manifest and len(kept) >= keep:
+                old.append(each)
+            elif each.keys:
+                kept.append(each)
+        previous_ms = next((each.manifest.started_ms for each in others if each.manifest and each.keys), 0)
+        recent = [each for each in old if each.manifest and previous_ms - each.manifest.started_ms < FULLER_KEPT_MS]
+        fullest = max(recent, key=lambda each: each.keys, default=None)
+        if fullest is not None and fullest.keys > FULLER_FACTOR * max(each.keys for each in kept):
+            old.remove(fullest)
+            spare(fullest)
         cutoff = new_id(now_ms - ABANDONED_MS)
-        abandoned = [each.id for each in others if each.state == "incomplete" and each.id < cutoff]
-        return [each for each in sorted(old + abandoned) if self.delete(each)]
+        abandoned = [each for each in others if each.state == "incomplete" and each.id < cutoff]
+        return [each for each in sorted(each.id for each in old + abandoned) if self.delete(each)]
 
     def delete(self, backup_id: str) -> bool:
         """Delete a backup's files, and return whether there were any."""

@@ -55,7 +55,8 @@ def create(
     ``progress`` is called with the partitions done and in all, and ``warn`` with what else the backup lacks.
     """
     facts = cluster.facts()
-    namespaces = {name: each for name, each in cluster.namespaces().items() if name not in exclude}
+    configured = cluster.namespaces()
+    namespaces = {name: each for name, each in configured.items() if name not in exclude}
     clock, started_ms = facts["clock"], facts["clock"] >> 16
     strong = [name for name, each in namespaces.items() if each["mode"] == STRONG]
     exporter = Exporter(cluster, level, clock, strong, exclude)
@@ -69,6 +70,8 @@ def create(
         tokens, unread = read_tokens(cluster)
         if unread:
             warn(f"tokens left out: {unread}, because the nodes run a release that cannot export them")
+        for name in sorted(set(exclude) - configured.keys() - exporter.skipped):
+            warn(f"--exclude {name or '.'} left out nothing: that namespace has no keys and no settings")
         finished_ms = after["clock"] >> 16
         return Manifest(facts["cluster"], started_ms, finished_ms, since, namespaces, chunks, sorted(exclude), tokens)
 
@@ -85,6 +88,8 @@ class Exporter:
     clock: int
     strong: Sequence[str]
     exclude: Collection[str] = ()
+    skipped: set[str] = attrs.field(factory=set, init=False)
+    """The namespaces whose records were left out."""
 
     def items(self, partitions: Sequence[int], progress: Callable[[int, int], None]) -> Iterator[Item]:
         """Yield every key of the partitions and of the strong namespaces."""
@@ -169,9 +174,9 @@ class Exporter:
 
     def _item(self, key: bytes, record: bytes) -> Iterator[Item]:
         namespace, name = split(without_factor(key))
-        is_skipped = namespace in self.strong or namespace in self.exclude
-        entry = None if is_skipped else entry_of(record, self.clock >> 16)
-        if entry is not None:
+        if namespace in self.strong or namespace in self.exclude:
+            self.skipped.add(namespace)
+        elif (entry := entry_of(record, self.clock >> 16)) is not None:
             content = entry.packed()
             if len(content) > ENTRY_LIMIT_BYTES:
                 raise InvalidRequest(f"key {name!r:.80} has {len(content)} bytes, the limit is {ENTRY_LIMIT_BYTES}")

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.backup import archive as archive_module
-from dynacache.backup.archive import ABANDONED_MS, Archive, new_id
+from dynacache.backup.archive import ABANDONED_MS, FULLER_KEPT_MS, Archive, new_id
 from dynacache.backup.core.entries import PLAIN, Entry, Value
 from dynacache.backup.format import FORMAT, MANIFEST, Chunk, DamagedBackup, Item, Manifest, unpack_chunk
 from dynacache.backup.targets import Folder, open_target
@@ -154,6 +154,22 @@ def test_empty_backups_do_not_push_out_those_with_keys():
     assert archive.newest_above(0, ids[3]).id == archive.newest_above(2, ids[4]).id == ids[1]
     assert archive.newest_above(0, ids[1]) is None
     assert archive.prune(2, ids[4], 5) == ids[:1]
+
+
+def test_the_fullest_backup_outlasts_a_loss_but_not_for_ever():
+    archive, ids = Archive(Memory()), []
+
+    def deleted_by(time_ms, count):
+        ids.append(new_id(time_ms))
+        archive.write(ids[-1], [ITEM] * count, lambda chunks: attrs.evolve(describe(chunks), started_ms=time_ms))
+        return archive.prune(1, ids[-1], time_ms)
+
+    assert deleted_by(0, 100) == deleted_by(1, 10) == []
+    assert deleted_by(2, 1) == [ids[1]]
+    assert deleted_by(FULLER_KEPT_MS, 1) == [ids[2]]
+    assert deleted_by(FULLER_KEPT_MS + 1, 100) == [ids[0], ids[3]]
+    assert deleted_by(3 * FULLER_KEPT_MS, 1) == []
+    assert deleted_by(3 * FULLER_KEPT_MS + 1, 1) == ids[4:6]
 
 
 @pytest.mark.parametrize("text", ["~/b ackups", "~/b ackups/", "file://{home}/b%20ackups"])

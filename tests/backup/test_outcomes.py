@@ -155,3 +155,42 @@ def test_a_backup_says_that_nodes_of_an_earlier_release_export_no_tokens(backup,
     done = backup(with_tokens("web"), "create")
     assert (done.code, done.tokens) == (0, 0)
     assert done.error.startswith("warning: tokens left out: 1, because")
+
+
+def test_a_backup_after_a_loss_keeps_the_fuller_one_and_says_so(backup):
+    source, cache = VirtualClient(1), VirtualClient(1, now_s=110.0)
+    source.set_many(KEYS)
+    cache.set("left", 1)
+    full, first = backup(source, "create").id, backup(cache, "create", "--keep", "1")
+    cache.fake.run(1.0)
+    second = backup(cache, "create", "--keep", "1")
+    assert (first.code, first.deleted, second.deleted) == (0, [], [first.id])
+    assert f"only 1 key, so backup {full} with 20 keys was not deleted" in second.error
+    cache.set_many(dict(list(KEYS.items())[:9]))
+    cache.fake.run(1.0)
+    refilled = backup(cache, "create", "--keep", "1")
+    assert (refilled.deleted, refilled.error) == ([full, second.id], "")
+
+
+def test_excluding_a_namespace_that_does_not_exist_warns(backup):
+    cache = VirtualClient(1)
+    cache.namespace("plain").set("k", 1)
+    cache.namespace("empty").configure({"sliding": True})
+    done = backup(cache, "create", "--exclude", "plain", "--exclude", "empty", "--exclude", "plian")
+    assert (done.code, done.keys) == (0, 0)
+    assert done.warnings == ["--exclude plian left out nothing: that namespace has no keys and no settings"]
+
+
+@pytest.mark.parametrize("action", ["verify", "restore"])
+def test_skipping_a_newer_incomplete_backup_warns(backup, tmp_path, action):
+    cache, ids = VirtualClient(1), []
+    cache.set("k", 1)
+    for _ in range(3):
+        cache.fake.run(1.0)
+        ids.append(backup(cache, "create").id)
+    for each in (ids[0], ids[2]):
+        (tmp_path / each / "manifest.json").unlink()
+    done = backup(cache, action)
+    assert (done.code, done.id, len(done.warnings)) == (0, ids[1], 1)
+    assert done.error.startswith(f"warning: skipped the newer backup {ids[2]}: it has no manifest")
+    assert backup(cache, action, "--id", ids[1]).error == ""

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 from cyclopts import App, Parameter
 
 from dynacache.backup import export
-from dynacache.backup.archive import ID, Archive, Listed
+from dynacache.backup.archive import FULLER_FACTOR, ID, Archive, Listed
 from dynacache.backup.cluster import Cluster
 from dynacache.backup.core.restoring import DELETED, EXPIRED, INVALIDATED, KEPT, RESTORED, UNSURE
 from dynacache.backup.format import DamagedBackup, Manifest
@@ -33,6 +33,7 @@ _Endpoint = Annotated[
     str | None, Parameter(help="URL of an S3-compatible server. Default: AWS_ENDPOINT_URL, or Amazon S3.")
 ]
 _LEVELS = {"one": Level.ONE, "quorum": Level.STRICT_QUORUM, "all": Level.ALL}
+_NO_MANIFEST = "it has no manifest, so it is still being written or was interrupted"
 _SKIPPED = {
     KEPT: "already in the cluster",
     EXPIRED: "expired",
@@ -61,7 +62,8 @@ def create(
     Parameters
     ----------
     keep
-        Afterwards, delete all but this many of the newest backups that have keys.
+        Afterwards, delete all but this many of the newest backups that have keys. One with more than twice as many
+        keys as those stays for 30 days.
     level
         How many replicas of each key must answer. Use one to save what is left of a damaged cluster.
     exclude
@@ -77,6 +79,7 @@ def create(
     with _interrupted_by_sigterm(), progress_bar("Backing up", "partitions") as bar:
         backup_id, manifest = export.create(cluster, archive, _LEVELS[level], bar.set, excluded, warnings.append)
     notes, deleted = [], []
+    spared: list[Listed] = []
     try:
         cluster.client.command("backup_done", {"keys": manifest.keys, "size_bytes": manifest.size_bytes})
     except DynacacheError as error:
@@ -84,7 +87,12 @@ def create(
     if keep is not None and not manifest.keys:
         notes.append("the cluster is empty, so no older backup was deleted")
     elif keep is not None:
-        deleted = archive.prune(keep, backup_id, manifest.finished_ms)
+        deleted = archive.prune(keep, backup_id, manifest.finished_ms, spared.append)
+    warnings += [
+        f"this backup has only {plural(manifest.keys, 'key')}, so backup {each.id} with {plural(each.keys, 'key')} was"
+        " not deleted; it stays until it is at least 30 days old"
+        for each in spared
+    ]
     took = format_duration(manifest.finished_ms - manifest.started_ms)
     return Result(
         {**_describe(Listed(backup_id, manifest)), "deleted": deleted, "notes": notes, "warnings": warnings},
@@ -119,10 +127,12 @@ def verify(
     if isinstance(chosen, Result):
         return show(chosen, output)
     problems = _problems(archive, chosen)
-    record = {**_describe(chosen), "valid": not problems, "problems": problems}
+    warnings = [] if _is_named(chosen, target, backup_id) else _passed_over(archive, chosen)
+    record = {**_describe(chosen), "valid": not problems, "problems": problems, "warnings": warnings}
+    error = _lines(warnings, [f"{chosen.id}: {each}" for each in problems])
     if problems or chosen.manifest is None:
-        return show(Result(record, error="\n".join(f"{chosen.id}: {each}" for each in problems), exit_code=1), output)
-    return show(Result(record, text=f"backup {chosen.id} is valid: {_size(chosen.manifest)}"), output)
+        return show(Result(record, error=error, exit_code=1), output)
+    return show(Result(record, text=f"backup {chosen.id} is valid: {_size(chosen.manifest)}", error=error), output)
 
 
 @app.command(sort_key=3)
@@ -161,8 +171,9 @@ def restore(
         return chosen
     if chosen.manifest is None:
         raise _damaged(chosen, _problems(archive, chosen))
-    is_chosen = backup_id not in (None, "latest") or chosen.id in target
-    warnings = [] if is_chosen else _check_latest(archive, chosen.id, chosen.manifest.keys)
+    warnings = []
+    if not _is_named(chosen, target, backup_id):
+        warnings = _passed_over(archive, chosen) + _check_latest(archive, chosen.id, chosen.keys)
     job = Restore(Cluster(context.client), archive, chosen.id, chosen.manifest, overwrite, undelete, only)
     job.check()
     if problems := _problems(archive, chosen):
@@ -264,12 +275,21 @@ def _choose(target: str, backup_id: str | None, endpoint: str | None) -> tuple[A
     return archive, chosen or Result({"id": None}, error=f"{missing} in {target}", exit_code=EXIT_NOT_FOUND)
 
 
+def _is_named(chosen: Listed, target: str, backup_id: str | None) -> bool:
+    return backup_id not in (None, "latest") or chosen.id in target
+
+
+def _passed_over(archive: Archive, latest: Listed) -> list[str]:
+    newer = [each for each in archive.listing(latest.id) if each.state == "incomplete"]
+    return [f"skipped the newer backup {each.id}: {_NO_MANIFEST}" for each in newer]
+
+
 def _check_latest(archive: Archive, backup_id: str, keys: int) -> list[str]:
     """Refuse an empty latest backup, and warn of a much smaller one: it may have been taken after the data was lost."""
-    larger = archive.newest_above(2 * keys, backup_id)
-    if larger is None or larger.manifest is None:
+    larger = archive.newest_above(FULLER_FACTOR * keys, backup_id)
+    if larger is None:
         return []
-    advice = f"backup {larger.id} has {plural(larger.manifest.keys, 'key')}; to restore it, pass --id {larger.id}"
+    advice = f"backup {larger.id} has {plural(larger.keys, 'key')}; to restore it, pass --id {larger.id}"
     if not keys:
         raise ValueError(f"nothing was restored, because the latest backup, {backup_id}, is empty; {advice}")
     return [f"the latest backup has only {plural(keys, 'key')}, and the earlier {advice}"]
@@ -277,7 +297,7 @@ def _check_latest(archive: Archive, backup_id: str, keys: int) -> list[str]:
 
 def _problems(archive: Archive, chosen: Listed) -> list[str]:
     if chosen.manifest is None:
-        return [chosen.problem or "it has no manifest: it is still being written, or was interrupted"]
+        return [chosen.problem or _NO_MANIFEST]
     with progress_bar("Verifying", "keys", chosen.manifest.keys) as bar:
         return archive.verify(chosen.id, chosen.manifest, bar.advance)
 
