@@ -16,7 +16,9 @@ from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
 from django.core.exceptions import ImproperlyConfigured
 
 from dynacache.client.io.blocking.client import Client
+from dynacache.client.io.patterns.blocking import BlockingRuntime
 from dynacache.client.many import raise_failed, set_calls
+from dynacache.client.patterns.policy import TIMEOUT_S
 from dynacache.client.results import TTL_MINIMUM_S
 from dynacache.client.serializers import Codec
 from dynacache.client.values import is_too_large
@@ -175,6 +177,7 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
         if not callable(default) or not ttl:
             return super().get_or_set(key, default, timeout, version)
         codec, view = self.client.requests.codec, self.client.namespace(self.client.requests.namespace)
+        name, has_loaded = self._key(key, version), False
 
         def decode(flags: int, payload: bytes) -> _Loaded:
             return _Loaded(codec.decode(flags, payload), (flags, payload))
@@ -183,7 +186,8 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
             return loaded.encoded or codec.encode(loaded.value)  # which tells `get_or_load` that it is too large
 
         def load() -> _Loaded:
-            value = default()
+            nonlocal has_loaded
+            value, has_loaded = default(), True
             try:
                 return decode(*codec.encode(_storable(value)))  # as in Django, a miss returns what a hit will
             except InvalidRequest as error:
@@ -192,8 +196,12 @@ class DynacacheCache(BaseCache):  # type: ignore[misc]
                 return _Loaded(value, None)
 
         view.requests = attrs.evolve(view.requests, codec=Codec(encode, decode=decode))
-        found: Any = view.get_or_load(self._key(key, version), load, ttl=ttl, timeout=self._load_timeout)
-        return found.value if isinstance(found, _Loaded) else found  # the near cache has plain values
+        found: Any = view.get_or_load(name, load, ttl=ttl, timeout=self._load_timeout)
+        if has_loaded and not BlockingRuntime.of(self.client).is_down:  # as in Django, a write during the load wins
+            with contextlib.suppress(DynacacheError):
+                timeout = self._load_timeout or min(TIMEOUT_S, view.requests.options.timeout_s)
+                found = self.client.get(name, found, max_staleness=0, timeout=timeout)
+        return found.value if isinstance(found, _Loaded) else found  # other reads give plain values
 
     @_with_serializer_errors
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:

@@ -229,6 +229,11 @@ def test_get_or_set_stores_no_overtaken_result(cache):
     assert "k" not in cache
 
 
+@pytest.mark.parametrize("written", ["written", None])
+def test_get_or_set_returns_a_value_that_was_set_during_its_load(cache, written):
+    assert cache.get_or_set("k", lambda: cache.set("k", written) or "loaded") == cache.get("k", "gone") == written
+
+
 def test_long_keys_stay_apart(cache):
     first, second = "k" * 2000 + "1", "k" * 2000 + "2"
     with pytest.warns(CacheKeyWarning):
