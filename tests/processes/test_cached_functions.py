@@ -187,3 +187,22 @@ def test_an_argument_that_will_be_refused_is_named_at_decoration(make, url, capl
     assert "ignore=" in message
     with pytest.raises(dynacache.InvalidRequest, match="db: cannot make a key"):
         function(threading.Thread(), Row(1), [], 1, 1)
+
+
+@each_client
+def test_an_object_with_an_async_call_is_cached_like_an_async_function(make, url):
+    class Rows:
+        count = itertools.count()
+
+        async def __call__(self, number) -> Row:
+            return Row(number + next(self.count))
+
+    async def test(cache):
+        with pytest.raises(dynacache.InvalidRequest, match=r"callable object .* needs key="):
+            cache.cached(Rows())
+        read = cache.cached(key="row:{number}", **PATIENT)(Rows())
+        assert [await read(5), await read(5)] == [Row(5), Row(5)]
+        await read.invalidate(5)
+        assert await read(5) == Row(6)
+
+    run(make(url), test)

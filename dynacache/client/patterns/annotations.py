@@ -1,6 +1,7 @@
 """Reads the annotations of the application's functions and classes, one at a time, because others may not resolve."""
 
 import contextlib
+import functools
 import inspect
 import sys
 from types import SimpleNamespace, UnionType
@@ -14,6 +15,13 @@ _IS_LAZY: Final = sys.version_info >= (3, 14)
 def signature_of(function: Any) -> inspect.Signature:
     """Return a function's signature."""
     return inspect.signature(function, **{"annotation_format": _LENIENT} if _IS_LAZY else {})
+
+
+def is_async(function: Any) -> bool:
+    """Return whether a function, or the ``__call__`` of an object, is async."""
+    while isinstance(function, functools.partial) and not inspect.iscoroutinefunction(function):
+        function = function.func
+    return inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(type(function).__call__)
 
 
 def evaluated(annotation: Any, owner: Any) -> Any:

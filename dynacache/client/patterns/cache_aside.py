@@ -1,11 +1,11 @@
 """``cached`` as a method of every client, and ``get_or_load`` as one of the synchronous and the simulated client."""
 
 import functools
-import inspect
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from typing import Any, ParamSpec, Protocol, TypeVar, Unpack, overload
 
 from dynacache.client.calls import Call
+from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import CachedDecorator, CachedFunction, Driver, decorated
 from dynacache.client.patterns.keys import KeySpec, TagsSpec
 from dynacache.client.patterns.loading import MISSING, checked_load, peek
@@ -91,7 +91,7 @@ def cached(
 
 def driver_for(self: _Cache, function: object) -> Driver:
     """Return the driver of functions that are not async. Raises InvalidRequest for one that is."""
-    if inspect.iscoroutinefunction(function):
+    if is_async(function):
         raise InvalidRequest("cached: this client cannot run an async function")
 
     def remove(call: Call[Any]) -> None:

@@ -60,7 +60,9 @@ class KeyMaker:
         """How every key begins, unless the application chooses the keys."""
         if key is None:
             if "<lambda>" in getattr(function, "__qualname__", "<lambda>") or inspect.ismethod(function):
-                raise InvalidRequest("key: a lambda, partial or bound method has no name of its own, so it needs key=")
+                raise InvalidRequest(
+                    "key: a lambda, partial, bound method or callable object has no name of its own, so it needs key="
+                )
             self.prefix = name_of(function) + "("
         self._is_simple = key is None and not self.ignored and not self.is_method
         self.classes = ClassNames()

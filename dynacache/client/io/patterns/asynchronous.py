@@ -22,6 +22,7 @@ from dynacache.client.io.patterns.blocking import load_through
 from dynacache.client.io.patterns.lasting import Lasting
 from dynacache.client.io.patterns.runtime import LOG
 from dynacache.client.io.patterns.tasks import TaskRuntime, wrap_async
+from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import MISSING, Load, checked_load, peek
 from dynacache.client.patterns.policy import LoadOptions, Policy
@@ -203,7 +204,7 @@ def driver_for(self: _Cache, function: Any) -> Driver:
     async def remove(call: Call[Any]) -> None:
         await self.carry(call)
 
-    if inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function)):
+    if is_async(function) or is_async(inspect.unwrap(function)):
         return Driver(self.requests, partial(_load, self), remove, LOG.warning, wrap_async)
     if self.requests.is_of_session:
         raise InvalidRequest("cached: a session of the asynchronous client decorates only async functions")

@@ -2,7 +2,6 @@
 
 import atexit
 import contextvars
-import inspect
 import os
 import sys
 import threading
@@ -20,6 +19,7 @@ from dynacache.client.io.blocking.session import BlockingSession
 from dynacache.client.io.patterns.backed import BaseBackedCache
 from dynacache.client.io.patterns.runtime import LOG, RealRuntime
 from dynacache.client.patterns import cache_aside
+from dynacache.client.patterns.annotations import is_async
 from dynacache.client.patterns.decorator import Driver
 from dynacache.client.patterns.loading import Load
 from dynacache.client.patterns.policy import LoadOptions, Policy
@@ -122,7 +122,7 @@ def load_through(
 
 def driver_for(self: _Cache, function: object) -> Driver:
     """Return the driver of a cached function. An async one runs in its task, and its requests in worker threads."""
-    if not inspect.iscoroutinefunction(function):
+    if not is_async(function):
         return attrs.evolve(cache_aside.driver_for(self, function), warn=LOG.warning)
     from dynacache.client.io.patterns import tasks  # only a program with async functions pays for Trio and AnyIO
 
