@@ -94,7 +94,7 @@ def test_many_seeds_run_in_processes_from_the_wheel(installed: Path, tmp_path: P
     flags = ("--seeds", "2", "--jobs", "2", "--no-faults", "--duration-s", "1", "--nodes", "3")
     ran = ran_elsewhere(installed, tmp_path, "-m", "dynacache", "sim", "run", *flags)
     assert ran.returncode == 0, ran.stderr
-    assert ran.stdout.startswith("2 seeds: 2 held")
+    assert ran.stdout.splitlines()[-1].startswith("2 seeds: 2 held")
 
 
 def test_the_source_archive_holds_the_simulator(tmp_path: Path) -> None:

@@ -59,6 +59,16 @@ def _cut_off_during_touches() -> Scenario:
     return script.scenario()
 
 
+def _has_hot_keys(scenario: Scenario) -> bool:
+    return any(operation.key.startswith(b"hot") for operation in scenario.operations)
+
+
+def _has_touch_before_partition(scenario: Scenario) -> bool:
+    touches = [operation.at_s for operation in scenario.operations if operation.kind is OperationKind.TOUCH]
+    cuts = [fault.at_s for fault in scenario.faults if fault.kind == "isolate"]
+    return any(0 <= cut_s - touch_s < 10 * scenario.options.delay_mean_s for cut_s in cuts for touch_s in touches)
+
+
 BUGS = (
     Bug(
         "hot keys are not restored", "I23",
@@ -68,7 +78,7 @@ BUGS = (
             Patch(KeysInUse, "_check", lambda _: lambda self, partition, key: None),
             Patch(ReadOperation, "_reject", _always_evict),
         ),
-        _hot_keys_on_full_nodes, lambda scenario: scenario.options.hot_keys > 0,
+        _hot_keys_on_full_nodes, _has_hot_keys,
     ),
     Bug(
         "extended version is not marked", "I21",
@@ -77,7 +87,7 @@ BUGS = (
             Patch(operation, "marked", lambda _: lambda record: record),
             Patch(updater, "lacks_mark", lambda _: lambda record: False),
         ),
-        _cut_off_during_touches, lambda scenario: scenario.options.touch_races,
+        _cut_off_during_touches, _has_touch_before_partition,
     ),
 )  # fmt: skip
 """Bugs in eviction and expiry."""

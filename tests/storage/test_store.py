@@ -79,7 +79,7 @@ def test_the_leaf_of_a_waiting_key_is_right_when_one_of_its_siblings_ends() -> N
 
 def test_a_limit_that_does_not_hold_the_empty_store_twice_is_refused() -> None:
     base = engine_of(16, limit_bytes=20_500).store.usage().total_bytes
-    assert engine_of(16, limit_bytes=2 * base).usage().total_bytes == base
+    assert engine_of(16, limit_bytes=2 * base).store.usage().total_bytes == base
     with pytest.raises(InvalidOption, match=f"got {2 * base - 1}, expected at least {2 * base} for 16 partitions"):
         engine_of(16, limit_bytes=2 * base - 1)
 

@@ -109,5 +109,8 @@ class Local:
     def authorize(self, client, requests):
         return None
 
+    def authorize_listening(self, client, channels, patterns):
+        return None
+
     def unsubscribe(self, client):
         return None
