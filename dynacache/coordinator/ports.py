@@ -42,8 +42,12 @@ class HintPort(Protocol):
         *,
         counted: bool,
         age_ms: int = 0,
+        by_key: bool = False,
     ) -> bool:
-        """Keep a record, ``age_ms`` old, for ``target``. Return False if there is no room."""
+        """Keep a record, ``age_ms`` old, for ``target``. Return False if there is no room.
+
+        ``by_key`` says that the key is enough, if the local replica has the record.
+        """
         ...
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:

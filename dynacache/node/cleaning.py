@@ -4,8 +4,7 @@ Entries expire in buckets of one second, so very many can become due at once. Th
 over ``DRAIN_S``, at a rate set by the largest backlog. A turn that has requests to answer postpones its slice by up
 to ``PATIENCE_S``.
 
-The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once. While
-the memory governor asks for a compaction, every turn does a slice of it.
+The store's limit is lowered in steps, because the next write would otherwise evict the whole excess at once.
 """
 
 from typing import Any
@@ -16,7 +15,6 @@ from dynacache.config.memory import MemoryConfig
 from dynacache.coordinator.turn import Turn
 from dynacache.events import MemoryMeasured, TrimMemory
 from dynacache.storage.engine import Engine
-from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.memory.governor import Governor
 
 DRAIN_S = 0.7
@@ -35,16 +33,13 @@ SLICE_S = 0.0025
 """The interval between slices while the limit is being lowered."""
 
 SWEEP_SLICE_S = 0.002
-"""The interval between slices while invalidated entries are being removed."""
+"""The interval between slices while invalidated entries are being removed, or segments cleaned."""
 
 STEP_BYTES = 256 * 1024
 """How far the limit is lowered between two slices, at most."""
 
-STEP_COUNT = 25
+STEP_COUNT = 100
 """The step in entries of average size. The next step waits until they are evicted."""
-
-_HURRIED_STEP_COUNT = 100
-"""The same during a compaction, when the process is beyond its limit."""
 
 _LEAST_COUNT = 64
 _LEAST_STEP_BYTES = 16 * 1024
@@ -66,10 +61,6 @@ class Cleaning:
     buffer_bytes: int = attrs.field(init=False, default=0)
     trims: int = attrs.field(init=False, default=0)
     at_floor: bool = attrs.field(init=False, default=False)
-    compactions: int = attrs.field(init=False, default=0)
-    _compaction: Compaction | None = attrs.field(init=False, default=None)
-    _has_gaps: bool = attrs.field(init=False, default=False)
-    """The governor has asked for a compaction since the last one began."""
     _rate: float = attrs.field(init=False, default=0.0)
     """Entries a second to be freed while there is a backlog."""
     _behind: bool = attrs.field(init=False, default=False)
@@ -88,7 +79,6 @@ class Cleaning:
         turn = self.turn
         engine = self.engine
         engine.evictor.make_reserve()
-        busy = busy and self._compaction is None
         if (turn.now_s < self.due_s and not ticking) or (busy and turn.now_s < self.due_s + PATIENCE_S):
             return
         if not turn.clock_safe:
@@ -97,13 +87,11 @@ class Cleaning:
         count = self._next_count()
         lowering = self._lower()
         engine.cleanup.collect(turn.now_ms, count)
-        if self._compact():
-            self.due_s = turn.now_s
-        elif lowering:
+        if lowering:
             self.due_s = turn.now_s + SLICE_S
         elif self._rate:
             self.due_s = turn.now_s + (0.0 if self._behind else EXPIRY_SLICE_S)
-        elif engine.invalidation.is_sweeping:
+        elif engine.invalidation.is_sweeping or engine.store.needs_cleaning:
             self.due_s = turn.now_s + SWEEP_SLICE_S
         else:
             self.due_s = turn.now_s + self._pause_s()
@@ -115,12 +103,13 @@ class Cleaning:
         if self.governor is None:
             return
         engine = self.engine
-        promised_bytes = engine.admission.promised_bytes  # deletes may use them at any moment
+        # Dead bytes beyond the reserve make way for entries. Deletes may use the promised bytes at any moment.
+        spare_bytes = max(0, engine.store.log.dead_bytes - engine.store.reserved_dead_bytes)
+        promised_bytes = engine.admission.promised_bytes
         verdict = self.governor.measured(
             item.resident_bytes + promised_bytes,
-            engine.budget.used_bytes + promised_bytes,
+            engine.budget.used_bytes + promised_bytes + spare_bytes,
             turn.now_s,
-            reserve_bytes=engine.evictor.reserve_bytes,
             buffer_bytes=item.buffer_bytes,
         )
         self._goal_bytes = goal_bytes = verdict.store_limit_bytes
@@ -128,10 +117,9 @@ class Cleaning:
             engine.store.set_limit(goal_bytes)
         else:
             self.due_s = min(self.due_s, turn.now_s)
-        if verdict.compact:
-            self._has_gaps, self.due_s = True, min(self.due_s, turn.now_s)
         if verdict.trim:
-            self._trim()
+            self.trims += 1
+            turn.effects.others.append(TrimMemory())
         if verdict.at_floor != self.at_floor:
             self.at_floor = verdict.at_floor
             figures: dict[str, Any] = {"resident_bytes": item.resident_bytes, "store_limit_bytes": goal_bytes}
@@ -154,7 +142,7 @@ class Cleaning:
             "memory_store_floor_bytes": governor.floor_bytes,
             "memory_at_floor": self.at_floor,
             "memory_trims": self.trims,
-            "memory_compactions": self.compactions,
+            "memory_compactions": 0,  # a released field; records are no longer compacted
         }
 
     def _next_count(self) -> int:
@@ -171,20 +159,6 @@ class Cleaning:
         self._behind = wanted > largest
         return min(largest, max(_LEAST_COUNT, wanted))
 
-    def _compact(self) -> bool:
-        """Do a slice of a compaction if one is wanted; True while there is more of it."""
-        if self._compaction is None and self._has_gaps:
-            self._compaction, self._has_gaps = self.engine.store.compaction(), False
-        if self._compaction is not None and not self._compaction.step():
-            self._compaction = None
-            self.compactions += 1
-            self._trim()
-        return self._has_gaps or self._compaction is not None
-
-    def _trim(self) -> None:
-        self.trims += 1
-        self.turn.effects.others.append(TrimMemory())
-
     def _lower(self) -> bool:
         """Lower the limit by one step, or all the way if nothing is evictable. Return whether more remains."""
         engine = self.engine
@@ -197,8 +171,7 @@ class Cleaning:
         if engine.budget.used_bytes > limit_bytes:
             return True
         count, entries_bytes = engine.store.held()
-        step_count = STEP_COUNT if self._compaction is None else _HURRIED_STEP_COUNT
-        step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, step_count * (entries_bytes // max(1, count))))
+        step_bytes = max(_LEAST_STEP_BYTES, min(STEP_BYTES, STEP_COUNT * (entries_bytes // max(1, count))))
         claimed_bytes = engine.budget.used_bytes + engine.evictor.reserve_bytes + engine.admission.promised_bytes
         limit_bytes = max(self._goal_bytes, min(limit_bytes, claimed_bytes) - step_bytes)
         engine.store.set_limit(limit_bytes)

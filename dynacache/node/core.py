@@ -141,7 +141,7 @@ class Node:
         turn.clock.tick(now.wall_ms)
         self.counters = turn.counters
         self.engine = _engine(config, table, random)
-        self.hints = HintStore(config.hints, self.engine.invalidation.left)
+        self.hints = HintStore(config.hints, self.engine.invalidation.left, self.engine.peek)
         stale_after_ms = int(config.storage.gc_grace_max_ms * STALE_SHARE)
         self.local = LocalStore(turn, self.engine, self.hints, ActorIssuer(incarnation), stale_after_ms)
         self.links = Links(settings, now.monotonic_s)

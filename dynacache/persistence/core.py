@@ -335,7 +335,12 @@ class PersistentNode:
 
     def _is_snapshot_due(self) -> bool:
         store = self.node.engine.store
-        live_bytes = store.live_bytes + store.tombstone_bytes + store.ghosts.count * GHOST_BYTES + self._snapshot_bytes
+        live_bytes = (
+            store.live.size_bytes
+            + store.tombstones.size_bytes
+            + store.ghosts.count * GHOST_BYTES
+            + self._snapshot_bytes
+        )
         limit_bytes = max(self._settings.compact_above_bytes, 2 * live_bytes)
         return self._wants_snapshot or self._figures.log_bytes > limit_bytes
 

@@ -45,7 +45,7 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     engine, state, read_bytes = node.engine, StateLoader(node, stored), 0
     limit_bytes, memory = engine.budget.limit_bytes, node.config.memory
     most_bytes = max(limit_bytes, memory.limit_bytes)
-    if memory.limit_bytes:  # from the start, because evicting does not shrink the heap
+    if memory.limit_bytes:  # leave room for the frames
         floor_bytes = int(limit_bytes * memory.floor_share)
         engine.store.set_limit(max(limit_bytes - _FRAME_COPIES * stored.largest_bytes, floor_bytes))
     with refusing_malformed():
@@ -65,7 +65,7 @@ def load(node: Node, stored: Stored) -> Generator[int, None, bool]:
     for partition in [
         partition for numbers in engine.store.partitions for partition in numbers if partition not in kept
     ]:
-        cleared += bool(engine.store.items(partition))
+        cleared += any(table.shards[partition].count for table in (engine.store.live, engine.store.tombstones))
         engine.replica.clear(partition)
     dropped = {
         "the entries do not fit in memory": engine.evicted + records.too_large,

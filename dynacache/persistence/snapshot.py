@@ -47,13 +47,13 @@ def _repeat_records(engine: Engine, changes: RecordChanges, repeated: RecordChan
     collect = repeated.changed_unless_skipped if repeated.skipped else repeated.changed
     store, invalidation, cause = engine.store, engine.invalidation, Cause.WRITE
     for partition in [partition for numbers in engine.store.partitions for partition in numbers]:
-        live, tombstones = store.tables[partition], store.tombstones.tables[partition]
-        for key in [*live.entries, *tombstones.entries]:
-            record = live.entries.get(key) or tombstones.entries.get(key)
-            if record is not None and invalidation.unswept:
-                record = invalidation.check(partition, key, record)
-            if record is not None:
-                collect(partition, key, None, record, cause)
+        for first, end in store.slices(partition):
+            for key in store.live.keys(partition, first, end) + store.tombstones.keys(partition, first, end):
+                record = store.peek(partition, key)
+                if record is not None and invalidation.unswept:
+                    record = invalidation.check(partition, key, record)
+                if record is not None:
+                    collect(partition, key, None, record, cause)
+                yield
+            repeated.add_ghosts([(partition, *ghost) for ghost in store.ghosts.between(partition, first, end)])
             yield
-        repeated.add_ghosts([(partition, *ghost) for ghost in store.ghosts.of(partition)])
-        yield

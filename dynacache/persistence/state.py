@@ -175,7 +175,7 @@ class StateChanges:
 
     def _hint_changed(self, target: NodeId, key: bytes, hint: Hint | None) -> None:
         name = target.encode() + b"\0" + key
-        if hint is None:
+        if hint is None or not hint.record:
             self._add(_HINTS, name, None, len(name))
         elif namespace_of(key) not in self.records.skipped:
             row = [hint.partition, packed.wire(hint.record), hint.stored_ms, hint.counted]
@@ -246,10 +246,18 @@ class StateLoader:
 
     def _load_hints(self) -> None:
         hints, now_ms, unsaved = self.node.hints, self.node.turn.now_ms, self.unsaved
-        for name, (partition, record, stored_ms, counted) in self.stored.tables.get(_HINTS, {}).items():
+        rows = sorted(self.stored.tables.get(_HINTS, {}).items(), key=lambda row: row[1][2])
+        for name, (partition, record, stored_ms, counted) in rows:
             target, _, key = name.partition(b"\0")
             self.left_out += namespace_of(key) in unsaved or not hints.add(
-                target.decode(), partition, key, record, now_ms, counted=counted, age_ms=now_ms - stored_ms
+                target.decode(),
+                partition,
+                key,
+                record,
+                now_ms,
+                counted=counted,
+                age_ms=now_ms - stored_ms,
+                by_key=not counted,
             )
 
     def _load_partitions(self) -> None:

@@ -61,7 +61,7 @@ def within_cgroup(config: Config, root: Path = _ROOT) -> Config:
     if limit_bytes is None:
         return config
     limit_bytes = int(limit_bytes * CGROUP_SHARE)
-    # Fragmentation can double the store.
+    # A store of large collections is on the heap, where fragmentation can double it.
     node_bytes = 2 * config.storage.limit_bytes + config.hints.limit_bytes + _PROCESS_BYTES
     if node_bytes * (config.cluster.workers or 1) <= limit_bytes:
         return config

@@ -50,7 +50,6 @@ from dynacache.node import Node
 from dynacache.node.reply_sizes import ReplySizes
 from dynacache.parsing import parse_address
 from dynacache.server.access import Access
-from dynacache.server.balloon import DEFLATE_INTERVAL_S, Balloon
 from dynacache.server.bootstrap import BootstrapCore, BootstrapDriver
 from dynacache.server.collector import FullCollections, calm
 from dynacache.server.data_loop import DataLoop, Other
@@ -135,7 +134,6 @@ class Server:
     disk: Disk | None = attrs.field(default=None, init=False)
     _driver: BootstrapDriver = attrs.field(init=False)
     _trimmer: Trimmer = attrs.field(init=False)
-    _trim_asked: trio.Event = attrs.field(factory=trio.Event, init=False)
     _links: PeerLinks | None = attrs.field(default=None, init=False)
     _scope: trio.CancelScope = attrs.field(factory=trio.CancelScope, init=False)
     _stop: trio.Event = attrs.field(factory=trio.Event, init=False)
@@ -244,7 +242,6 @@ class Server:
             nursery.start_soon(self.monitor.run)
         if self.config.memory.limit_bytes:
             nursery.start_soon(self._watch_memory)
-            nursery.start_soon(self._release_pools)
         while True:
             await self._driver.announce()
             await self._rejoin(nursery)
@@ -334,7 +331,6 @@ class Server:
             self._links.disconnect(other.node_id)
         elif isinstance(other, TrimMemory):
             self._trimmer.trim()
-            self._trim_asked.set()
         elif isinstance(other, Stopped):
             self._stopped.set()
             self._stop.set()  # a node that left the ring stops without being asked
@@ -393,19 +389,6 @@ class Server:
                 self._trimmer.catch_up()
                 waiting_bytes = transport.buffered_bytes()
                 self.loop.add_input(MemoryMeasured(memory.bytes() or 0, waiting_bytes))
-
-    async def _release_pools(self) -> None:
-        """Do for Python's allocator what a trim does for that of C, in steps between which requests are served."""
-        balloon = Balloon(self.config.memory.limit_bytes)
-        while True:
-            with trio.move_on_after(DEFLATE_INTERVAL_S if balloon.released_bytes else float("inf")):
-                await self._trim_asked.wait()
-            if self._trim_asked.is_set():
-                self._trim_asked = trio.Event()
-                for _ in balloon.inflate():
-                    await trio.lowlevel.checkpoint()
-            else:
-                balloon.deflate()
 
 
 def _bootstrap_of(config: Config, address: Address, founding_refusal: DynacacheError | None) -> Bootstrap:

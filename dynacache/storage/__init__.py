@@ -1,4 +1,4 @@
-"""One node's storage: packed records in dictionaries, with expiry, eviction, Merkle trees and a memory limit.
+"""One node's storage: packed records in segments, with expiry, eviction, Merkle trees and a memory limit.
 
 ``engine.Engine`` builds these parts, and implements reads, writes and merges on them. Other packages call it or a part.
 Each part depends only on those listed before it:

@@ -84,7 +84,7 @@ class Absence:
 
     def why_gone(self, partition: int, key: bytes) -> MissReason:
         """Return the reason for a miss that neither a tombstone nor ``missing`` explains."""
-        if key in self._store.tables[partition].entries:
+        if self._store.live.get(partition, key) is not None:
             return MissReason.EXPIRED
         reason = self._store.gone_keys.reason(key)
         if reason not in _FORGOTTEN:
@@ -121,7 +121,7 @@ class Absence:
 
     def evict(self, partition: int, key: bytes) -> None:
         """Evict a value that may be outdated, without a ghost. Values in ``noeviction`` namespaces stay."""
-        record = self._store.tables[partition].entries.get(key)
+        record = self._store.live.get(partition, key)
         if record is not None and self._store.may_evict(partition, key):
             self._forget(partition, key, read_times(record)[0])
             self._store.gone_keys.add(key, MissReason.EVICTED)
@@ -130,7 +130,9 @@ class Absence:
     def evict_tombstone(self, partition: int, key: bytes) -> None:
         """Evict a tombstone and raise the watermark over it."""
         # Add one tick, because the tombstone of an expiry has the timestamp of the value that it replaced.
-        self._forget(partition, key, read_times(self._store.tombstones.tables[partition].entries[key])[0] + 1)
+        record = self._store.tombstones.get(partition, key)
+        assert record is not None
+        self._forget(partition, key, read_times(record)[0] + 1)
         self._reasons_lost.add(partition)
         self.tombstones_evicted += 1
 

@@ -15,13 +15,11 @@ from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.store import Store
 
-__all__ = ["SWEEP_COUNT", "Cleanup"]
-
 SWEEP_COUNT = 1_000
 """The budget of one call of ``sweep``."""
 
-_DIVISION_COST = 2
-"""Work units for moving an entry to a finer bucket of the wheel before it is due."""
+_MOVE_COST = 3
+"""Work units for moving an entry out of a segment that is being cleaned."""
 
 _GHOSTS_INTERVAL_MS = 10_000
 _SHARDS_PER_SLICE = 32
@@ -44,7 +42,7 @@ class Cleanup:
     _next_resized: int = 0
 
     def collect(self, now_ms: int, budget_count: int | None = None) -> int:
-        """Run one slice: expire, reap, resize trees, sweep invalidated records, and evict down to the limits.
+        """Run one slice: expire, reap, resize trees, sweep invalidated records, evict down to the limits, and clean.
 
         Return the work done. Less than the budget (``settings.collect_count`` by default) means that nothing is left to
         do before ``next_deadline_ms``.
@@ -52,15 +50,17 @@ class Cleanup:
         store = self._store
         budget = store.settings.collect_count if budget_count is None else budget_count
         store.now_ms = now_ms
+        store.live.forget()
         store.key_orders.tend(now_ms)
         store.ghosts.watermarks.tend(now_ms)
-        done = self._expire(now_ms, budget)
-        for step in (self._tombstones.reap, self._tend, self._divide, self._invalidation.sweep):
+        done = self._expirer.expire_due(now_ms, budget)
+        for step in (self._tombstones.reap, self._tend, self._invalidation.sweep):
             if done < budget:
                 done += step(now_ms, budget - done)
         if done < budget and store.budget.used_bytes > store.budget.limit_bytes:
             most = max(1, (budget - done) // EVICTION_COST)
             done += EVICTION_COST * self._evictor.evict(None, store.budget.limit_bytes, most)
+        done += _MOVE_COST * store.clean(-((done - budget) // _MOVE_COST))
         if store.groups.routed:
             done += self._trim_groups(budget - done)
         return done + EVICTION_COST * self._tombstones.trim(budget - done)
@@ -70,7 +70,7 @@ class Cleanup:
         store, groups = self._store, self._store.groups
         if store.budget.used_bytes > store.budget.limit_bytes and groups.evictable_bytes:
             return store.now_ms
-        if len(store.index.pending) > _SETTLED_PER_SLICE:
+        if len(store.index.pending) > _SETTLED_PER_SLICE or store.needs_cleaning:
             return store.now_ms
         if store.trees.has_work or (groups.routed and (groups.is_moving or self._above_share() is not None)):
             return store.now_ms
@@ -81,7 +81,7 @@ class Cleanup:
         """Remove a slice of what is due. Return True if nothing is left, so that trees may be compared."""
         store, now_s = self._store, now_ms // 1000
         store.now_ms = now_ms
-        looked = self._expire(now_ms, SWEEP_COUNT)
+        looked = self._expirer.expire_due(now_ms, SWEEP_COUNT)
         for due, step in ((store.ghosts, self._absence.sweep_ghosts), (store.reaper, self._tombstones.reap_shard)):
             if looked >= SWEEP_COUNT:
                 return False
@@ -97,20 +97,6 @@ class Cleanup:
         self._store.index.settle()
         self._absence.sweep_ghosts(shard)
         self._tombstones.reap_shard(shard)
-
-    def _expire(self, now_ms: int, budget: int) -> int:
-        looked = self._divide(now_ms, budget, late=True)
-        return looked + self._expirer.expire_due(now_ms, budget - looked)
-
-    def _divide(self, now_ms: int, budget: int, late: bool = False) -> int:
-        """Move entries to finer buckets of the wheel; if ``late``, only those that may already be due."""
-        wheel, cost = self._store.wheel, 1 if late else _DIVISION_COST
-        before = wheel.size_bytes
-        looked = cost * wheel.divide(now_ms, -(-budget // cost), late)
-        if looked:
-            self._store.budget.used_bytes += wheel.size_bytes - before
-            self._admission.shrink(None)
-        return looked
 
     def _tend(self, now_ms: int, budget: int) -> int:
         """Remove due ghosts, move entries between eviction groups, and resize trees."""
@@ -128,27 +114,25 @@ class Cleanup:
         trees.shorten()
         if not trees.is_growing:
             self._resize_tree()
-        growth, added = trees.grow(budget - done)
+        growth, added = trees.grow(budget - done, store.contributions)
         store.budget.used_bytes += growth
         return done + added
 
     def _resize_tree(self) -> None:
         """Check the next few shards, and start to resize the first tree that is too large or too small."""
-        store, trees, shards = self._store, self._store.trees, len(self._store.tables)
+        store, trees, shards = self._store, self._store.trees, self._store.shard_count
         looked = min(_SHARDS_PER_SLICE, shards)
         if trees.all_fit(store.live.count + store.tombstones.count + store.ghosts.count):
             self._next_resized = (self._next_resized + looked) % shards
             return
         for _ in range(looked):
             shard = self._next_resized = (self._next_resized + 1) % shards
-            count = len(store.tables[shard].entries) + len(store.tombstones.tables[shard].entries)
-            level = trees.misfit(shard, count + store.ghosts.count_of(shard))
+            level = trees.misfit(shard, store.count_of(shard))
             if level < trees.level(shard):
                 store.budget.used_bytes += trees.shrink(shard, level)
                 return
             if level > trees.level(shard):
-                contributions = store.contributions(shard)
-                store.budget.used_bytes += trees.start_growth(shard, level, contributions)
+                store.budget.used_bytes += trees.start_growth(shard, level)
                 return
 
     def _above_share(self) -> EvictionPolicy | None:

@@ -74,7 +74,7 @@ class Engine:
         self.budget, self.groups, self.ghosts, self.trees = store.budget, store.groups, store.ghosts, store.trees
         self.key_orders = store.key_orders
 
-        self._tables, self._deleted = store.tables, store.tombstones.tables
+        self._live, self._deleted = store.live, store.tombstones
         self._next_sample = self.hits = self.misses = self.discarded = 0
         self.sampled_keys: deque[tuple[int, bytes]] = deque(maxlen=_SAMPLED_KEYS_LIMIT)
         """The partitions and keys of the latest sampled hits."""
@@ -88,10 +88,10 @@ class Engine:
 
     def get(self, partition: int, key: bytes, now_ms: int) -> bytes | None:
         """Return a key's live record or tombstone, or None. A hit counts as a use."""
-        record = self._tables[partition].entries.get(key)
+        record = self._live.get(partition, key)
         if record is None:
             self.misses += 1
-            return self._deleted[partition].entries.get(key)
+            return self._deleted.get(partition, key) if self._deleted.count else None
         (expire_ms,) = read_expiry(record)
         if expire_ms and expire_ms <= now_ms:
             self.misses += 1
@@ -101,7 +101,7 @@ class Engine:
             self.misses += 1
             return left
         self.hits = hits = self.hits + 1
-        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(partition, key)
+        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(key)
         cells, hashed = policy.cells, key_hash(key)
         slot = hashed & policy.mask
         cell = cells[slot]
@@ -118,8 +118,8 @@ class Engine:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""
         if self.invalidation.distrusted:
             self.invalidation.evict_suspects(partition)
-        record = self._tables[partition].entries.get(key)
-        return self._deleted[partition].entries.get(key) if record is None else record
+        record = self._live.get(partition, key)
+        return self._deleted.get(partition, key) if record is None and self._deleted.count else record
 
     def _expire(self, shard: int, key: bytes, record: bytes, now_ms: int) -> bytes | None:
         """Return what is left of an expired record. One that leaves nothing stays until its second; see ``expirer``."""
@@ -155,9 +155,10 @@ class Engine:
             if is_tombstone(record):
                 self._put_tombstone(partition, key, record, cause)
                 return
-        old = self._tables[partition].entries.get(key)
+        old = self._live.get(partition, key)
         if old is None:
-            self.store.insert(partition, key, record, cause, self.admission, key in self._deleted[partition].entries)
+            buried = self._deleted.get(partition, key) is not None
+            self.store.insert(partition, key, record, cause, self.admission, buried)
         else:
             self.store.replace(partition, key, old, record, cause, self.admission)
 
@@ -211,13 +212,13 @@ class Engine:
                     invalidation.check(partition, key, held)
                 if invalidation.epochs.left(key, incoming) is not incoming:
                     return self._merge_invalidated(partition, key, incoming, now_ms)
-            held = self._tables[partition].entries.get(key)
+            held = self._live.get(partition, key)
             if held is not None:
                 (expire_ms,) = read_expiry(held)
                 if expire_ms and expire_ms <= now_ms:
                     held = self._expire(partition, key, held, now_ms)
             if held is None:
-                held = self._deleted[partition].entries.get(key)
+                held = self._deleted.get(partition, key) if self._deleted.count else None
             (expire_ms,) = read_expiry(incoming)
             if expire_ms and expire_ms <= now_ms:
                 left = packed.clean(incoming, now_ms)
@@ -259,7 +260,7 @@ class Engine:
         """
         if type(incoming) is not bytes or len(incoming) < _SINGLE_BYTES:
             return False
-        held = self._tables[partition].entries.get(key)
+        held = self._live.get(partition, key)
         if held is None:
             return False
         if held[1] == _MANY:

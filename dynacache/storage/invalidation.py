@@ -21,12 +21,12 @@ from dynacache.storage.changes import Cause
 from dynacache.storage.epochs import Epochs
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
 from dynacache.storage.records import HEAD, due_of, is_tombstone, read_times
+from dynacache.storage.segments import Entry
 from dynacache.storage.store import Store
+from dynacache.storage.tables import PREFIX_END, WORK_BYTES_LOG
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.wire.epoch_names import parse_epoch_name
-
-__all__ = ["REMOVAL_COST", "SWEEP_REST_MS", "Invalidation"]
 
 SWEEP_REST_MS = 10_000
 """Least time between the starts of two sweeps, so that frequent invalidations do not keep a core busy."""
@@ -71,8 +71,9 @@ class Invalidation:
 
     _clean_generation: int = 0
     _shard_at: int = 0
-    _left_in_shard: list[bytes] = attrs.field(factory=list)
-    _shard_listed: bool = False
+    _prefix_at: int = 0
+    """The tree position that the sweep has reached in its shard."""
+
     _next_sweep_ms: int = 0
 
     def epochs_risen(self) -> int:
@@ -90,7 +91,6 @@ class Invalidation:
         self.active = bool(self.epochs or self.distrusted)
         if not self.active:
             self.unswept, self._sweeping, self._clean_generation = False, 0, self._generation
-            self._left_in_shard, self._shard_listed = [], False
 
     def hurry(self) -> None:
         """Start the next sweep without the usual rest."""
@@ -134,7 +134,7 @@ class Invalidation:
     def distrust(self) -> bool:
         """Schedule the eviction of all suspect records. Return False if there are no records or it was scheduled."""
         was_scheduled = bool(self.distrusted)
-        self.distrusted = {shard for shard in self._store.live.occupied if self._store.tables[shard].entries}
+        self.distrusted = {shard for shard, index in enumerate(self._store.live.shards) if index.count}
         if self.distrusted:
             self.epochs_risen()
             self.hurry()
@@ -145,12 +145,13 @@ class Invalidation:
         if shard not in self.distrusted:
             return 0
         self.distrusted.remove(shard)
-        entries = self._store.tables[shard].entries
-        suspects = [(key, record) for key, record in entries.items() if self.is_suspect(key, record)]
-        for key, record in suspects:
-            self._evict(shard, key, record)
-        self._absence.unconfirmed_evicted += len(suspects)
-        return len(entries) + _EVICTION_COST * len(suspects)
+        live, evicted = self._store.live, 0
+        for key in live.walk(shard):
+            if (record := live.get(shard, key)) is not None and self.is_suspect(key, record):
+                self._evict(shard, key, record)
+                evicted += 1
+        self._absence.unconfirmed_evicted += evicted
+        return live.shards[shard].count + (1 + _EVICTION_COST) * evicted
 
     def _evict(self, shard: int, key: bytes, record: bytes) -> None:
         """Evict a whole record, because removing a part of it would spread to replicas where that part is valid.
@@ -178,7 +179,7 @@ class Invalidation:
         return left
 
     def _reduce(self, shard: int, key: bytes, left: bytes | None) -> None:
-        if key in self._store.tables[shard].entries:
+        if self._store.live.get(shard, key) is not None:
             self.invalidated += 1
             if left is None or is_tombstone(left):
                 self._store.gone_keys.add(key, MissReason.INVALIDATED)
@@ -203,16 +204,15 @@ class Invalidation:
         if not self.unswept or (not self._sweeping and now_ms < self._next_sweep_ms):
             return 0
         if not self._sweeping:
-            self._sweeping, self._shard_at = self._generation, 0
+            self._sweeping, self._shard_at, self._prefix_at = self._generation, 0, 0
             self._next_sweep_ms = now_ms + SWEEP_REST_MS
             self.sweeps += 1
-        looks, shards = budget, len(self._store.tables)
+        looks, shards = budget, self._store.shard_count
         while looks > 0 and self._shard_at < shards:
             looks -= self._sweep_part(self._shard_at, looks)
-            if not self._left_in_shard:
+            if self._prefix_at >= PREFIX_END:
                 self._finish_shard(self._shard_at, self._sweeping)
-                self._shard_listed = False
-                self._shard_at += 1
+                self._shard_at, self._prefix_at = self._shard_at + 1, 0
         if self._shard_at >= shards:
             self._clean_generation, self._sweeping = self._sweeping, 0
             self.unswept = self._clean_generation != self._generation
@@ -222,7 +222,9 @@ class Invalidation:
         """Sweep one shard now, before it is listed or compared."""
         if self.unswept and not self._is_clean(shard, self._generation):
             self.evict_suspects(shard)
-            self._sweep_keys(shard, self._keys_of(shard))
+            step = self._step(shard, _PART)
+            for first in range(0, PREFIX_END, step):
+                self._sweep_range(shard, first, min(PREFIX_END, first + step))
             self._finish_shard(shard, self._generation)
 
     def next_sweep_ms(self) -> int | None:
@@ -234,57 +236,52 @@ class Invalidation:
     def _sweep_part(self, shard: int, looks: int) -> int:
         """Sweep the next keys of a shard; return the work done, which is about ``looks`` at most."""
         evicting = self.evict_suspects(shard)
-        if not self._shard_listed:
-            if self._is_clean(shard, self._sweeping):
-                return evicting
-            self._left_in_shard, self._shard_listed = self._keys_of(shard), True
-        cost = self.epochs.look_cost
-        keys, count = self._left_in_shard, max(1, min(looks // cost, _PART))
-        taken = keys[-count:]
-        del keys[-count:]
-        self.swept += len(taken)
-        return 1 + evicting + cost * len(taken) + REMOVAL_COST * self._sweep_keys(shard, taken)
+        if self._is_clean(shard, self._sweeping):
+            self._prefix_at = PREFIX_END
+            return evicting
+        first, step = self._prefix_at, self._step(shard, min(looks // self.epochs.look_cost, _PART))
+        self._prefix_at = min(PREFIX_END, first + step)
+        return 1 + evicting + self._sweep_range(shard, first, self._prefix_at)
 
-    def _sweep_keys(self, shard: int, keys: list[bytes]) -> int:
-        """Check some keys against the epochs; return how many were invalidated."""
-        store, left_of = self._store, self.epochs.left
-        entries, pending = store.tables[shard].entries, store.index.pending
-        plain: list[bytes] = []
+    def _step(self, shard: int, count: int) -> int:
+        """Return how many tree positions hold about ``count`` entries, or fewer if records are large."""
+        live = self._store.live
+        count = max(1, count // (1 + (live.size_bytes // max(1, live.count) >> WORK_BYTES_LOG)))
+        return min(live.step(shard, count), self._store.tombstones.step(shard, count))
+
+    def _sweep_range(self, shard: int, first: int, end: int) -> int:
+        """Check the records and tombstones in a range of tree positions; return the work done."""
+        store, left_of, pending = self._store, self.epochs.left, self._store.index.pending
+        tombstones, entries = store.tombstones.entries(shard, first, end), store.live.entries(shard, first, end)
+        plain: list[Entry] = []
         records: list[bytes] = []
-        others: list[tuple[bytes, bytes | None]] = []
-        tombstones = 0
-        for key in keys:
-            record = entries.get(key)
-            if record is None:
-                record = store.tombstones.tables[shard].entries.get(key)
-                tombstones += record is not None and self.check(shard, key, record) is not record
-                continue
+        done = self.epochs.look_cost * (len(tombstones) + len(entries))
+        self.swept += len(tombstones) + len(entries)
+        for entry in tombstones:
+            record = store.tombstones.record(entry)
+            done += REMOVAL_COST * (self.check(shard, entry[3], record) is not record)
+        for entry in entries:
+            key, record = entry[3], store.live.record(entry)
             left = left_of(key, record)
-            if left is record:
-                continue
+            done += (entry[4] >> WORK_BYTES_LOG) + REMOVAL_COST * (left is not record)
             if left is None and record[HEAD] in PLAIN_HEADS and key not in pending:
-                plain.append(key)
+                plain.append(entry)
                 records.append(record)
-            else:
-                others.append((key, left))
-        for key, left in others:
-            self._reduce(shard, key, left)
+            elif left is not record:
+                self._reduce(shard, key, left)
         if plain:
-            self._remove_plain(shard, plain, records)
-        return tombstones + len(plain) + len(others)
+            self._remove_plain(plain, records)
+        return done
 
-    def _remove_plain(self, shard: int, keys: list[bytes], records: list[bytes]) -> None:
-        self._store.remove_plain(keys, [shard] * len(keys), records, Cause.INVALIDATE, scheduled=True)
-        self._store.gone_keys.add_many(keys, MissReason.INVALIDATED)
-        self.invalidated += len(keys)
-
-    def _keys_of(self, shard: int) -> list[bytes]:
-        return [*self._store.tombstones.tables[shard].entries, *self._store.tables[shard].entries]
+    def _remove_plain(self, entries: list[Entry], records: list[bytes]) -> None:
+        self._store.remove_plain(entries, records, Cause.INVALIDATE)
+        self._store.gone_keys.add_many([entry[3] for entry in entries], MissReason.INVALIDATED)
+        self.invalidated += len(entries)
 
     def _is_clean(self, shard: int, generation: int) -> bool:
         return shard < len(self._clean) and self._clean[shard] >= generation
 
     def _finish_shard(self, shard: int, generation: int) -> None:
         if shard >= len(self._clean):
-            self._clean.extend([0] * (len(self._store.tables) - len(self._clean)))
+            self._clean.extend([0] * (self._store.shard_count - len(self._clean)))
         self._clean[shard] = max(generation, self._clean[shard])

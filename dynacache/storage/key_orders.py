@@ -9,22 +9,23 @@ starve each other. A permanent sorted index would slow down every insert for the
 """
 
 import heapq
+from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Iterator
-from itertools import chain, groupby, takewhile
+from collections.abc import Collection, Iterator
+from itertools import accumulate, chain, groupby, islice, takewhile
 
 import attrs
 
-__all__ = ["IDLE_MS", "ORDERS_LIMIT_COUNT", "RUN_COUNT", "SMALL_COUNT", "KeyOrders"]
+from dynacache.storage.tables import Table
 
-SMALL_COUNT = 4_096
+SMALL_COUNT = 2_048
 """Keys of a partition up to which no order is kept."""
 
-RUN_COUNT = 4_096
-"""Keys that one call sorts: a millisecond or two."""
+RUN_COUNT = 2_048
+"""Keys that one call reads and sorts: two or three milliseconds."""
 
 ORDERS_LIMIT_COUNT = 16
-"""Orders kept at a time, at 8 bytes a key; one more takes the place of the one unused for longest."""
+"""Orders kept at a time, each with a copy of its keys; one more takes the place of the one unused for longest."""
 
 IDLE_MS = 30_000
 """An order that nobody has asked for so long is let go."""
@@ -32,33 +33,51 @@ IDLE_MS = 30_000
 _AWAITED_MS = 1_000
 """So long after it was asked for, an order that has not been read yet keeps its place."""
 
-_RELEASED_RUNS = 4
-"""Runs of dropped orders that one call frees: all at once would be a pause."""
-
 _ESCAPED, _UNESCAPED = b"\0\0", b"\1"
 """Where the keys of the default namespace begin; those of all others lie between the two (``namespaces.names``)."""
+
+
+@attrs.frozen
+class _Run:
+    """Sorted keys, joined into one string."""
+
+    _keys: bytes
+    _starts: "array[int]"
+
+    def __len__(self) -> int:
+        return len(self._starts) - 1
+
+    def __getitem__(self, number: int) -> bytes:
+        return self._keys[self._starts[number] : self._starts[number + 1]]
 
 
 @attrs.define(eq=False)
 class _Order:
     """The keys of one large partition."""
 
-    unsorted: list[bytes]
+    unread: Iterator[bytes] | None
+    """The rest of the walk through the partition."""
     room: int
     """Keys that may still arrive. Beyond that a new order is cheaper than this one, full of keys that have gone."""
     asked_ms: int
     was_read: bool = False
-    runs: list[tuple[bytes, ...]] = attrs.field(factory=list)
+    runs: list[_Run] = attrs.field(factory=list)
+    unsorted: list[bytes] = attrs.field(factory=list)
 
     @property
     def is_ready(self) -> bool:
         """Whether the call that reads it can sort what is left."""
-        return len(self.unsorted) < RUN_COUNT
+        return self.unread is None and len(self.unsorted) < RUN_COUNT
 
     def sort_run(self) -> None:
         """Sort some more keys."""
-        self.runs.append(tuple(sorted(self.unsorted[-RUN_COUNT:])))
-        del self.unsorted[-RUN_COUNT:]
+        if self.unread is None:
+            keys = self.unsorted[-RUN_COUNT:]
+            del self.unsorted[-RUN_COUNT:]
+        elif len(keys := list(islice(self.unread, RUN_COUNT))) < RUN_COUNT:
+            self.unread = None
+        keys.sort()
+        self.runs.append(_Run(b"".join(keys), array("I", accumulate(map(len, keys), initial=0))))
 
     def behind(self, prefix: bytes, after: bytes) -> Iterator[bytes]:
         """Return the keys with a prefix behind a key; one that went and came again is in several runs, and here
@@ -72,7 +91,8 @@ class _Order:
         return takewhile(lambda key: key.startswith(prefix), self._from(max(prefix, after + b"\0")))
 
     def _from(self, first: bytes) -> Iterator[bytes]:
-        rests = [map(run.__getitem__, range(bisect_left(run, first), len(run))) for run in (*self.runs, self.unsorted)]
+        runs: list[_Run | list[bytes]] = [*self.runs, self.unsorted]
+        rests = [map(run.__getitem__, range(bisect_left(run, first), len(run))) for run in runs]
         for key, _ in groupby(heapq.merge(*rests)):
             yield key
 
@@ -81,10 +101,9 @@ class _Order:
 class KeyOrders:
     """The orders of one store. Whoever adds a key to a partition in ``kept`` calls ``arrived``."""
 
-    _keys_of: Callable[[int], Collection[bytes]]
+    _live: Table
     kept: dict[int, _Order] = attrs.field(factory=dict)
     """By partition, the one unused for longest first."""
-    _dropped: list[tuple[bytes, ...]] = attrs.field(factory=list)
 
     def behind(self, partition: int, prefix: bytes, after: bytes, now_ms: int) -> tuple[Iterator[bytes], int] | None:
         """Return those of a partition's keys that have a prefix and follow ``after``, in order, perhaps among some
@@ -93,18 +112,18 @@ class KeyOrders:
 
         None if the order is not ready: this call has worked on it, so ask again.
         """
-        keys = self._keys_of(partition)
-        if len(keys) <= SMALL_COUNT:
+        if self._live.shards[partition].count <= SMALL_COUNT:
+            keys = self._live.keys(partition)
             return iter(_sorted_behind(keys, prefix, after)), len(keys)
         order = self.kept.pop(partition, None)
         if order is None:
-            self._begin(partition, keys, now_ms)
+            self._begin(partition, now_ms)
             return None
         self.kept[partition], order.asked_ms = order, now_ms
         if order.is_ready:
             order.was_read = True
             return order.behind(prefix, after), len(order.runs)
-        self._sort_run(order)
+        order.sort_run()
         return None
 
     def arrived(self, partition: int, key: bytes) -> None:
@@ -113,35 +132,27 @@ class KeyOrders:
         order.unsorted.append(key)
         order.room -= 1
         if order.room < 0:
-            self._drop(partition)
+            del self.kept[partition]
 
     def tend(self, now_ms: int) -> None:
         """Let go of what nobody scans any more, a little at a time."""
-        del self._dropped[-_RELEASED_RUNS:]
         for partition, order in self.kept.items():
             if now_ms - order.asked_ms >= IDLE_MS:
-                self._drop(partition)
+                del self.kept[partition]
                 return
 
-    def _begin(self, partition: int, keys: Collection[bytes], now_ms: int) -> None:
+    def _begin(self, partition: int, now_ms: int) -> None:
         """Begin an order, or help to finish the one that is in its way."""
         for other in self.kept.values():
             if not other.is_ready:
-                self._sort_run(other)
+                other.sort_run()
                 return
         if len(self.kept) >= ORDERS_LIMIT_COUNT:
             spare = [each for each, old in self.kept.items() if old.was_read or now_ms - old.asked_ms >= _AWAITED_MS]
             if not spare:
                 return
-            self._drop(spare[0])
-        self.kept[partition] = _Order(list(keys), len(keys), now_ms)
-
-    def _sort_run(self, order: _Order) -> None:
-        del self._dropped[-_RELEASED_RUNS:]  # so that runs go faster than they come
-        order.sort_run()
-
-    def _drop(self, partition: int) -> None:
-        self._dropped += self.kept.pop(partition).runs
+            del self.kept[spare[0]]
+        self.kept[partition] = _Order(self._live.walk(partition), self._live.shards[partition].count, now_ms)
 
 
 def _sorted_behind(keys: Collection[bytes], prefix: bytes, after: bytes) -> list[bytes]:

@@ -6,6 +6,7 @@ whatever each has evicted, expired or reaped.
 
 from array import array
 from collections.abc import Iterable, Sequence
+from itertools import chain
 
 import attrs
 from pyroaring import BitMap
@@ -15,14 +16,12 @@ from dynacache.storage.changes import Cause
 from dynacache.storage.cleanup import Cleanup
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.memory.admission import Admission
-from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS, fingerprint, key_hash
+from dynacache.storage.merkle.contributions import DELETED, PREFIX_BITS, REST_BITS
 from dynacache.storage.merkle.listing import Listed, ListedGhost, Listing
 from dynacache.storage.records import is_tombstone, read_times
 from dynacache.storage.snapshot import Snapshot, unpack_ghosts
 from dynacache.storage.store import Store
 from dynacache.versioning import packed
-
-__all__ = ["Replica"]
 
 
 @attrs.define(eq=False)
@@ -64,21 +63,18 @@ class Replica:
         store.now_ms = now_ms
         self._cleanup.settle(partition)
         store.trees.check_level(partition, level)
-        listing = Listing(store.trees, store.index.hash_seed, store.reaper.grace_s, level, leaves, now_ms)
-        listing.records(store.tables[partition].entries)
-        listing.records(store.tombstones.tables[partition].entries)
-        listing.ghosts(store.ghosts.of(partition))
+        listing = Listing(store.trees, store.index.hash_seed, store.reaper.grace_s, level, now_ms)
+        for first, end in _ranges(leaves, PREFIX_BITS - level):
+            listing.records(store.versions(partition, first, end))
+            listing.ghosts(store.ghosts.between(partition, first, end))
         return listing.sorted()
 
     def find_fingerprint(self, partition: int, fingerprints: set[int]) -> dict[int, bytes]:
-        """Return the held keys that have these fingerprints, in one scan."""
-        store, prefix = self._store, self._store.trees.prefix
-        prefixes = {wanted >> REST_BITS for wanted in fingerprints}
-        found: dict[int, bytes] = {}
-        for entries in (store.tables[partition].entries, store.tombstones.tables[partition].entries):
-            for key in entries:
-                place = prefix(key_hash(key))
-                if place in prefixes and (number := fingerprint(key, place)) in fingerprints:
+        """Return the held keys that have these fingerprints."""
+        store, found = self._store, {}
+        for first, end in _ranges(sorted({wanted >> REST_BITS for wanted in fingerprints}), 0):
+            for key in store.live.keys(partition, first, end) + store.tombstones.keys(partition, first, end):
+                if (number := store.fingerprint(key)) in fingerprints:
                     found[number] = key
         return found
 
@@ -141,7 +137,7 @@ class Replica:
 
     def discard_older(self, partition: int, before_ms: int) -> None:
         """Discard all versions and ghosts from before a time. For a replica that was out of contact for too long."""
-        keys = [key for key, _ in self._store.items(partition)]
+        keys = chain(self._store.live.walk(partition), self._store.tombstones.walk(partition))
         self.discard_entries(partition, keys, (), before_ms)
         self._absence.drop_ghosts(partition, self._ghosts_before(partition, before_ms << 16))
 
@@ -174,9 +170,10 @@ class Replica:
         """Evict all that is below the watermark of a transfer's source and missing from its ``keys`` and ``ghosts``."""
         store, absence, number_of = self._store, self._absence, self._store.index.fingerprint
         numbers = {ghost[0] for ghost in unpack_ghosts(ghosts)}
-        for tables, evict in ((store.tables, absence.evict), (store.tombstones.tables, absence.evict_tombstone)):
-            for key, record in [item for item in tables[partition].entries.items() if item[0] not in keys]:
-                is_doubted = read_times(record)[0] < watermark and number_of(key) not in numbers
+        for table, evict in ((store.live, absence.evict), (store.tombstones, absence.evict_tombstone)):
+            for key in table.walk(partition):
+                record = None if key in keys else table.get(partition, key)
+                is_doubted = record is not None and read_times(record)[0] < watermark and number_of(key) not in numbers
                 if is_doubted and store.may_evict(partition, key):
                     evict(partition, key)
         if unlisted := set(self._ghosts_before(partition, watermark)) - numbers:
@@ -190,6 +187,15 @@ class Replica:
     def snapshot(self, partition: int) -> Snapshot:
         """Return a view from which a partition can be read in pages while it changes."""
         self._cleanup.settle(partition)
-        store = self._store
-        tombstones = store.tombstones.tables[partition]
-        return Snapshot.of(store.tables[partition], tombstones, lambda: list(store.ghosts.of(partition)))
+        return Snapshot(self._store, partition)
+
+
+def _ranges(leaves: Iterable[int], drop: int) -> list[list[int]]:
+    """Return the [first, end) tree positions of ascending leaves, with neighbours joined."""
+    ranges: list[list[int]] = []
+    for leaf in leaves:
+        if ranges and ranges[-1][1] == leaf << drop:
+            ranges[-1][1] = leaf + 1 << drop
+        elif leaf << drop < 1 << PREFIX_BITS:
+            ranges.append([leaf << drop, leaf + 1 << drop])
+    return ranges

@@ -1,25 +1,27 @@
-"""A partition as it was at one moment, read in pages by the source of a state transfer.
+"""A partition, read in pages by the source of a state transfer while it changes.
 
-The snapshot keeps the keys and ghosts of that moment and reads each record when its page is requested, so it does not
-keep overwritten values in memory. Every key that is still held appears in exactly one page. Ghosts follow the last key,
-including those of keys evicted meanwhile. New keys are left out, because the receiver gets new writes directly. Cursors
+Pages follow the order of fingerprints, and each has the records and ghosts of its range as they are when it is
+requested. So a key that stays held or remembered appears in exactly one page, and nothing is copied in advance. Cursors
 stay valid, so a lost page can be requested again.
 """
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from operator import itemgetter
 
 import attrs
 
 from dynacache.storage.eviction.ghost_shard import Ghost
-from dynacache.storage.tables import Table
+from dynacache.storage.merkle.contributions import REST_BITS
+from dynacache.storage.store import Store
 from dynacache.versioning.packed import wire
-
-__all__ = ["PACKED_GHOST_BYTES", "Snapshot", "pack_ghosts", "unpack_ghosts"]
 
 _GHOST = struct.Struct(">QQQI")
 PACKED_GHOST_BYTES = _GHOST.size
 """Bytes of one ghost on the wire: fingerprint, hybrid time, contribution, second."""
+
+PAGE_LOOKS_COUNT = 2_048
+"""Keys and ghosts examined for one page, wanted or not."""
 
 _PAIR_BYTES = 10
 """What a key and a record cost in a message beside their bytes."""
@@ -39,59 +41,50 @@ def unpack_ghosts(content: bytes) -> list[Ghost]:
 
 @attrs.define(eq=False)
 class Snapshot:
-    """One partition. A cursor counts keys first, then ghosts; the first page's is 0."""
+    """One partition. The first page's cursor is 0."""
 
-    live: Table[bytes]
-    tombstones: Table[bytes]
-    keys: list[bytes]
-    kept_ghosts: list[Ghost]
-    ghosts_now: Callable[[], list[Ghost]]
-    _has_followed: bool = False
+    _store: Store
+    _partition: int
+    is_wanted: Callable[[int], bool] = lambda number: True
+    """Selects keys and ghosts by fingerprint."""
 
-    @classmethod
-    def of(
-        cls, live: Table[bytes], tombstones: Table[bytes], ghosts_now: Callable[[], list[Ghost]] = list
-    ) -> "Snapshot":
-        """Return a view of two tables and of ghosts as they are now."""
-        return cls(live, tombstones, [*live.entries, *tombstones.entries], ghosts_now(), ghosts_now)
-
-    def restrict(self, fingerprint: Callable[[bytes], int], is_wanted: Callable[[int], bool]) -> None:
-        """Keep only the keys and ghosts whose fingerprints are wanted. Call it before the first page."""
-        ghosts_now = self.ghosts_now
-        self.keys = [key for key in self.keys if is_wanted(fingerprint(key))]
-        self.ghosts_now = lambda: [ghost for ghost in ghosts_now() if is_wanted(ghost[0])]
-        self.kept_ghosts = self.ghosts_now()
+    _starts: list[int] = attrs.field(factory=lambda: [0])
+    """By cursor, the first fingerprint of its page."""
 
     def contents(self) -> tuple[list[bytes], bytes]:
-        """Return the keys and the packed ghosts."""
-        return self.keys, pack_ghosts(self.kept_ghosts)
+        """Return all keys, and the packed ghosts."""
+        found = [item for number, item in self._from(0) if self.is_wanted(number)]
+        ghosts = [item for item in found if not isinstance(item, bytes)]
+        return [item for item in found if isinstance(item, bytes)], pack_ghosts(ghosts)
 
     def page(self, cursor: int, limit_bytes: int) -> tuple[list[bytes], bytes, int | None]:
         """Return ([key, record, key, record, ...], packed ghosts, cursor of the next page or None after the last).
 
         Raises ValueError for a cursor that no page returned.
         """
-        keys = self.keys
-        if not 0 <= cursor <= len(keys) + len(self.kept_ghosts):
-            raise ValueError(f"cursor: got {cursor}, expected 0 to {len(keys) + len(self.kept_ghosts)}")
-        live, tombstones = self.live.entries, self.tombstones.entries
+        if not 0 <= cursor < len(self._starts):
+            raise ValueError(f"cursor: got {cursor}, expected 0 to {len(self._starts) - 1}")
         records: list[bytes] = []
-        taken_bytes = 0
-        for place in range(cursor, len(keys)):
-            key = keys[place]
-            record = live.get(key) or tombstones.get(key)
-            if record is None:
-                continue
-            taken_bytes += len(key) + len(record) + _PAIR_BYTES
-            if taken_bytes > limit_bytes and records:
-                return records, b"", place
-            records += key, wire(record)
-        if not self._has_followed:
-            self._has_followed = True
-            known = set(self.kept_ghosts)
-            self.kept_ghosts += [ghost for ghost in self.ghosts_now() if ghost not in known]
-        first = max(0, cursor - len(keys))
-        count = max(0 if records else 1, (limit_bytes - taken_bytes) // PACKED_GHOST_BYTES)
-        ghosts = self.kept_ghosts[first : first + count]
-        end = len(keys) + first + len(ghosts)
-        return records, pack_ghosts(ghosts), None if end == len(keys) + len(self.kept_ghosts) else end
+        ghosts: list[Ghost] = []
+        for looks, (number, item) in enumerate(self._from(self._starts[cursor])):
+            record = None
+            if is_wanted := self.is_wanted(number):
+                record = self._store.peek(self._partition, item) if isinstance(item, bytes) else None
+                limit_bytes -= PACKED_GHOST_BYTES if record is None else len(item) + len(record) + _PAIR_BYTES
+            if looks >= PAGE_LOOKS_COUNT or (limit_bytes < 0 and (records or ghosts)):
+                self._starts.append(number)
+                return records, pack_ghosts(ghosts), len(self._starts) - 1
+            if is_wanted and not isinstance(item, bytes):
+                ghosts.append(item)
+            elif isinstance(item, bytes) and record is not None:
+                records += item, wire(record)
+        return records, pack_ghosts(ghosts), None
+
+    def _from(self, start: int) -> Iterator[tuple[int, bytes | Ghost]]:
+        """Yield (fingerprint, key or ghost) in order."""
+        store, shard = self._store, self._partition
+        for first, end in store.slices(shard, start >> REST_BITS):
+            keys = store.live.keys(shard, first, end) + store.tombstones.keys(shard, first, end)
+            found: list[tuple[int, bytes | Ghost]] = [(store.fingerprint(key), key) for key in keys]
+            found += [(ghost[0], ghost) for ghost in store.ghosts.between(shard, first, end)]
+            yield from sorted([each for each in found if each[0] >= start], key=itemgetter(0))

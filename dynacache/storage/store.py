@@ -7,8 +7,10 @@ expire, invalidate or evict; the parts above it do.
 Invariants: a key is in at most one of the live and tombstone tables, and has no ghost while it is in one. A tree is the
 XOR of its partition's records and ghosts. ``usage() == recount()``, and ``budget.used_bytes`` is their total.
 
-``insert``, ``replace``, ``remove_plain`` and ``finish_eviction`` are on the hot path. They inline work that has a
-helper elsewhere, because a Python call costs about as much as the dictionary operation.
+Dead entries do not count against the limit, so nothing is evicted for them. ``clean`` keeps them within what the limit
+leaves free, or within a sixteenth of the entries when the store is full.
+
+``insert``, ``replace`` and ``finish_eviction`` are on the hot path, and inline work that has a helper elsewhere.
 """
 
 import struct
@@ -25,13 +27,11 @@ from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.eviction.ghosts import GHOST_BYTES, Ghosts, ShardGhost
 from dynacache.storage.eviction.gone import GoneKeys, cells_of
 from dynacache.storage.eviction.groups import Groups, GroupSettings
-from dynacache.storage.eviction.policy import EvictionPolicy, Victim
 from dynacache.storage.expiry.reaper import SHARD_REAPER_BYTES, Reaper
 from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.key_orders import KeyOrders
-from dynacache.storage.memory.accounting import Budget, Usage, object_bytes, objects_bytes, stored_bytes
+from dynacache.storage.memory.accounting import ENTRY_BYTES, TIMER_BYTES, Budget, Usage, stored_bytes
 from dynacache.storage.memory.census import Census
-from dynacache.storage.memory.compaction import Compaction
 from dynacache.storage.merkle.contributions import (
     CONTRIBUTION_MASK,
     DELETED,
@@ -47,14 +47,21 @@ from dynacache.storage.merkle.contributions import (
 )
 from dynacache.storage.merkle.index import PENDING_BYTES, PENDING_LIMIT_COUNT, MerkleIndex
 from dynacache.storage.merkle.trees import SHARD_TREE_BYTES, Trees
-from dynacache.storage.records import EXPIRY, HEAD, NEVER, deleted_s, due_of, is_tombstone, read_times
-from dynacache.storage.tables import TABLE_BYTES, Table, TableSet
+from dynacache.storage.records import HEAD, deleted_s, due_of, is_tombstone, read_times
+from dynacache.storage.segments import Entry, Log, Queue, Segment, segment_bytes_for
+from dynacache.storage.tables import PREFIX_END, Table
 from dynacache.types import MissReason
 from dynacache.versioning.packed import MANY
 
-__all__ = ["Room", "Store"]
+DEAD_LOG = 4
+"""A full store may hold ``1 / 2**DEAD_LOG`` as many dead bytes as live ones. Less would mean more copying."""
 
-_SHARD_BYTES = 2 * TABLE_BYTES + SHARD_TREE_BYTES + SHARD_REAPER_BYTES
+_CLEAN_COUNTS = (24, 1_024)
+"""The least and the most entries that one write moves when there are too many dead bytes."""
+
+_SLICE_COUNT = 128
+_INDEX_BYTES = 208
+_SHARD_BYTES = 2 * _INDEX_BYTES + SHARD_TREE_BYTES + SHARD_REAPER_BYTES
 _UNUSED_SHARD_BYTES = SHARD_TREE_BYTES + SHARD_REAPER_BYTES + 40
 _LIMIT_BYTES_PER_PENDING = 16_384
 
@@ -67,8 +74,8 @@ _R = TypeVar("_R")
 class Room(Protocol):
     """Makes room for a write. The store calls it only when a quick check is not enough."""
 
-    def admit(self, shard: int, key: bytes, record: bytes, growth: int, table_growth: int) -> None:
-        """Free the bytes that a record and its table will take, or raise."""
+    def admit(self, shard: int, key: bytes, record: bytes, growth: int) -> None:
+        """Free the bytes that a record will take, or raise."""
 
     def shrink(self, spared: bytes | None) -> None:
         """Evict down to the limit."""
@@ -87,15 +94,10 @@ class Store:
     """The time given by the latest call that had one."""
 
     budget: Budget = attrs.field(init=False)
-    live: TableSet = attrs.field(init=False, factory=TableSet)
-    tables: list[Table[bytes]] = attrs.field(init=False)
-    """The same list as ``live.tables``."""
-
-    tombstones: TableSet = attrs.field(init=False, factory=TableSet)
-    live_bytes: int = attrs.field(init=False, default=0)
-    """Keys and records, without their dictionaries; ``tombstone_bytes`` likewise."""
-
-    tombstone_bytes: int = attrs.field(init=False, default=0)
+    log: Log = attrs.field(init=False)
+    live: Table = attrs.field(init=False)
+    tombstones: Table = attrs.field(init=False)
+    tombstone_queue: Queue = attrs.field(init=False)
     tombstone_limit_bytes: int = attrs.field(init=False)
     census: Census = attrs.field(init=False, factory=Census)
     key_orders: KeyOrders = attrs.field(init=False)
@@ -107,6 +109,7 @@ class Store:
     gone_keys: GoneKeys = attrs.field(init=False)
     groups: Groups = attrs.field(init=False)
     _listeners: dict[str, Listener] = attrs.field(init=False, factory=dict)
+    _cleaned: Segment | None = attrs.field(init=False, default=None)
     _factors: set[int] = attrs.field(init=False, factory=set)
     _unchecked_bytes: int = attrs.field(init=False)
     """A new record up to this size needs no admission while there is room. It is -1 if namespaces have eviction groups
@@ -114,10 +117,13 @@ class Store:
 
     def __attrs_post_init__(self) -> None:
         settings, limit_bytes = self.settings, self.settings.limit_bytes
-        self.tables = self.live.tables
-        self.key_orders = KeyOrders(lambda shard: self.tables[shard].entries)
+        self.log = Log(segment_bytes_for(limit_bytes))
+        self.wheel = ExpiryWheel(self.log)
+        self.live = Table(self.log, self.partition_count, self.wheel)
+        self.tombstones = Table(self.log, self.partition_count)
+        self.tombstone_queue = Queue(self.tombstones)
+        self.key_orders = KeyOrders(self.live)
         self.tombstone_limit_bytes = int(limit_bytes * settings.tombstone_share)
-        self.wheel = ExpiryWheel(self._dues_of)
         self.reaper = Reaper(settings.gc_grace_min_ms, settings.gc_grace_max_ms)
         self.trees = Trees(self.partition_count)
         self.gone_keys = GoneKeys(cells_of(limit_bytes))
@@ -133,7 +139,7 @@ class Store:
         self.budget = Budget(limit_bytes, self._base_bytes())
         # Without eviction nothing could make room for deferred updates.
         pending_limit = min(PENDING_LIMIT_COUNT, limit_bytes // _LIMIT_BYTES_PER_PENDING) if self.groups.evicts else 0
-        self.index = MerkleIndex(self.trees, self.tables, self.budget, pending_limit)
+        self.index = MerkleIndex(self.trees, self.live, self.budget, pending_limit)
         self.add_factor(0)
         if limit_bytes < 2 * self.budget.used_bytes:
             raise InvalidOption(
@@ -166,10 +172,9 @@ class Store:
         before = self.usage().total_bytes
         self._factors.add(factor)
         count = self.partition_count
-        more = max(0, (factor + 1) * count - len(self.tables))
+        more = max(0, (factor + 1) * count - len(self.live.shards))
         self.live.extend(count, factor * count)
         self.tombstones.extend(count, factor * count)
-        self.wheel.extend(more)
         self.trees.extend(more)
         self.reaper.extend(more)
         self.ghosts.extend(count)
@@ -178,7 +183,7 @@ class Store:
     @property
     def shard_count(self) -> int:
         """A number above every partition's."""
-        return len(self.tables)
+        return len(self.live.shards)
 
     @property
     def partitions(self) -> list[range]:
@@ -197,57 +202,62 @@ class Store:
     def change_groups(self, change: Callable[[Groups], _R]) -> _R:
         """Apply a change that may replace eviction policies or move entries between them."""
         groups = self.groups
-        before = groups.size_bytes + self.live.size_bytes
+        before = groups.size_bytes
         result = change(groups)
-        self.budget.used_bytes += groups.size_bytes + self.live.size_bytes - before
+        self.budget.used_bytes += groups.size_bytes - before
         self._unchecked_bytes = self.settings.largest_value_bytes if groups.default.evicts and not groups.routed else -1
         return result
 
     def may_evict(self, partition: int, key: bytes) -> bool:
         """Return whether the key's namespace has an evicting policy."""
-        return self.groups.policy_of(partition, key).evicts
+        return self.groups.policy_of(key).evicts
 
     # Reading.
 
     def peek(self, partition: int, key: bytes) -> bytes | None:
         """Return the record or tombstone as it is held, expired or not, without counting a use."""
-        record = self.tables[partition].entries.get(key)
-        return self.tombstones.tables[partition].entries.get(key) if record is None else record
+        record = self.live.get(partition, key)
+        return self.tombstones.get(partition, key) if record is None else record
 
     def items(self, partition: int) -> list[tuple[bytes, bytes]]:
         """Return a copy of a partition's (key, record) pairs in a deterministic order, tombstones last."""
-        return [*self.tables[partition].entries.items(), *self.tombstones.tables[partition].entries.items()]
+        return self.live.items(partition) + self.tombstones.items(partition)
 
     def fingerprint(self, key: bytes) -> int:
         """Return the number that identifies a key in listings and ghosts. Its top bits give its leaf."""
         return self.index.fingerprint(key)
 
     def held(self) -> tuple[int, int]:
-        """Return the number of live entries, and the bytes of their keys and records."""
-        return self.live.count, self.live_bytes
+        """Return the number of live entries, and their bytes."""
+        return self.live.count, self.live.size_bytes
 
-    def contributions(self, shard: int) -> Iterator[tuple[int, int]]:
-        """Return (tree position, hash) of a shard's records and ghosts as they are now, hashed lazily."""
-        self.index.settle_shard(shard)
-        return self.index.contributions(self.items(shard), list(self.ghosts.of(shard)))
+    def count_of(self, shard: int) -> int:
+        """Return the number of a shard's records, tombstones and ghosts."""
+        return self.live.shards[shard].count + self.tombstones.shards[shard].count + self.ghosts.count_of(shard)
 
-    def compaction(self) -> Compaction:
-        """Start a pass that closes the gaps between records in the heap."""
-        return Compaction([each.tables[shard] for each in (self.live, self.tombstones) for shard in each.occupied])
+    def slices(self, shard: int, first: int = 0) -> Iterator[tuple[int, int]]:
+        """Yield consecutive ranges of tree positions, each with about a hundred records, tombstones and ghosts."""
+        step = max(1, PREFIX_END * _SLICE_COUNT // max(1, self.count_of(shard)))
+        return ((start, min(PREFIX_END, start + step)) for start in range(first, PREFIX_END, step))
 
-    def _dues_of(self, entries: Sequence[tuple[bytes, int]]) -> list[int]:
-        tables = self.tables
-        return [due_of(tables[shard].entries[key]) for key, shard in entries]
+    def versions(self, shard: int, first: int = 0, end: int = PREFIX_END) -> Iterator[tuple[bytes, bytes]]:
+        """Yield (key, ``Table.versions``) of the records and tombstones in a range of tree positions."""
+        for table in (self.live, self.tombstones):
+            for entry in table.entries(shard, first, end):
+                yield entry[3], table.versions(entry)
+
+    def contributions(self, shard: int, first: int = 0, end: int = PREFIX_END) -> Iterator[tuple[int, int]]:
+        """Yield (tree position, hash) of the records and ghosts in a range of tree positions."""
+        return self.index.contributions(self.versions(shard, first, end), self.ghosts.between(shard, first, end))
 
     # Writing.
 
     def insert(self, shard: int, key: bytes, record: bytes, cause: Cause, room: Room, buried: bool = False) -> None:
         """Store a live record under a key that has none. ``buried`` says that the key has a tombstone."""
-        table, objects, budget = self.tables[shard], stored_bytes(key, record), self.budget
-        needed = objects if table.room else objects + table.next_growth_bytes()
-        if len(record) > self._unchecked_bytes or budget.used_bytes + needed > budget.limit_bytes:
-            room.admit(shard, key, record, objects, needed - objects)
-        hashed, trees, growth, returned = key_hash(key), self.trees, objects, 0
+        size, budget = len(key) + len(record) + ENTRY_BYTES, self.budget
+        if len(record) > self._unchecked_bytes or budget.used_bytes + size > budget.limit_bytes:
+            room.admit(shard, key, record, size)
+        hashed, trees, growth, returned = key_hash(key), self.trees, size, 0
         prefix = hashed >> trees.prefix_shift & PREFIX_MASK
         if record[HEAD] in PLAIN_HEADS:
             difference = digest(record[PLAIN_PREFIX], hashed ^ self.index.hash_seed) & CONTRIBUTION_MASK
@@ -261,23 +271,14 @@ class Store:
             if returned:
                 difference ^= returned
                 growth -= GHOST_BYTES
-        if table.room:
-            table.entries[key] = record
-            table.room -= 1
-            self.live.count += 1
-        else:
-            growth += self.live.insert(shard, key, record)
+        policy = self.groups.policy_of(key) if self.groups.routed else self.groups.default
+        self.live.insert(shard, key, record, policy.admit(hashed, size, returned != 0))
+        if not hashed & 15:
+            growth += policy.grow()
         if shard in self.key_orders.kept:
             self.key_orders.arrived(shard, key)
-        self.live_bytes += objects
         if not key[0]:
-            tenant = self.census.tenant(key)
-            tenant.entries += 1
-            tenant.size_bytes += objects
-        if record[EXPIRY] != NEVER:
-            growth += self.wheel.add(shard, key, due_of(record))
-        policy = self.groups.policy_of(shard, key) if self.groups.routed else self.groups.default
-        growth += policy.inserted(shard, key, hashed, objects, returned != 0)
+            self.census.count(key, 1, size)
         if difference:
             try:
                 trees.leaves[shard][prefix >> trees.drops[shard]] ^= difference
@@ -289,33 +290,34 @@ class Store:
             self.on_change(shard, key, tombstone if buried else None, record, cause)
         if used_bytes > budget.limit_bytes:
             room.shrink(key)
+        if self.log.dead_bytes:
+            self._clean_for(size)
 
     def replace(self, shard: int, key: bytes, old: bytes, record: bytes, cause: Cause, room: Room) -> None:
         """Store a live record in place of the live record ``old``, and count a use."""
-        if len(record) != len(old):
-            growth = object_bytes(len(record)) - object_bytes(len(old))
-            room.admit(shard, key, record, growth, 0)
-            self._resize(shard, key, growth)
-        self.tables[shard].entries[key] = record
-        if old[EXPIRY] != record[EXPIRY]:
-            self._reschedule(shard, key, due_of(old), due_of(record))
+        if growth := len(record) - len(old):
+            room.admit(shard, key, record, growth)
+            self._resize(key, growth)
+        self.live.replace(shard, key, record)
         if key not in self.index.pending:
             self.index.replace(shard, key, old, record)
-        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(shard, key)
+        policy = self.groups.default if not self.groups.routed or key[0] else self.groups.policy_of(key)
         cells, slot = policy.cells, key_hash(key) & policy.mask
         cells[slot] = policy.steps[cells[slot]]
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
         if self.budget.used_bytes > self.budget.limit_bytes:
             room.shrink(key)
+        if growth:
+            self._clean_for(len(old))
 
     def put_tombstone(self, shard: int, key: bytes, record: bytes, cause: Cause) -> None:
         """Store a tombstone in place of whatever is held. The caller makes room."""
-        index, live = self.index, self.tables[shard].entries.get(key)
-        old = self.tombstones.tables[shard].entries.get(key) if live is None else live
+        index, live = self.index, self.live.get(shard, key)
+        old = self.tombstones.get(shard, key) if live is None else live
         difference = index.contribution(key, record) ^ index.contribution(key, old)
         if live is not None:
-            self._drop_live(shard, key, live)
+            self._remove_live(shard, key, live)
         elif old is None and self.ghosts.count and (returned := self.ghosts.take(shard, index.fingerprint(key))):
             difference ^= returned
             self.budget.used_bytes -= GHOST_BYTES
@@ -323,29 +325,26 @@ class Store:
         index.toggle(shard, key, difference)
         if self.on_change is not None:
             self.on_change(shard, key, old, record, cause)
+        self._clean_for(len(record))
 
     # Removing.
 
-    def reduce(
-        self, shard: int, key: bytes, left: bytes | None, cause: Cause, *, marked: bool = True, scheduled: bool = True
-    ) -> None:
+    def reduce(self, shard: int, key: bytes, left: bytes | None, cause: Cause, *, marked: bool = True) -> None:
         """Replace a held record by what is left of it: fewer versions, a tombstone or nothing. Never refused.
 
-        Pass ``marked=False`` for a change that every replica makes by itself, and ``scheduled=False`` for a record that
-        was already taken from the wheel.
+        Pass ``marked=False`` for a change that every replica makes by itself.
         """
-        index, record = self.index, self.tables[shard].entries.get(key)
+        index, record = self.index, self.live.get(shard, key)
         if record is not None and left is not None and not is_tombstone(left):
             if key in index.pending:
                 index.settle_key(key)
-            self._resize(shard, key, object_bytes(len(left)) - object_bytes(len(record)))
-            self.tables[shard].entries[key] = left
-            self._reschedule(shard, key, due_of(record) if scheduled else 0, due_of(left))
+            self._resize(key, len(left) - len(record))
+            self.live.replace(shard, key, left)
         else:
             if record is None:
                 record = self._drop_tombstone(shard, key)
             else:
-                self._drop_live(shard, key, record, scheduled)
+                self._remove_live(shard, key, record)
             if left is not None:
                 self._store_tombstone(shard, key, left)
         index.toggle(shard, key, index.contribution(key, record) ^ index.contribution(key, left), marked)
@@ -359,35 +358,14 @@ class Store:
             self.reduce(partition, key, None, cause)
         return is_held
 
-    def remove_plain(
-        self, keys: Sequence[bytes], shards: Sequence[int], records: Sequence[bytes], cause: Cause, *, scheduled: bool
-    ) -> None:
-        """Remove many plain values that have no deferred tree update, as ``reduce`` does with ``marked=False``.
-
-        It takes one structure at a time, which is four times as fast as one record at a time.
-        """
-        hashes, groups = list(map(key_hash, keys)), self.groups
-        self.index.remove_plain(shards, hashes, records)
-        objects = objects_bytes(keys) + objects_bytes(records)
-        growth = self.live.remove_many(shards, keys)
-        if scheduled:
-            for shard, key, record in zip(shards, keys, records, strict=True):
-                if record[EXPIRY] != NEVER:
-                    growth += self.wheel.remove(shard, key, due_of(record))
-        if groups.routed:
-            for shard, key, hashed, record in zip(shards, keys, hashes, records, strict=True):
-                growth += groups.policy_of(shard, key).removed(shard, key, hashed, stored_bytes(key, record))
-        else:
-            growth += groups.default.removed_many(shards, keys, hashes, objects)
-        if self.census.is_used:
-            for key, record in zip(keys, records, strict=True):
-                if not key[0]:
-                    self.census.count(key, -1, -stored_bytes(key, record))
-        self.live_bytes -= objects
-        self.budget.used_bytes += growth - objects
+    def remove_plain(self, entries: Sequence[Entry], records: Sequence[bytes], cause: Cause) -> None:
+        """Remove many plain values that have no deferred tree update, as ``reduce`` does with ``marked=False``."""
+        self.index.remove_plain([entry[2] for entry in entries], [key_hash(entry[3]) for entry in entries], records)
+        for entry, record in zip(entries, records, strict=True):
+            self.drop_live(entry, record)
         if self.on_change is not None:
-            for shard, key, record in zip(shards, keys, records, strict=True):
-                self.on_change(shard, key, record, None, cause)
+            for entry, record in zip(entries, records, strict=True):
+                self.on_change(entry[2], entry[3], record, None, cause)
 
     def reap_early(self, shard: int, key: bytes) -> None:
         """Replace a tombstone by a ghost, which keeps its hash in the tree until the grace period ends."""
@@ -403,150 +381,143 @@ class Store:
 
     def clear(self, shard: int) -> None:
         """Remove a partition's records, tombstones, ghosts, watermark and tree."""
-        before, items = self.ghosts.size_bytes, self.items(shard)
+        before = self.ghosts.size_bytes
         self.ghosts.clear(shard)
         self.budget.used_bytes += self.ghosts.size_bytes - before
-        for key, record in items:
-            if key in self.tables[shard].entries:
-                self._drop_live(shard, key, record)
-            else:
-                self._drop_tombstone(shard, key)
+        for table in (self.live, self.tombstones):
+            for key in table.walk(shard):
+                record = table.get(shard, key)
+                assert record is not None
+                if table is self.live:
+                    self._remove_live(shard, key, record)
+                else:
+                    self._drop_tombstone(shard, key)
+                if self.on_change is not None:
+                    self.on_change(shard, key, record, None, Cause.CLEAR)
         self.budget.used_bytes += self.trees.clear(shard)
-        if self.on_change is not None:
-            for key, record in items:
-                self.on_change(shard, key, record, None, Cause.CLEAR)
 
-    # Evicting takes two steps, so that the caller can look at the victims in between.
+    # Evicting takes two steps, because ghosts are cheaper in batches.
 
-    def take_victims(
-        self,
-        spared: bytes | None,
-        most_count: int,
-        wanted_bytes: int,
-        writer: EvictionPolicy | None,
-        within: EvictionPolicy | None,
-    ) -> list[Victim]:
-        """Take victims as ``Groups.take`` does. Pass each to ``put_back`` or ``finish_eviction``."""
-        live, groups = self.live, self.groups
-        before = live.size_bytes + groups.size_bytes
-        victims = groups.take(spared, most_count, wanted_bytes, writer, within)
-        self.budget.used_bytes += live.size_bytes + groups.size_bytes - before
-        return victims
+    def drop_live(self, entry: Entry, record: bytes) -> None:
+        """Take an entry out of the table and the accounts. The trees and the change hook are left to the caller."""
+        key = entry[3]
+        if key in self.index.pending:
+            self.index.settle_key(key, record)
+        size = len(key) + len(record) + ENTRY_BYTES
+        self.live.drop(entry, record)
+        self.budget.used_bytes -= size
+        if not key[0]:
+            self.census.count(key, -1, -size)
 
-    def put_back(self, shard: int, key: bytes, hashed: int, record: bytes, size: int) -> None:
-        """Return a victim to its table and its policy."""
-        self.budget.used_bytes += self.live.insert(shard, key, record)
-        self.budget.used_bytes += self.groups.policy_of(shard, key).inserted(shard, key, hashed, size, True)
-
-    def finish_eviction(self, victims: list[Victim]) -> int:
-        """Replace victims by ghosts, which keep their hashes in the trees. Return how many had already expired."""
-        pending, seed, shift, now_ms = self.index.pending, self.index.hash_seed, self.trees.prefix_shift, self.now_ms
+    def finish_eviction(self, victims: list[tuple[int, bytes, bytes]]) -> int:
+        """Leave ghosts for (shard, key, record) that were dropped. Return how many had already expired."""
+        seed, shift, now_ms = self.index.hash_seed, self.trees.prefix_shift, self.now_ms
         ghosts: list[ShardGhost] = []
-        growth = freed_bytes = expired = 0
-        for shard, key, hashed, record, size in victims:
+        expired = 0
+        for shard, key, record in victims:
+            hashed = key_hash(key)
             head, time, expire_ms = _read_head(record)
-            if key in pending:
-                self.index.settle_key(key, record)
             if head in PLAIN_HEADS:
                 added = digest(record[PLAIN_PREFIX], hashed ^ seed) & CONTRIBUTION_MASK
             else:
                 added = contribution(record, hashed ^ seed)
             second = 0
             if expire_ms:
-                due = due_of(record)
-                second = 0 if record[1] == MANY else due
-                growth += self.wheel.remove(shard, key, due)
+                second = 0 if record[1] == MANY else due_of(record)
                 if expire_ms <= now_ms:
                     added |= DELETED
                     expired += 1
                     self.gone_keys.add(key, MissReason.EXPIRED)
-            freed_bytes += size
-            if not key[0]:
-                self.census.count(key, -1, -size)
             number = (hashed >> shift & PREFIX_MASK) << REST_BITS | digest(key, 0) & REST_MASK
             ghosts.append((shard, number, time, added, second))
-        self.live_bytes -= freed_bytes
-        self.budget.used_bytes += growth - freed_bytes + self.ghosts.leave(ghosts, now_ms // 1000)
+        self.budget.used_bytes += self.ghosts.leave(ghosts, now_ms // 1000)
         if self.on_change is not None:
-            for (shard, key, _, record, _), ghost in zip(victims, ghosts, strict=True):
+            for (shard, key, record), ghost in zip(victims, ghosts, strict=True):
                 self.on_change(shard, key, record, None, Cause.EXPIRE if ghost[3] & DELETED else Cause.EVICT)
         return expired
 
+    # Cleaning.
+
+    @property
+    def reserved_dead_bytes(self) -> int:
+        """The dead bytes that are tolerated even in a full store."""
+        return (self.live.size_bytes + self.tombstones.size_bytes >> DEAD_LOG) + self.log.segment_bytes
+
+    @property
+    def needs_cleaning(self) -> bool:
+        """Whether there are too many dead bytes."""
+        dead_bytes, budget = self.log.dead_bytes, self.budget
+        return dead_bytes > self.reserved_dead_bytes and (
+            dead_bytes > budget.limit_bytes - budget.used_bytes
+            or dead_bytes > self.live.size_bytes + self.log.segment_bytes
+        )
+
+    def clean(self, budget: int) -> int:
+        """Free the emptiest segments while there are too many dead bytes; return the work done."""
+        log, done = self.log, 0
+        while done < budget and self.needs_cleaning:
+            segment = self._cleaned
+            if segment is None or log.segments[segment.number] is not segment:
+                self._cleaned = segment = log.emptiest()
+            done += segment.queue.table.clean(segment, budget - done)
+        return done
+
+    def _clean_for(self, size: int) -> None:
+        """Let a write pay for the dead bytes that it causes, so that cleaning keeps up with any load."""
+        if self.log.dead_bytes > self.reserved_dead_bytes:
+            self.clean(min(_CLEAN_COUNTS[0] + (size >> 4), _CLEAN_COUNTS[1]))
+
     # Steps that leave the trees and the change hook to their caller.
 
-    def _resize(self, shard: int, key: bytes, growth: int) -> None:
-        self.live_bytes += growth
+    def _resize(self, key: bytes, growth: int) -> None:
         self.budget.used_bytes += growth
-        groups = self.groups
-        (groups.policy_of(shard, key) if groups.routed else groups.default).entry_bytes += growth
         if not key[0]:
             self.census.tenant(key).size_bytes += growth
 
-    def _reschedule(self, shard: int, key: bytes, before: int, after: int) -> None:
-        if before == after:
-            return
-        growth = self.wheel.remove(shard, key, before) if before else 0
-        if after:
-            # Rotating makes the table use this key object, so that table and wheel share one.
-            growth += self.live.rotate(shard, key) + self.wheel.add(shard, key, after)
-        self.budget.used_bytes += growth
-
-    def _drop_live(self, shard: int, key: bytes, record: bytes, scheduled: bool = True) -> None:
-        if key in self.index.pending:
-            self.index.settle_key(key)
-        objects = stored_bytes(key, record)
-        self.live_bytes -= objects
-        if not key[0]:
-            self.census.count(key, -1, -objects)
-        growth = self.live.remove(shard, key) - objects
-        if scheduled and record[EXPIRY] != NEVER:
-            growth += self.wheel.remove(shard, key, due_of(record))
-        self.budget.used_bytes += growth + self.groups.policy_of(shard, key).removed(shard, key, key_hash(key), objects)
+    def _remove_live(self, shard: int, key: bytes, record: bytes) -> None:
+        entry = self.live.find(shard, key)
+        assert entry is not None
+        self.drop_live(entry, record)
 
     def _store_tombstone(self, shard: int, key: bytes, record: bytes) -> None:
-        entries = self.tombstones.tables[shard].entries
-        if key in entries:
-            objects = object_bytes(len(record)) - object_bytes(len(entries[key]))
-            entries[key] = record
+        old = self.tombstones.get(shard, key)
+        if old is None:
+            self.tombstones.insert(shard, key, record, self.tombstone_queue)
         else:
-            objects = stored_bytes(key, record)
-            self.budget.used_bytes += self.tombstones.insert(shard, key, record)
-        self.tombstone_bytes += objects
-        self.budget.used_bytes += objects
+            self.tombstones.replace(shard, key, record)
+        self.budget.used_bytes += stored_bytes(key, record) if old is None else len(record) - len(old)
         self.reaper.note(shard, record)
 
     def _drop_tombstone(self, shard: int, key: bytes) -> bytes:
-        record = self.tombstones.tables[shard].entries[key]
-        objects = stored_bytes(key, record)
-        self.tombstone_bytes -= objects
-        self.budget.used_bytes += self.tombstones.remove(shard, key) - objects
+        record = self.tombstones.remove(shard, key)
+        assert record is not None
+        self.budget.used_bytes -= stored_bytes(key, record)
         return record
 
     # Accounts.
 
     def usage(self) -> Usage:
         """Return the bytes in use, from the running counts."""
-        return Usage(
-            base_bytes=self._base_bytes(),
-            entries_bytes=self.live_bytes + self.live.size_bytes,
-            tombstones_bytes=self.tombstone_bytes + self.tombstones.size_bytes,
-            expiry_bytes=self.wheel.size_bytes,
-            ghosts_bytes=self.ghosts.size_bytes,
-            trees_bytes=self.trees.size_bytes + PENDING_BYTES * len(self.index.pending),
+        return self._usage(
+            self.live.size_bytes, self.tombstones.size_bytes, self.ghosts.size_bytes, self.trees.size_bytes
         )
 
     def recount(self) -> Usage:
         """Return the bytes in use by visiting everything. Slow; for checkers."""
+        return self._usage(*(part.recount_bytes() for part in (self.live, self.tombstones, self.ghosts, self.trees)))
+
+    def _usage(self, live_bytes: int, tombstones_bytes: int, ghosts_bytes: int, trees_bytes: int) -> Usage:
+        expiry_bytes = TIMER_BYTES * self.wheel.count
         return Usage(
             base_bytes=self._base_bytes(),
-            entries_bytes=self.live.contents_bytes(),
-            tombstones_bytes=self.tombstones.contents_bytes(),
-            expiry_bytes=self.wheel.recount_bytes(),
-            ghosts_bytes=self.ghosts.recount_bytes(),
-            trees_bytes=self.trees.recount_bytes() + PENDING_BYTES * len(self.index.pending),
+            entries_bytes=live_bytes - expiry_bytes,
+            tombstones_bytes=tombstones_bytes,
+            expiry_bytes=expiry_bytes,
+            ghosts_bytes=ghosts_bytes,
+            trees_bytes=trees_bytes + PENDING_BYTES * len(self.index.pending),
         )
 
     def _base_bytes(self) -> int:
         used = len(self._factors) * self.partition_count
-        shards = _SHARD_BYTES * used + _UNUSED_SHARD_BYTES * (len(self.tables) - used)
+        shards = _SHARD_BYTES * used + _UNUSED_SHARD_BYTES * (len(self.live.shards) - used)
         return self.groups.size_bytes + self.gone_keys.size_bytes + shards

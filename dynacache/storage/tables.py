@@ -1,204 +1,283 @@
-"""Dictionaries that track their own size, one per partition.
+"""A map from (shard, key) to a record, kept in segments and found through an index for each shard.
 
-The garbage collector ignores a dictionary of ``bytes``, and many small dictionaries resize in microseconds where one
-large one would stall. CPython never shrinks a dictionary or reuses a deleted slot, and skips such slots one by one to
-find the first entry. A table therefore rebuilds its dictionary when deleted slots exceed ``HOLES_FREE`` plus an eighth
-of its entries, at about 0.2 microseconds per deletion.
+Reads copy the record out, so nothing refers to a segment after a call. The latest lookup is remembered, because a write
+usually follows a read of its key. A record of the same length is overwritten in place.
 
-Entries are in insertion order, which the eviction policies rely on; ``rotate`` moves one to the end.
+A collection of several pages stays on the heap, so that a write copies one page. Its entry has an empty record.
 """
 
-from collections.abc import Iterable
-from typing import Generic, TypeVar
+from collections.abc import Iterator
+from typing import Any
 
 import attrs
 
-from dynacache.storage.memory.accounting import capacity, dictionary_bytes, grown_dictionary_bytes, stored_bytes
+from dynacache.storage.buckets import SLOT, SLOT_BYTES, SPLIT_COUNT, Buckets
+from dynacache.storage.expiry.wheel import ExpiryWheel
+from dynacache.storage.memory.accounting import ENTRY_BYTES
+from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
+from dynacache.storage.records import EXPIRY, NEVER
+from dynacache.storage.segments import HEADER, HEADER_BYTES, Entry, Log, Queue, Segment
+from dynacache.versioning.layout import VALUE
 
-__all__ = ["HOLES_FREE", "TABLE_BYTES", "Table", "TableSet"]
+PREFIX_END = 1 << PREFIX_BITS
+"""The end of a walk through a shard, which goes by tree position."""
 
-HOLES_FREE = 32
-"""Dead slots that are never worth a rebuild."""
+WORK_BYTES_LOG = 12
+"""Copying ``2**WORK_BYTES_LOG`` bytes counts as much as examining one entry."""
 
-TABLE_BYTES = 144
-"""What a table costs beside its dictionary: the object, its numbers, a place in a list or two."""
+_VERSIONS_BYTES = 4_200
+"""More than the header and clock of any single value."""
 
-_WORTH = 4
-"""A dictionary without a free slot is rebuilt instead of growing if it has a dead slot for so many entries."""
-
-_V = TypeVar("_V")
-
-
-@attrs.define(eq=False, weakref_slot=False)
-class Table(Generic[_V]):
-    """One dictionary. Read ``entries`` directly, and replace values there. Code that adds or deletes keys directly must
-    update ``room`` (insertions left before a resize) and ``holes`` (deleted slots)."""
-
-    entries: dict[bytes, _V] = attrs.field(factory=dict)
-    room: int = 0
-    holes: int = 0
-    size_bytes: int = 0
-
-    def __attrs_post_init__(self) -> None:
-        self.size_bytes = dictionary_bytes(self.entries)
-
-    def insert(self, key: bytes, value: _V) -> int:
-        """Add a key that is not there; return by how many bytes the dictionary grew."""
-        growth = 0
-        if not self.room:
-            if self.holes * _WORTH <= len(self.entries):
-                return self._grow(key, value)
-            growth = self.rebuild()
-            if not self.room:
-                return growth + self._grow(key, value)
-        self.entries[key] = value
-        self.room -= 1
-        return growth
-
-    def remove(self, key: bytes) -> int:
-        """Delete a key that is there; return by how many bytes the dictionary grew (never above 0)."""
-        entries = self.entries
-        del entries[key]
-        self.holes = holes = self.holes + 1
-        if holes > HOLES_FREE + (len(entries) >> 3) or not entries:
-            return self.rebuild()
-        return 0
-
-    def rotate(self, key: bytes) -> int:
-        """Make ``key``, the object given, the latest entry; return by how many bytes the dictionary grew."""
-        entries = self.entries
-        value = entries.pop(key)
-        self.holes = holes = self.holes + 1
-        growth = 0
-        if not self.room or holes > HOLES_FREE + (len(entries) >> 3):
-            growth = self.rebuild()
-        return growth + self.insert(key, value)
-
-    def next_growth_bytes(self) -> int:
-        """Return by how many bytes the next insertion will grow the dictionary; some more in rare cases."""
-        if self.room or self.holes * _WORTH > len(self.entries):
-            return 0
-        return grown_dictionary_bytes(len(self.entries)) - self.size_bytes
-
-    def _grow(self, key: bytes, value: _V) -> int:
-        """Add a key for which the dictionary has no slot left, so that it rebuilds itself."""
-        self.entries[key] = value
-        self.holes = 0
-        return self._measure()
-
-    def rebuild(self) -> int:
-        """Copy the dictionary without its dead slots; return by how many bytes it grew."""
-        self.entries = dict(self.entries)
-        self.holes = 0
-        return self._measure()
-
-    def _measure(self) -> int:
-        before = self.size_bytes
-        self.size_bytes = size = dictionary_bytes(self.entries)
-        self.room = max(0, capacity(size) - len(self.entries))
-        return size - before
-
-
-_VACANT: Table[bytes] = Table()
-"""What stands for the table of a shard that is not used; nothing is ever put into it."""
+_pack_header, _read_header = HEADER.pack, HEADER.unpack_from
+_pack_slot, _read_slot = SLOT.pack, SLOT.unpack_from
 
 
 @attrs.define(eq=False)
-class TableSet:
-    """One table of records for every shard; ``occupied`` lists, in no order, the shards that are not empty."""
+class Table:
+    """The records of all shards. With a ``wheel``, each record that expires has a timer there."""
 
-    tables: list[Table[bytes]] = attrs.field(factory=list)
-    occupied: list[int] = attrs.field(factory=list)
+    log: Log
+    partition_count: int = 1
+    wheel: ExpiryWheel | None = None
+    shards: list[Buckets] = attrs.field(factory=list)
     count: int = 0
     size_bytes: int = 0
-    """What the dictionaries occupy, without keys and records."""
+    """The ``stored_bytes`` of all entries."""
 
-    _places: list[int] = attrs.field(factory=list)
+    _heap: dict[tuple[int, bytes], bytes] = attrs.field(factory=dict)
+    _segments: list[Segment] = attrs.field(init=False)
+    _bits: int = attrs.field(init=False)
+    _key: bytes | None = None
+    """The key of the latest lookup, or None if the table has changed since."""
+
+    _shard: int = 0
+    _record: Any = None
+    _place: tuple[int, int] = (0, 0)
+
+    def __attrs_post_init__(self) -> None:
+        self._segments, self._bits = self.log.segments, 32 - (self.partition_count - 1).bit_length()
 
     def extend(self, shards: int, first: int = 0) -> None:
-        """Add ``shards`` empty tables, numbered from ``first``. Numbers that are skipped get no table of their own."""
-        more = first + shards - len(self.tables)
-        self.tables.extend([_VACANT] * more)
-        self._places.extend([-1] * more)
-        added: list[Table[bytes]] = [Table() for _ in range(shards)]
-        self.tables[first : first + shards] = added
-        self.size_bytes += sum(table.size_bytes for table in added)
+        """Add empty shards, numbered from ``first``. Numbers that are skipped share one that stays empty."""
+        mask = (1 << self._bits) - 1
+        self.shards += [Buckets(mask, self._bits)] * (first + shards - len(self.shards))
+        self.shards[first : first + shards] = [Buckets(mask, self._bits) for _ in range(shards)]
 
-    def insert(self, shard: int, key: bytes, record: bytes) -> int:
-        """Add a key that is not there; return by how many bytes its dictionary grew."""
-        table = self.tables[shard]
+    # By key.
+
+    def get(self, shard: int, key: bytes) -> bytes | None:
+        """Return a key's record, or None."""
+        if key is self._key and shard == self._shard:
+            return self._record  # type: ignore[no-any-return]
+        index, hashed = self.shards[shard], key_hash(key)
+        position = hashed & index.mask
+        number = position >> index.shift
+        bucket = index.slots[position >> index.shift - 1 if number < index.split else number + index.split]
+        at = bucket.find(tag := hashed.to_bytes(4, "little"))
+        while at >= 0:
+            if not at % SLOT_BYTES:
+                _, number, offset = _read_slot(bucket, at)
+                data = self._segments[number].data
+                _, _, key_size, size = _read_header(data, offset)
+                start = offset + HEADER_BYTES + key_size
+                if data[offset + HEADER_BYTES : start] == key:
+                    self._key, self._shard, self._place = key, shard, (number, offset)
+                    self._record = record = data[start : start + size] or self._heap[shard, key]
+                    return record
+            at = bucket.find(tag, at + 1)
+        self._key, self._shard, self._record = key, shard, None
+        return None
+
+    def find(self, shard: int, key: bytes) -> "Entry | None":
+        """Return a key's entry, or None."""
+        record = self.get(shard, key)
+        if record is None:
+            return None
+        number, offset = self._place
+        return self._segments[number], offset, shard, key, len(record) if type(record) is bytes else 0
+
+    def insert(self, shard: int, key: bytes, record: bytes, queue: Queue) -> None:
+        """Add a key that is not held to the end of a queue."""
+        index, hashed = self.shards[shard], key_hash(key)
+        position = hashed & index.mask
+        number = position >> index.shift
+        number = position >> index.shift - 1 if number < index.split else number + index.split
+        index.slots[number] += self._append(shard, key, hashed, record, queue)
+        size, self._key = len(key) + len(record) + ENTRY_BYTES, None
+        queue.count += 1
+        queue.size_bytes += size
         self.count += 1
-        if table.room:
-            table.entries[key] = record
-            table.room -= 1
-            return 0
-        if not table.entries:
-            self._places[shard] = len(self.occupied)
-            self.occupied.append(shard)
-        growth = table.insert(key, record)
-        self.size_bytes += growth
-        return growth
+        self.size_bytes += size
+        index.count += 1
+        if index.count > SPLIT_COUNT * len(index.slots):
+            index.grow()
 
-    def remove(self, shard: int, key: bytes) -> int:
-        """Delete a key that is there; return by how many bytes its dictionary grew (never above 0)."""
-        table = self.tables[shard]
-        growth = table.remove(key)
+    def replace(self, shard: int, key: bytes, record: bytes) -> None:
+        """Replace the record of a held key. If its length changes, it goes to the end of its queue."""
+        old: Any = self._record if key is self._key and shard == self._shard else self.get(shard, key)
+        number, offset = self._place
+        segment = self._segments[number]
+        if len(record) == len(old) and type(record) is type(old) is bytes:
+            start = offset + HEADER_BYTES + len(key)
+            segment.data[start : start + len(record)] = self._record = record
+            if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
+                self.wheel.change(segment, offset, old, record)
+            return
+        growth = len(record) - len(old)
+        segment.queue.size_bytes += growth
+        self.size_bytes += growth
+        if type(old) is not bytes and type(record) is not bytes:
+            self._heap[shard, key] = self._record = record
+            if self.wheel is not None:
+                self.wheel.change(segment, offset, old, record)
+            return
+        entry = segment, offset, shard, key, len(old) if type(old) is bytes else 0
+        self._rewrite(entry, old, record, segment.queue)
+
+    def remove(self, shard: int, key: bytes) -> bytes | None:
+        """Remove a key; return its record, or None if it was not held."""
+        entry = self.find(shard, key)
+        if entry is None:
+            return None
+        record: bytes = self._record
+        self.drop(entry, record)
+        return record
+
+    def forget(self) -> None:
+        """Release the record of the latest lookup, which may be large."""
+        self._key = self._record = None
+
+    # By entry.
+
+    def record(self, entry: Entry) -> bytes:
+        """Return an entry's record."""
+        segment, offset, shard, key, size = entry
+        start = offset + HEADER_BYTES + len(key)
+        return segment.data[start : start + size] or self._heap[shard, key]
+
+    def versions(self, entry: Entry) -> bytes:
+        """As ``record``, but a large single value is cut off behind its clock."""
+        segment, offset, shard, key, size = entry
+        if size > _VERSIONS_BYTES and segment.data[offset + HEADER_BYTES + len(key) + 1] == VALUE:
+            return self.record((segment, offset, shard, key, _VERSIONS_BYTES))
+        return self.record(entry)
+
+    def drop(self, entry: Entry, record: bytes) -> None:
+        """Remove an entry, given its record."""
+        segment, offset, shard, key, _ = entry
+        index, hashed = self.shards[shard], key_hash(key)
+        number, at = index.locate(_pack_slot(hashed, segment.number, offset), hashed)
+        bucket = index.slots[number]
+        index.slots[number] = bucket[:at] + bucket[at + SLOT_BYTES :]
+        index.count -= 1
+        if 4 * index.count < SPLIT_COUNT * (len(index.slots) - 1):
+            index.shrink()
+        size, queue = len(key) + len(record) + ENTRY_BYTES, segment.queue
+        queue.count -= 1
+        queue.size_bytes -= size
         self.count -= 1
-        if not table.entries:
-            self._vacate(shard)
-        if growth:
-            self.size_bytes += growth
-        return growth
+        self.size_bytes -= size
+        self._kill(entry, record)
 
-    def rebuild(self, shard: int) -> None:
-        """Rebuild a dictionary from which a caller has deleted keys itself, as it is empty now or has too many holes.
-        ``Table.holes`` and ``count`` are the caller's to keep."""
-        table = self.tables[shard]
-        self.size_bytes += table.rebuild()
-        if not table.entries:
-            self._vacate(shard)
+    def move(self, entry: Entry, queue: Queue) -> None:
+        """Move an entry to the end of a queue."""
+        segment, _, _, key, length = entry
+        source = segment.queue
+        if HEADER_BYTES + len(key) + length > self.log.large_bytes and length:
+            self.log.requeue(segment, queue)
+        else:
+            record = self.record(entry)
+            length = len(record)
+            self._rewrite(entry, record, record, queue)
+        if queue is not source:
+            size = len(key) + length + ENTRY_BYTES
+            source.count -= 1
+            source.size_bytes -= size
+            queue.count += 1
+            queue.size_bytes += size
 
-    def remove_many(self, shards: Iterable[int], keys: Iterable[bytes]) -> int:
-        """Delete keys that are there; return by how many bytes their dictionaries grew (never above 0).
+    def clean(self, segment: Segment, budget: int) -> int:
+        """Move a segment's live entries forward until it is freed or the budget is spent; return the work done."""
+        queue, done = segment.queue, 0
+        if queue.head is segment:
+            self.log.seal(queue)
+        while done < budget and self._segments[segment.number] is segment:
+            entry = segment.first()
+            self.move(entry, queue)
+            done += 1 + (entry[4] >> WORK_BYTES_LOG)
+        return done
 
-        A table is rebuilt only when more than half of its slots are dead, when a dictionary of half the size will do.
-        """
-        tables, removed, growth = self.tables, 0, 0
-        for shard, key in zip(shards, keys, strict=True):
-            table = tables[shard]
-            entries = table.entries
-            del entries[key]
-            table.holes = holes = table.holes + 1
-            removed += 1
-            left = len(entries)
-            if holes > HOLES_FREE + left or not left:
-                growth += table.rebuild()
-                if not left:
-                    self._vacate(shard)
-        self.count -= removed
-        self.size_bytes += growth
-        return growth
+    def _rewrite(self, entry: Entry, old: bytes, record: bytes, queue: Queue) -> None:
+        """Append a key's record, and kill its old entry."""
+        segment, offset, shard, key, _ = entry
+        index, hashed = self.shards[shard], key_hash(key)
+        number, at = index.locate(_pack_slot(hashed, segment.number, offset), hashed)
+        bucket, slot = index.slots[number], self._append(shard, key, hashed, record, queue)
+        index.slots[number] = bucket[:at] + slot + bucket[at + SLOT_BYTES :]
+        self._kill(entry, old)
+        if type(record) is not bytes:
+            self._heap[shard, key] = record
 
-    def rotate(self, shard: int, key: bytes) -> int:
-        """Make ``key``, the object given, the latest of its shard; return by how many bytes its dictionary grew."""
-        growth = self.tables[shard].rotate(key)
-        if growth:
-            self.size_bytes += growth
-        return growth
+    def _append(self, shard: int, key: bytes, hashed: int, record: bytes, queue: Queue) -> bytes:
+        """Write an entry; return its slot."""
+        stored = record if type(record) is bytes else b""
+        header = _pack_header(1, shard, len(key), len(stored))
+        segment, size = queue.head, HEADER_BYTES + len(key) + len(stored)
+        if segment is None or size > segment.room or size > self.log.large_bytes:
+            segment = self.log.open(queue, size)
+        if stored is not record:
+            self._heap[shard, key] = record
+        segment.room -= size
+        data = segment.data
+        offset = data.tell()
+        data.write(header + key)
+        data.write(stored)
+        if queue.sampled:
+            segment.offsets.append(offset)
+        if record[EXPIRY] != NEVER and self.wheel is not None:
+            self.wheel.add(segment, offset, record)
+        return _pack_slot(hashed, segment.number, offset)
 
-    def contents_bytes(self) -> int:
-        """Return what keys, records and dictionaries occupy, by visiting every one."""
-        total = 0
-        for table in self.tables:
-            if table is _VACANT:
-                continue
-            total += dictionary_bytes(table.entries)
-            total += sum(stored_bytes(key, record) for key, record in table.entries.items())
-        return total
+    def _kill(self, entry: Entry, record: bytes) -> None:
+        segment, offset, shard, key, size = entry
+        if not size:
+            del self._heap[shard, key]
+        if record[EXPIRY] != NEVER and self.wheel is not None:
+            self.wheel.count -= 1
+        self._key = None
+        self.log.kill(segment, offset, HEADER_BYTES + len(key) + size)
 
-    def _vacate(self, shard: int) -> None:
-        place, last = self._places[shard], self.occupied.pop()
-        if last != shard:
-            self.occupied[place] = last
-            self._places[last] = place
-        self._places[shard] = -1
+    # By tree position.
+
+    def entries(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[Entry]:
+        """Return the entries in a range of tree positions."""
+        index, shift, segments = self.shards[shard], self._bits - PREFIX_BITS, self._segments
+        if not index.count:
+            return []
+        slots = index.between(first << shift, end << shift)
+        return [entry for _, number, offset in slots if (entry := segments[number].entry(offset))]
+
+    def step(self, shard: int, count: int) -> int:
+        """Return how many tree positions hold about ``count`` entries of a shard."""
+        return max(1, PREFIX_END * count // max(1, self.shards[shard].count))
+
+    def keys(self, shard: int, first: int = 0, end: int = PREFIX_END) -> list[bytes]:
+        """Return the keys in a range of tree positions."""
+        return [entry[3] for entry in self.entries(shard, first, end)]
+
+    def walk(self, shard: int) -> Iterator[bytes]:
+        """Yield a shard's keys, a few at a time. The table may change meanwhile; a key that stays is yielded once."""
+        first = 0
+        while first < PREFIX_END:
+            end = min(PREFIX_END, first + self.step(shard, 128))
+            yield from self.keys(shard, first, end)
+            first = end
+
+    def items(self, shard: int) -> list[tuple[bytes, bytes]]:
+        """Return a copy of a shard's (key, record) pairs."""
+        return [(entry[3], self.record(entry)) for entry in self.entries(shard)]
+
+    def recount_bytes(self) -> int:
+        """Return ``size_bytes`` by visiting every entry."""
+        used = [shard for shard, index in enumerate(self.shards) if index.count]
+        return sum(len(key) + len(record) + ENTRY_BYTES for shard in used for key, record in self.items(shard))

@@ -80,9 +80,9 @@ def _haunted(original: Callable[..., None]) -> Callable[..., None]:
 
 
 def _all_haunted(original: Callable[..., None]) -> Callable[..., None]:
-    def bury(self: Any, shard: int, keys: list[bytes], records: list[bytes]) -> None:
-        original(self, shard, keys, records)
-        for key in keys:
+    def bury(self: Any, entries: list[Any], records: list[bytes]) -> None:
+        original(self, entries, records)
+        for _, _, shard, key, _ in entries:
             _haunt(self._store, shard, key)
 
     return bury

@@ -28,11 +28,11 @@ __all__ = ["BUGS"]
 def _drop_hint(original: Callable[..., bool]) -> Callable[..., bool]:
     def add(
         self: HintStore, target: str, partition: int, key: bytes, record: bytes, now_ms: int, *, counted: bool,
-        age_ms: int = 0,
+        **how: Any,
     ) -> bool:  # fmt: skip
         if counted:
             return True
-        return original(self, target, partition, key, record, now_ms, counted=counted, age_ms=age_ms)
+        return original(self, target, partition, key, record, now_ms, counted=counted, **how)
 
     return add
 

@@ -7,10 +7,9 @@ from dynacache.repair.hints.store import HintStore
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import Evictor
 from dynacache.storage.expiry.reaper import Reaper
-from dynacache.storage.memory.accounting import object_bytes
 from dynacache.storage.memory.admission import Admission
 from dynacache.storage.store import Store
-from dynacache.storage.tables import TableSet
+from dynacache.storage.tables import Table
 from dynacache.versioning import packed
 
 from ..recording.history import OperationKind
@@ -24,10 +23,9 @@ _LATER_MS = 10_000
 
 def _reap_at_once(original: Callable[..., Any]) -> Callable[..., Any]:
     def sweep(
-        self: Reaper, tombstones: TableSet, now_ms: int, count: int, held: Any, confirmed: Any = None
+        self: Reaper, tombstones: Table, now_ms: int, count: int, held: Any, confirmed: Any = None
     ) -> tuple[list[tuple[int, bytes, bool]], int]:
-        entries = [(shard, tombstones.tables[shard].entries) for shard in sorted(tombstones.occupied)]
-        dropped = [(shard, key, False) for shard, keys in entries for key in keys]
+        dropped = [(shard, key, False) for shard in range(len(tombstones.shards)) for key in tombstones.keys(shard)]
         return dropped, len(dropped)
 
     return sweep
@@ -94,9 +92,9 @@ def _more_than_fits() -> Scenario:
 def _forget_growth(original: Callable[..., None]) -> Callable[..., None]:
     def replace(self: Store, shard: int, key: bytes, old: bytes, record: bytes, *given: Any) -> None:
         original(self, shard, key, old, record, *given)
-        growth = object_bytes(len(record)) - object_bytes(len(old))
+        growth = len(record) - len(old)
         if growth > 0:
-            self.live_bytes -= growth
+            self.live.size_bytes -= growth
             self.budget.used_bytes -= growth
 
     return replace

@@ -15,7 +15,7 @@ from dynacache.namespaces.names import namespace_of, with_factor, without_factor
 from dynacache.namespaces.settings import NamespaceSettings
 from dynacache.node import Node
 from dynacache.storage.engine import Engine
-from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.memory.accounting import stored_bytes
 from dynacache.storage.memory.admission import ADMIT_SHARE
 from dynacache.storage.records import is_tombstone
 from dynacache.storage.statistics import StorageStatistics
@@ -95,7 +95,7 @@ def _group_bytes(node: Node, shares: Iterable[str]) -> dict[str, int]:
         for key, record in engine.store.items(partition):
             name = namespace_of(key) if not key[0] else ""
             if name in sizes and not is_tombstone(record):
-                sizes[name] += object_bytes(len(key)) + object_bytes(len(record))
+                sizes[name] += stored_bytes(key, record)
     return sizes
 
 
@@ -133,9 +133,9 @@ def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
     if total_bytes <= statistics.tombstone_limit_bytes:
         return total_bytes
     return sum(
-        object_bytes(len(key)) + object_bytes(len(record))
-        for table in engine.store.tombstones.tables
-        for key, record in table.entries.items()
+        stored_bytes(key, record)
+        for partition in chain(*engine.store.partitions)
+        for key, record in engine.store.tombstones.items(partition)
         if not any(is_spent(version) for version in decode(record).dots.values())
     )
 
@@ -143,7 +143,7 @@ def _deleted_bytes(engine: Engine, statistics: StorageStatistics) -> int:
 def _largest_bytes(engine: Engine) -> int:
     """Return the size of the largest entry, by which a store may exceed its limit."""
     sizes = (
-        object_bytes(len(key)) + object_bytes(len(record))
+        stored_bytes(key, record)
         for partition in chain(*engine.store.partitions)
         for key, record in engine.store.items(partition)
     )

@@ -50,7 +50,7 @@ class Observer:
                 return
             del held[name]
         else:
-            if after is before:
+            if after == before:
                 return
             held[name] = after
         self._tell(place, key, before, after, cause)

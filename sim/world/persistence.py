@@ -164,7 +164,7 @@ def report_restored(former: Observer, observer: Observer) -> None:
         for p in numbers
         for key, record in node.engine.store.items(p)
     }
-    held |= {(HINT + target, key): hint.record for target, key, hint in node.hints.items()}
+    held |= {(HINT + target, key): hint.record for target, key, hint in node.hints.items() if not hint.by_key}
     has_evicted = node.engine.evicted + node.engine.absence.tombstones_evicted > 0
     for (place, key), before in list(former.held.items()):
         after = held.get((place, key))

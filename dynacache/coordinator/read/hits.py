@@ -59,7 +59,7 @@ class Hits:
             record = store.peek(partition, placed) if route.coordinates and route.complete else None
             if record is None or record[1] != VALUE or len(record) > room_bytes:
                 continue
-            if store.get(partition, placed, now_ms) is not record:  # expired or invalidated
+            if store.get(partition, placed, now_ms) != record:  # expired or invalidated
                 continue
             offset = HEADER_BYTES + 16 * record[3]
             if record[2] & ATTACHED:

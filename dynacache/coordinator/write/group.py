@@ -395,7 +395,9 @@ class WriteGroup(Pending):
         age_ms = int((turn.now_s - self._sent_at_s) * 1000)
         key, record = self.payload[2 * position : 2 * position + 2]
         partition = self.partitions[position]
-        if self.local.hints.add(owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms):
+        if self.local.hints.add(
+            owner, partition, key, record, turn.now_ms, counted=False, age_ms=age_ms, by_key=self.route.is_owner
+        ):
             turn.counters.hints_stored += 1
         else:
             turn.counters.hints_refused += 1

@@ -66,6 +66,7 @@ class Explainer:
                     "record": self._describe(hint.record),
                 }
                 for target, hint in self.hints.of_key(key)
+                if hint.record
             ],
             "last_miss": self.turn.misses.last(key),
         }

@@ -264,7 +264,7 @@ class AntiEntropyContext:
         for number, record in before.items():
             left = engine.peek(partition, keys[number] or b"")
             if left is not None:
-                (kept if left is record else changed).add(number)
+                (kept if left == record else changed).add(number)
         return kept, changed
 
     def remember(self, partition: int, witness: Sequence[Entry]) -> int:

@@ -11,7 +11,8 @@ partition first.
 """
 
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 import attrs
@@ -35,7 +36,7 @@ from dynacache.wire.messages import TAKEN_UNCOUNTED, WHOLE_GROUP, WRITE
 _FINAL = (TAKEN_UNCOUNTED, BELOW_WATERMARK)
 """Answers after which sending a hint again would change nothing."""
 _OFFERS_PER_TICK = 200
-_CHECKS_PER_TICK = 2_000
+_CHECKS_PER_TICK = 1_000
 _TICK_S = 0.1
 _OFFERED_SHARE = 0.25
 """The final share of its lifetime in which a hint is offered to all owners."""
@@ -89,8 +90,8 @@ class HintReplay:
     """Hints survive a restart, so a stopping node keeps those that it cannot hand over."""
     _busy: dict[NodeId, _Delivery] = attrs.field(factory=dict)
     _not_before_s: dict[NodeId, float] = attrs.field(factory=dict)
-    _to_check: list[tuple[NodeId, list[bytes]]] = attrs.field(factory=list)
-    """Hints to check after a change of owners, newest first."""
+    _to_check: Iterator[tuple[NodeId, bytes]] = attrs.field(factory=lambda: iter(()))
+    """Hints to check after a change of owners."""
     _queue: deque[tuple[float, NodeId, bytes]] = attrs.field(factory=deque)
     """Hints to offer, each with the earliest time to do so."""
     _offers: int = 0
@@ -121,7 +122,7 @@ class HintReplay:
         self._check_again_s = self.turn.now_s + self.in_flight.settings.longest_timeout_ms / 1000
 
     def _check_all(self) -> None:
-        self._to_check = [(target, self.hints.keys(target)[::-1]) for target in self.hints.targets()]
+        self._to_check = ((target, key) for target in self.hints.targets() for key in self.hints.keys(target))
 
     def hand_over(self) -> bool:
         """Like ``offer_all``, for a stopping node: a hint whose offer fails is dropped, unless it is durable."""
@@ -145,9 +146,7 @@ class HintReplay:
 
     def give_up(self) -> None:
         """Count and log the hints that are lost because the process exits."""
-        left = [
-            hint.counted for target in self.hints.targets() for _, hint in self.hints.batch(target, 1 << 30, 1 << 62)
-        ]
+        left = [hint.counted for target in self.hints.targets() for _, hint in self.hints.marks(target)]
         if left and not self._keeps_hints:
             self.turn.counters.hints_lost += sum(left)
             self.turn.note("hints.left", "warning", hints=len(left), counted=sum(left))
@@ -189,13 +188,13 @@ class HintReplay:
         """Remove a hint that a quorum holds or that no owner can apply. Otherwise offer it again later."""
         self._offers -= 1
         current = self.hints.get(hint.target, hint.key)
-        if current is not hint.hint:
+        if current is None or current.serial != hint.hint.serial:
             return
-        current.queued = False
+        self.hints.set_queued(hint.target, hint.key, current, False)
         if reached and self.hints.delivered(hint.target, hint.key, hint.record):
             self.turn.counters.hints_offered += 1
         elif self._is_stopping and not reached and self._keeps_hints:
-            current.queued = True  # not offered again by this process
+            self.hints.set_queued(hint.target, hint.key, current, True)  # not offered again by this process
         elif (self._is_stopping and not reached) or (inapplicable and current.record == hint.record):
             self._end_unheld(hint.target, hint.key, current)
         else:
@@ -238,7 +237,10 @@ class HintReplay:
 
     def _is_spent(self, target: NodeId, key: bytes, hint: Hint, route: Route) -> bool:
         """Remove a hint whose value is expired, invalidated or superseded, and return whether it was."""
-        if not self.hints.revalidate(target, key) or packed.clean(hint.record, self.turn.now_ms) is None:
+        if not hint.record:
+            self.local.store.dirty.add(hint.partition)  # The record of a hint without a copy was evicted.
+        hint.record = self.hints.revalidate(target, key) or b""
+        if not hint.record or packed.clean(hint.record, self.turn.now_ms) is None:
             self.turn.counters.hints_expired += 1
         elif route.complete and self.local.not_superseded(hint.partition, key, hint.record) is None:
             self.turn.counters.hints_superseded += 1
@@ -260,22 +262,16 @@ class HintReplay:
 
     def _check(self) -> None:
         """After a ring change, offer the hints for former owners, and merge those whose keys this node now owns."""
-        left = _CHECKS_PER_TICK
-        while self._to_check and left:
-            target, keys = self._to_check[-1]
-            while keys and left:
-                left -= 1
-                key = keys.pop()
-                hint = self.hints.get(target, key)
-                if hint is not None:
-                    self._check_one(target, key, hint)
-            if not keys:
-                self._to_check.pop()
+        for target, key in islice(self._to_check, _CHECKS_PER_TICK):
+            if (hint := self.hints.get(target, key)) is not None:
+                self._check_one(target, key, hint)
 
     def _check_one(self, target: NodeId, key: bytes, hint: Hint) -> None:
         owners = self.cluster.routes.placement.write_owners(hint.partition)
         if target not in owners:
             self._enqueue(target, key, hint)
+        elif hint.by_key:
+            return
         elif self.cluster.node_id in owners and not self.local.store.absence.doubts(hint.partition, key, hint.record):
             try:
                 self.local.merge(hint.partition, key, packed.strip_local(hint.record))
@@ -285,7 +281,7 @@ class HintReplay:
     def _enqueue(self, target: NodeId, key: bytes, hint: Hint, pause_s: float = 0.0) -> None:
         """Queue a hint to be offered to all owners."""
         if not hint.queued:
-            hint.queued = True
+            self.hints.set_queued(target, key, hint, True)
             self._queue.append((self.turn.now_s + pause_s, target, key))
 
     def _offer_due(self) -> None:

@@ -4,9 +4,16 @@ There is one hint per target and key, and later records are merged into it. Size
 A hint that does not fit is refused, never accepted and dropped. Reads find hints, but anti-entropy and eviction do
 not.
 
+An owner's hint for a key that it stores holds only the key, and stands for whatever record the store has. It has not
+counted toward a quorum, so it may go with an evicted record; anti-entropy then repairs the target.
+
+Hints live in segments. Each has a fixed-size *mark*, which never moves, so a target's marks stay in the order of their
+age. The copies of records are in a table of their own, by the serial numbers of their marks.
+
 Only the most recently written hint of a key keeps the flag that lets this process reuse its actor.
 """
 
+import struct
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
@@ -16,28 +23,50 @@ import attrs
 
 from dynacache.config.hints import HintConfig
 from dynacache.errors import DynacacheError, Overloaded
+from dynacache.storage.segments import Log, Queue
+from dynacache.storage.tables import Table
 from dynacache.types import NodeId
 from dynacache.versioning import packed
 from dynacache.versioning.kernel import covers
 from dynacache.versioning.layout import decode
 
-HINT_OVERHEAD_BYTES = 200
-"""The memory of a hint without its key and record."""
+HINT_OVERHEAD_BYTES = 96
+"""The memory of a hint without its key and its copy of a record."""
 
 SCAN_LIMIT = 2_000
 """Hints per target that one call of ``ending`` examines."""
 
+_MARK = struct.Struct("<8sIq???")
+"""The fields of a ``Hint`` before its record."""
+
+_SEGMENT_BYTES = 1 << 17
+_CLEAN_COUNT = 64
+
 
 @attrs.define(eq=False)
 class Hint:
-    """One record for one absent owner."""
+    """One record for one absent owner, as it was when it was read."""
 
+    serial: bytes
+    """Tells this hint from earlier and later ones of its key."""
     partition: int
-    record: bytes
     stored_ms: int
     counted: bool
-    queued: bool = False
+    queued: bool
     """It waits to be offered to all owners."""
+    by_key: bool
+    """It has no copy: ``record`` is the store's, or empty if the store has none."""
+    record: bytes = b""
+
+    def size_bytes(self, key: bytes) -> int:
+        """Return the memory of this hint."""
+        return len(key) + HINT_OVERHEAD_BYTES + (0 if self.by_key else len(self.record))
+
+
+def _new_queue(log: Log | None = None) -> Queue:
+    table = Table(log or Log(_SEGMENT_BYTES))
+    table.extend(1)
+    return Queue(table)
 
 
 @attrs.define(eq=False)
@@ -47,8 +76,13 @@ class HintStore:
     settings: HintConfig
     uninvalidated: Callable[[bytes, bytes], bytes | None] = lambda _, record: record
     """Returns a record without its invalidated versions, or None."""
-    _by_target: dict[NodeId, dict[bytes, Hint]] = attrs.field(factory=dict)
+    stored: Callable[[int, bytes], bytes | None] = lambda partition, key: None
+    """Returns the local replica's record of a key."""
+    _by_target: dict[NodeId, Queue] = attrs.field(factory=dict)
     _bytes_by_target: dict[NodeId, int] = attrs.field(factory=dict)
+    _marks_log: Log = attrs.field(factory=lambda: Log(_SEGMENT_BYTES))
+    _copies: Queue = attrs.field(factory=_new_queue)
+    _serial: int = 0
     total_bytes: int = 0
     on_change: Callable[[NodeId, bytes, Hint | None], None] | None = None
     """Called with the target, the key and the hint, or None, after each change."""
@@ -67,33 +101,41 @@ class HintStore:
         *,
         counted: bool,
         age_ms: int = 0,
+        by_key: bool = False,
     ) -> bool:
         """Merge a record, ``age_ms`` old, into the hint for ``target``. Return False if there is no room.
 
-        A record created here already includes what ``find`` returned, so it replaces the hint.
+        A record created here already includes what ``find`` returned, so it replaces the hint. ``by_key`` allows a hint
+        without a copy, if the store's record includes this one.
         """
-        minted = bool(record[0] & packed.OWN_BASE)
-        hints = self._by_target.setdefault(target, {})
-        known = hints.get(key)
+        known = self.get(target, key)
         try:
-            merged, grown = self._joined(known, key, record, now_ms)
+            by_key = by_key and (known is None or known.by_key) and self._is_stored(partition, key, record)
+            merged = record if by_key else self._joined(known, key, record, now_ms)
         except Overloaded:
             return False
-        if grown > 0 and not self._room(target, grown, known is None):
-            if not hints:
-                del self._by_target[target]
-            return False
-        before = None if known is None else known.record
         if known is None:
-            hints[key] = Hint(partition, merged, now_ms - age_ms, counted)
+            self._serial += 1
+            hint = Hint(self._serial.to_bytes(8), partition, now_ms - age_ms, counted, False, by_key, merged)
         else:
-            known.record = merged
-            known.counted = known.counted or counted
+            hint = attrs.evolve(known, counted=known.counted or counted, by_key=by_key, record=merged)
+        grown = hint.size_bytes(key) - (0 if known is None else known.size_bytes(key))
+        if grown > 0 and not self._room(target, grown, known is None):
+            return False
+        if known is None:
+            if target not in self._by_target:
+                self._by_target[target] = _new_queue(self._marks_log)
+            self._by_target[target].table.insert(0, key, _mark(hint), self._by_target[target])
+        elif (hint.counted, hint.by_key) != (known.counted, known.by_key):
+            self._by_target[target].table.replace(0, key, _mark(hint))
+        if not by_key:
+            self._copy(hint, merged)
         self._account(target, key, grown)
-        if minted and len(self._by_target) > 1:
+        if record[0] & packed.OWN_BASE and len(self._by_target) > 1:
             self._disown(key, target)
-        if self.on_merge is not None:
-            self.on_merge(target, key, before, minted, now_ms)
+        if self.on_merge is not None and not by_key:
+            before = None if known is None or known.by_key else known.record
+            self.on_merge(target, key, before, bool(record[0] & packed.OWN_BASE), now_ms)
         return True
 
     def admits(self, target: NodeId, records: Sequence[tuple[bytes, bytes]], now_ms: int) -> bool:
@@ -101,16 +143,16 @@ class HintStore:
 
         Their total size is not enough: a hint that grows must fit before a later one shrinks.
         """
-        hints = self._by_target.get(target, {})
-        fresh = sum(key not in hints for key, _ in records)
-        if fresh and len(hints) + fresh > self.settings.target_limit_count:
+        held = [self.get(target, key) for key, _ in records]
+        if None in held and self.counts().get(target, 0) + held.count(None) > self.settings.target_limit_count:
             return False
         total = 0
-        for key, record in records:
+        for known, (key, record) in zip(held, records, strict=True):
             try:
-                grown = self._joined(hints.get(key), key, record, now_ms)[1]
+                grown = len(key) + len(self._joined(known, key, record, now_ms)) + HINT_OVERHEAD_BYTES
             except Overloaded:
                 return False
+            grown -= 0 if known is None else known.size_bytes(key)
             total += grown
             if grown > 0 and not self._room(target, total, False):
                 return False
@@ -127,9 +169,11 @@ class HintStore:
         """
         if packed.is_partial(record) and record[3]:
             return
-        for target, hints in self._by_target.items():
-            known = hints.get(key)
-            if known is None or (held is not None and _would_resurrect(known.record, record, held)):
+        for target, known in self.of_key(key):
+            if known.by_key:
+                self._account(target, key, 0)  # so that the newer record is persisted
+                continue
+            if held is not None and _would_resurrect(known.record, record, held):
                 continue
             try:
                 merged = self._merge(key, known.record, packed.strip_local(record), now_ms)
@@ -137,17 +181,16 @@ class HintStore:
                 continue  # a clock at its limit: the hint stays as it is
             grown = len(merged) - len(known.record)
             if grown <= 0 or self._room(target, grown, False):
-                before, known.record = known.record, merged
+                self._copy(known, merged)
                 self._account(target, key, grown)
-                if self.on_merge is not None and merged is not before:
-                    self.on_merge(target, key, before, False, now_ms)
+                if self.on_merge is not None and merged is not known.record:
+                    self.on_merge(target, key, known.record, False, now_ms)
 
     def find(self, key: bytes, now_ms: int) -> bytes | None:
-        """Return the merge of all hints for a key, or None."""
+        """Return the merge of the hints' copies of a key, or None."""
         found: bytes | None = None
-        for hints in self._by_target.values():
-            hint = hints.get(key)
-            left = None if hint is None else self.left(key, hint.record, now_ms)
+        for _, hint in self.of_key(key):
+            left = None if hint.by_key else self.left(key, hint.record, now_ms)
             if left is None:
                 continue
             if found is None:
@@ -162,8 +205,8 @@ class HintStore:
     def batch(self, target: NodeId, count: int, size_bytes: int) -> list[tuple[bytes, Hint]]:
         """Return the oldest hints for ``target``: at most ``count``, about ``size_bytes``, at least one if any."""
         found: list[tuple[bytes, Hint]] = []
-        for key, hint in self._by_target.get(target, {}).items():
-            found.append((key, hint))
+        for key, hint in self.marks(target):
+            found.append((key, self._with_record(key, hint)))
             size_bytes -= len(hint.record)
             if len(found) >= count or size_bytes <= 0:
                 break
@@ -171,20 +214,20 @@ class HintStore:
 
     def delivered(self, target: NodeId, key: bytes, record: bytes) -> bool:
         """Remove a hint if it still is the record that was delivered; returns whether it was removed."""
-        hint = self._by_target.get(target, {}).get(key)
-        if hint is None or hint.record != record:
+        hint = self.get(target, key)
+        if hint is None or (hint.record and hint.record != record):
             return False
         self.remove(target, key)
         return True
 
     def remove(self, target: NodeId, key: bytes) -> None:
         """Remove a hint if it exists."""
-        hints = self._by_target.get(target, {})
-        hint = hints.pop(key, None)
-        if hint is None:
+        marks = self._by_target.get(target)
+        if marks is None or (mark := marks.table.remove(0, key)) is None:
             return
-        self._account(target, key, -(len(key) + len(hint.record) + HINT_OVERHEAD_BYTES))
-        if not hints:
+        copy = self._copies.table.remove(0, _MARK.unpack(mark)[0]) or b""
+        self._account(target, key, -(len(key) + len(copy) + HINT_OVERHEAD_BYTES))
+        if not marks.count:
             del self._by_target[target]
             del self._bytes_by_target[target]
         if self.on_drop is not None:
@@ -194,23 +237,25 @@ class HintStore:
         """Return up to ``count`` unqueued hints with at most ``before_end_ms`` of their lifetime left, oldest first."""
         found: list[tuple[NodeId, bytes, Hint]] = []
         newest_ms = now_ms + before_end_ms - self.settings.lifetime_ms
-        for target, hints in self._by_target.items():
-            for key, hint in islice(hints.items(), SCAN_LIMIT):
+        for target in self._by_target:
+            for key, hint in islice(self.marks(target), SCAN_LIMIT):
                 if len(found) >= count:
                     return found
                 if hint.stored_ms > newest_ms:
                     break
                 if not hint.queued:
-                    found.append((target, key, hint))
+                    found.append((target, key, self._with_record(key, hint)))
         return found
 
     def get(self, target: NodeId, key: bytes) -> Hint | None:
         """Return one hint, None if there is none."""
-        return self._by_target.get(target, {}).get(key)
+        marks = self._by_target.get(target)
+        mark = None if marks is None else marks.table.get(0, key)
+        return None if mark is None else self._with_record(key, Hint(*_MARK.unpack(mark)))
 
     def of_key(self, key: bytes) -> list[tuple[NodeId, Hint]]:
         """Return the hints of a key by target."""
-        return [(target, hints[key]) for target, hints in self._by_target.items() if key in hints]
+        return [(target, hint) for target in self._by_target if (hint := self.get(target, key))]
 
     def left(self, key: bytes, record: bytes, now_ms: int) -> bytes | None:
         """Return a record without its invalidated versions, or None.
@@ -221,36 +266,44 @@ class HintStore:
         valid = self.uninvalidated(key, record)
         return valid if valid is None or record[1] != packed.MANY else packed.clean(valid, now_ms)
 
-    def revalidate(self, target: NodeId, key: bytes) -> bool:
-        """Remove what has been invalidated from a hint. Return whether the hint still exists."""
+    def revalidate(self, target: NodeId, key: bytes) -> bytes | None:
+        """Remove what has been invalidated from a hint. Return its record, or None if the hint no longer exists."""
         hint = self.get(target, key)
-        if hint is None:
-            return False
-        valid = self.uninvalidated(key, hint.record)
-        if self.on_drop is not None and valid is not hint.record:
+        valid = self.uninvalidated(key, hint.record) if hint is not None and hint.record else None
+        if self.on_drop is not None and hint is not None and not hint.by_key and valid is not hint.record:
             self.on_drop(target, key, valid, True)
-        if valid is None:
+        if hint is None or valid is None:
             self.remove(target, key)
-            return False
-        if valid is not hint.record:
-            grown, hint.record = len(valid) - len(hint.record), valid
-            self._account(target, key, grown)
-        return True
+        elif valid is not hint.record and not hint.by_key:
+            self._copy(hint, valid)
+            self._account(target, key, len(valid) - len(hint.record))
+        return valid
 
-    def keys(self, target: NodeId) -> list[bytes]:
-        """Return the keys of a target's hints, oldest first."""
-        return list(self._by_target.get(target, ()))
+    def set_queued(self, target: NodeId, key: bytes, hint: Hint, queued: bool) -> None:
+        """Set ``queued`` of a hint that was just read."""
+        hint.queued = queued
+        self._by_target[target].table.replace(0, key, _mark(hint))
+
+    def keys(self, target: NodeId) -> Iterator[bytes]:
+        """Yield the keys of a target's hints, which may change meanwhile."""
+        if target in self._by_target:
+            yield from self._by_target[target].table.walk(0)
+
+    def marks(self, target: NodeId) -> Iterator[tuple[bytes, Hint]]:
+        """Yield the keys and hints of a target, oldest first and without their records."""
+        for entry in self._by_target.get(target, ()):
+            yield entry[3], Hint(*_MARK.unpack(self._by_target[target].table.record(entry)))
 
     def summary(self, now_ms: int) -> list[dict[str, Any]]:
         """Return count, bytes and age of the oldest (ms) of each target's hints."""
         return [
             {
                 "target": target,
-                "hints": len(hints),
+                "hints": marks.count,
                 "bytes": self._bytes_by_target[target],
-                "oldest_age_ms": max(0, now_ms - next(iter(hints.values())).stored_ms),
+                "oldest_age_ms": max(0, now_ms - next(self.marks(target))[1].stored_ms),
             }
-            for target, hints in self._by_target.items()
+            for target, marks in self._by_target.items()
         ]
 
     def targets(self) -> list[NodeId]:
@@ -259,28 +312,50 @@ class HintStore:
 
     def counts(self) -> dict[NodeId, int]:
         """Return the number of hints for each absent owner."""
-        return {target: len(hints) for target, hints in self._by_target.items()}
+        return {target: marks.count for target, marks in self._by_target.items()}
 
     def items(self) -> Iterator[tuple[NodeId, bytes, Hint]]:
-        """Yield every hint."""
-        for target, hints in self._by_target.items():
-            for key, hint in hints.items():
-                yield target, key, hint
+        """Yield every hint that has a record."""
+        for target in self._by_target:
+            for key, hint in self.marks(target):
+                if self._with_record(key, hint).record:
+                    yield target, key, hint
 
     def recount_bytes(self) -> int:
         """Return what ``total_bytes`` must be, computed afresh."""
-        return sum(len(key) + len(hint.record) + HINT_OVERHEAD_BYTES for _, key, hint in self.items())
+        hints = [each for target in self._by_target for each in self.marks(target)]
+        return sum(self._with_record(key, hint).size_bytes(key) for key, hint in hints)
+
+    def _with_record(self, key: bytes, hint: Hint) -> Hint:
+        if not hint.by_key:
+            hint.record = self._copies.table.get(0, hint.serial)
+        elif (record := self.stored(hint.partition, key)) is not None:
+            hint.record = packed.strip_local(record)
+        return hint
+
+    def _is_stored(self, partition: int, key: bytes, record: bytes) -> bool:
+        """A change to a collection keeps its copy, which is much smaller than the collection."""
+        held = None if packed.is_collected(record) else self.stored(partition, key)
+        return held is not None and packed.merge(held, record) is held
+
+    def _copy(self, hint: Hint, record: bytes) -> None:
+        table = self._copies.table
+        if table.get(0, hint.serial) is None:
+            table.insert(0, hint.serial, record, self._copies)
+        else:
+            table.replace(0, hint.serial, record)
+        if table.log.dead_bytes > (table.size_bytes >> 2) + _SEGMENT_BYTES:
+            table.clean(table.log.emptiest(), _CLEAN_COUNT)
 
     def _disown(self, key: bytes, minted_for: NodeId) -> None:
         """Stop the key's other hints from reusing this process's actor: their clocks lack the newest version."""
-        for target, hints in self._by_target.items():
-            hint = hints.get(key)
-            if hint is not None and target != minted_for:
-                hint.record = packed.strip_local(hint.record)
+        for target, hint in self.of_key(key):
+            if target != minted_for and not hint.by_key:
+                self._copy(hint, packed.strip_local(hint.record))
 
     def _room(self, target: NodeId, grown: int, is_new: bool) -> bool:
         settings = self.settings
-        if is_new and len(self._by_target[target]) >= settings.target_limit_count:
+        if is_new and self.counts().get(target, 0) >= settings.target_limit_count:
             return False
         within_target = self._bytes_by_target.get(target, 0) + grown <= settings.target_limit_bytes
         return within_target and self.total_bytes + grown <= settings.limit_bytes
@@ -291,18 +366,21 @@ class HintStore:
         if self.on_change is not None:
             self.on_change(target, key, self.get(target, key))
 
-    def _joined(self, known: Hint | None, key: bytes, record: bytes, now_ms: int) -> tuple[bytes, int]:
-        """Return a hint's record after merging, and by how many bytes it grows. Raises ``Overloaded``."""
-        if known is None:
-            return record, len(key) + len(record) + HINT_OVERHEAD_BYTES
-        merged = record if record[0] & packed.OWN_BASE else self._merge(key, known.record, record, now_ms)
-        return merged, len(merged) - len(known.record)
+    def _joined(self, known: Hint | None, key: bytes, record: bytes, now_ms: int) -> bytes:
+        """Return a hint's record after merging. Raises ``Overloaded``."""
+        if known is None or not known.record or record[0] & packed.OWN_BASE:
+            return record
+        return self._merge(key, known.record, record, now_ms)
 
     def _merge(self, key: bytes, held: bytes, incoming: bytes, now_ms: int) -> bytes:
         left, coming = self.left(key, held, now_ms), self.left(key, incoming, now_ms)
         if left is None:
             return incoming
         return left if coming is None else packed.merge(left, coming)
+
+
+def _mark(hint: Hint) -> bytes:
+    return _MARK.pack(hint.serial, hint.partition, hint.stored_ms, hint.counted, hint.queued, hint.by_key)
 
 
 def _would_resurrect(hinted: bytes, record: bytes, held: bytes) -> bool:

@@ -46,5 +46,5 @@ class EqualLeaves:
     def select(self, store: Engine, partition: int, *, equal: bool) -> Snapshot:
         """Return a snapshot of the equal leaves, or of the others."""
         pages, shift = store.replica.snapshot(partition), 64 - self.level
-        pages.restrict(store.store.fingerprint, lambda number: (number >> shift in self.leaves) == equal)
+        pages.is_wanted = lambda number: (number >> shift in self.leaves) == equal
         return pages

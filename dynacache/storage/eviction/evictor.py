@@ -14,8 +14,6 @@ from dynacache.storage.invalidation import Invalidation
 from dynacache.storage.records import due_of, leaves_nothing, read_expiry
 from dynacache.storage.store import Store
 
-__all__ = ["EVICTION_COST", "EVICT_COUNT", "RESERVE_BYTES", "RESERVE_COUNT", "Evictor"]
-
 EVICTION_COST = 8
 """Work units for one eviction. Examining an entry costs 1."""
 
@@ -51,32 +49,46 @@ class Evictor:
     ) -> int:
         """Evict until usage is down to ``goal_bytes`` or no victim is left; return the number of victims.
 
-        The key ``spared`` is never chosen. For ``writer`` and ``within`` see ``Groups.take``.
+        The key ``spared`` is never chosen. ``writer`` is the policy of the key that needs room, and ``within`` the only
+        policy whose entries may be evicted.
         """
         store, budget, groups, done = self._store, self._store.budget, self._store.groups, 0
-        (groups if groups.routed else groups.default).patience = PATIENCE_COUNT
-        while (wanted_bytes := budget.used_bytes - goal_bytes) > 0 and done < most_count:
-            victims = store.take_victims(spared, min(EVICT_COUNT, most_count - done), wanted_bytes, writer, within)
-            if not victims:
+        for group in groups.groups():
+            group.policy.patience = PATIENCE_COUNT
+        policy = within or (None if groups.routed else groups.default)
+        victims: list[tuple[int, bytes, bytes]] = []
+        while budget.used_bytes > goal_bytes and done < most_count:
+            entry = groups.victim(spared, writer) if policy is None else policy.victim(spared)
+            if entry is None:
                 break
-            done += len(victims)
-            if store.wheel.count or self._invalidation.unswept:
-                victims = [victim for victim in victims if not self._remove_if_dead(*victim)]
-            expired = store.finish_eviction(victims)
-            self.evicted += len(victims) - expired
-            self.expired += expired
+            done += 1
+            record = store.live.record(entry)
+            if (store.wheel.count or self._invalidation.unswept) and self._remove_if_dead(entry[2], entry[3], record):
+                continue
+            store.drop_live(entry, record)
+            victims.append((entry[2], entry[3], record))
+            if len(victims) >= EVICT_COUNT or budget.used_bytes <= goal_bytes:
+                self._finish(victims)  # Their ghosts may need further room.
+        self._finish(victims)
+        if policy is not None:
+            policy.evicted += done
         return done
 
-    def _remove_if_dead(self, shard: int, key: bytes, hashed: int, record: bytes, size: int) -> bool:
+    def _finish(self, victims: list[tuple[int, bytes, bytes]]) -> None:
+        if victims:
+            expired = self._store.finish_eviction(victims)
+            self.evicted += len(victims) - expired
+            self.expired += expired
+            victims.clear()
+
+    def _remove_if_dead(self, shard: int, key: bytes, record: bytes) -> bool:
         """Hand an expired or invalidated victim to the part that removes those; return whether it was one."""
         invalidation = self._invalidation
         if invalidation.unswept and invalidation.epochs.left(key, record) is not record:
-            self._store.put_back(shard, key, hashed, record, size)
             invalidation.check(shard, key, record)
             return True
         now_ms = self._store.now_ms
         if 0 < read_expiry(record)[0] <= now_ms and (not leaves_nothing(record) or due_of(record) * 1000 <= now_ms):
-            self._store.put_back(shard, key, hashed, record, size)
             self._expirer.expire(shard, key, record, now_ms)
             return True
         return False

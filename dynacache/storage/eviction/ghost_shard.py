@@ -99,6 +99,10 @@ class GhostShard:
         numbers, rows = _NUMBER.iter_unpack(self.numbers), _ROW.iter_unpack(self.rows)
         return [(number, *row) for (number,), row in zip(numbers, rows, strict=True)]
 
+    def between(self, low: int, high: int) -> list[Ghost]:
+        """Return the rows in a range of fingerprints."""
+        return [self.ghost(place) for place, number in enumerate(array("Q", self.numbers)) if low <= number < high]
+
     def change(self, place: int, contribution: int, second: int) -> None:
         """Give a ghost another contribution and another second."""
         time, before, _ = _unpack_row(self.rows, place * _ROW_BYTES)

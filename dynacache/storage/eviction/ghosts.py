@@ -184,6 +184,15 @@ class Ghosts:
         for _, held in self._parts_of(shard):
             yield from sorted(held.ghosts())
 
+    def between(self, shard: int, first: int, end: int) -> list[Ghost]:
+        """Return the ghosts in a range of tree positions."""
+        if not self.count:
+            return []
+        low, high, base = first << _PREFIX_SHIFT, end << _PREFIX_SHIFT, shard << self._part_bits
+        places = range(base + (low >> self._part_shift), base + (high - 1 >> self._part_shift) + 1)
+        parts = [self._parts[place] for place in places if place in self._parts]
+        return [ghost for held in parts for ghost in held.between(low, high)]
+
     def _parts_of(self, shard: int) -> list[tuple[int, GhostShard]]:
         """Return the parts of a shard that have ghosts, in order, each with its place."""
         parts, first = self._parts, shard << self._part_bits

@@ -5,19 +5,17 @@ than ``grace_min_ms`` and every owner is confirmed to hold it. Nothing is reaped
 partition.
 
 The reaper keeps two times per shard and scans the shards that are due. Tombstones are long-lived, so a short delay does
-not matter, while an entry in the expiry wheel would cost each as much as its dictionary slot.
+not matter, and they need no timers.
 """
 
 from array import array
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable
 
 import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.records import deleted_ms, deleted_s
-from dynacache.storage.tables import TableSet
-
-__all__ = ["HELD_RETRY_MS", "SHARD_REAPER_BYTES", "SWEEP_INTERVAL_MS", "Reaper", "never"]
+from dynacache.storage.tables import Table
 
 SWEEP_INTERVAL_MS = 10_000
 """Least time between the starts of two sweeps, unless the grace is so short that a sixteenth of it is less."""
@@ -95,7 +93,7 @@ class Reaper:
 
     def sweep(
         self,
-        tombstones: TableSet,
+        tombstones: Table,
         now_ms: int,
         count: int,
         held: tuple[BitMap, ...],
@@ -112,7 +110,7 @@ class Reaper:
         looked = 0
         while self._left and looked < count:
             shard = self._left.pop()
-            entries = tombstones.tables[shard].entries
+            entries = tombstones.items(shard)
             looked += len(entries)
             dropped += self.examine(shard, entries, now_ms, held, confirmed)
         if self._left:
@@ -125,7 +123,7 @@ class Reaper:
     def examine(
         self,
         shard: int,
-        entries: Mapping[bytes, bytes],
+        entries: Iterable[tuple[bytes, bytes]],
         now_ms: int,
         held: tuple[BitMap, ...],
         confirmed: Callable[[int, bytes], bool] = never,
@@ -135,7 +133,7 @@ class Reaper:
         now_s, retry_ms = now_ms // 1000, now_ms + self.retry_ms
         next_look_ms = next_departure_s = _NEVER
         dropped: list[tuple[int, bytes, bool]] = []
-        for key, record in entries.items():
+        for key, record in entries:
             departure_s = deleted_s(record) + self.grace_s
             look_ms = min(departure_s * 1000, deleted_ms(record) + self.grace_min_ms)
             if look_ms <= now_ms:

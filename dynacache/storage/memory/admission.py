@@ -13,24 +13,19 @@ import attrs
 from dynacache.errors import InvalidRequest, OutOfMemory
 from dynacache.storage.eviction.evictor import EVICT_COUNT, Evictor
 from dynacache.storage.eviction.policy import EvictionPolicy
-from dynacache.storage.memory.accounting import Budget, grown_dictionary_bytes, object_bytes, stored_bytes
+from dynacache.storage.memory.accounting import Budget, stored_bytes
 from dynacache.storage.records import is_tombstone, value_bytes
 from dynacache.storage.store import Store
 from dynacache.storage.tables import Table
-
-__all__ = ["ADMIT_SHARE", "FILL_SHARE", "Admission"]
 
 ADMIT_SHARE = 0.85
 """Above this share of the limit, records from repair are kept only as ghosts."""
 
 FILL_SHARE = 0.95
-"""One record from repair may fill the store up to this share of the limit. The rest is for its table to grow."""
+"""One record from repair may fill the store up to this share of the limit."""
 
 _AHEAD_LOG = 10
 """A write frees 1/1024 of the limit more than it needs, because evicting in batches is cheaper."""
-
-_OVERHEAD_BYTES = 64
-"""What an entry may add to the wheel and to its policy's queues."""
 
 _Records = Sequence[tuple[bytes, bytes]]
 
@@ -47,13 +42,13 @@ class Admission:
     @property
     def entries_limit_bytes(self) -> int:
         """The memory that live entries may use, given everything else."""
-        return max(0, self._budget.limit_bytes - self._budget.used_bytes + self._store.live_bytes)
+        return max(0, self._budget.limit_bytes - self._budget.used_bytes + self._store.live.size_bytes)
 
     @property
     def promised_bytes(self) -> int:
         """Memory kept free for the tombstones of ``noeviction`` entries, as far as eviction could not supply it."""
         evictable_bytes = self._store.groups.evictable_bytes
-        return 0 if evictable_bytes == self._store.live_bytes else max(0, self._tombstone_room() - evictable_bytes)
+        return 0 if evictable_bytes == self._store.live.size_bytes else max(0, self._tombstone_room() - evictable_bytes)
 
     @property
     def noeviction_room_bytes(self) -> int:
@@ -62,13 +57,12 @@ class Admission:
         return max(0, self._budget.limit_bytes - kept_bytes)
 
     def _tombstone_room(self) -> int:
-        """Return the unused part of the tombstones' share, and at least enough for their tables to double."""
-        store, tables_bytes = self._store, self._store.tombstones.size_bytes
-        return max(tables_bytes, store.tombstone_limit_bytes - store.tombstone_bytes - tables_bytes)
+        """Return the unused part of the tombstones' share."""
+        return max(0, self._store.tombstone_limit_bytes - self._store.tombstones.size_bytes)
 
     # Single writes.
 
-    def admit(self, shard: int, key: bytes, record: bytes, growth: int, table_growth: int) -> None:
+    def admit(self, shard: int, key: bytes, record: bytes, growth: int) -> None:
         """Make room for a live record. Raises ``InvalidRequest`` if it is too large, or ``OutOfMemory``."""
         store = self._store
         if len(record) > store.settings.largest_value_bytes:
@@ -76,15 +70,14 @@ class Admission:
         groups = store.groups
         if groups.routed and growth > 0:
             self._keep_share(shard, key, growth)
-        growth += table_growth
         if growth > 0:
-            self._make_room(growth, key, groups.policy_of(shard, key))
+            self._make_room(growth, key, groups.policy_of(key))
 
     def admit_tombstone(self, shard: int, key: bytes, record: bytes) -> None:
         """Raise ``OutOfMemory`` only for the delete of an absent key from a full ``noeviction`` store."""
-        table = self._store.tombstones.tables[shard]
-        if key not in table.entries:
-            self._admit_tombstones(shard, (key,), stored_bytes(key, record) + table.next_growth_bytes())
+        growth = stored_bytes(key, record)
+        if self._budget.used_bytes + growth > self._budget.limit_bytes:
+            self._admit_tombstones(shard, (key,), growth)
 
     def shrink(self, spared: bytes | None) -> None:
         """Evict down to the limit, if something grew more than expected."""
@@ -100,10 +93,10 @@ class Admission:
     def _keep_share(self, shard: int, key: bytes, growth: int) -> None:
         """Evict within a key's group until ``growth`` more bytes fit in its share."""
         limit, above = self.entries_limit_bytes, self._store.groups.over_share
-        while (policy := above(shard, key, growth, limit)) is not None:
-            held = self._store.tables[shard].entries.get(key)
+        while (policy := above(key, growth, limit)) is not None:
+            held = self._store.live.get(shard, key)
             others = policy.entry_bytes - (0 if held is None else stored_bytes(key, held))
-            if above(shard, key, growth - others, limit) or not self._evictor.evict(key, 0, 1, within=policy):
+            if above(key, growth - others, limit) or not self._evictor.evict(key, 0, 1, within=policy):
                 self.refused += 1
                 raise OutOfMemory(
                     f"the write would exceed the namespace's memory_share: {growth} more bytes needed,"
@@ -161,21 +154,21 @@ class Admission:
             self.shrink(None)
 
     def _reserve(self, shard: int, records: _Records) -> None:
-        store, table = self._store, self._store.tables[shard]
+        store, table = self._store, self._store.live
         for _, record in records:
             self._check_size(record)
         live = [(key, record) for key, record in records if not is_tombstone(record)]
         dead = [(key, record) for key, record in records if is_tombstone(record)]
-        self._admit_tombstones(shard, [key for key, _ in dead], _growth(store.tombstones.tables[shard], dead))
+        self._admit_tombstones(shard, [key for key, _ in dead], _growth(store.tombstones, shard, dead))
         by_policy: dict[EvictionPolicy, list[tuple[bytes, bytes]]] = {}
         for key, record in live:
-            by_policy.setdefault(store.groups.policy_of(shard, key), []).append((key, record))
+            by_policy.setdefault(store.groups.policy_of(key), []).append((key, record))
         if store.groups.routed:
             for members in by_policy.values():
-                self._keep_share(shard, members[0][0], max(0, _growth(table, members)))
+                self._keep_share(shard, members[0][0], max(0, _growth(table, shard, members)))
         made = 0
         # An eviction may take one of these keys, which then needs more room.
-        while (growth := _growth(table, live) - _freed(table, dead)) > made:
+        while (growth := _growth(table, shard, live) - _freed(table, shard, dead)) > made:
             self._make_room(growth, live[0][0], min(by_policy, key=lambda policy: policy.evicts))
             made = growth
 
@@ -198,25 +191,14 @@ class Admission:
         if not self.admits() or budget.used_bytes + self.promised_bytes + growth > budget.limit_bytes * FILL_SHARE:
             return False
         groups, above = self._store.groups, self._store.groups.over_share
-        return not groups.routed or not (
-            above(partition, key, 0, limit * ADMIT_SHARE) or above(partition, key, growth, limit * FILL_SHARE)
-        )
+        return not groups.routed or not (above(key, 0, limit * ADMIT_SHARE) or above(key, growth, limit * FILL_SHARE))
 
 
-def _freed(table: Table[bytes], tombstones: _Records) -> int:
+def _freed(table: Table, shard: int, tombstones: _Records) -> int:
     """Return the bytes of the live records that tombstones will replace."""
-    return sum([stored_bytes(key, table.entries[key]) for key, _ in tombstones if key in table.entries])
+    return sum([stored_bytes(key, held) for key, _ in tombstones if (held := table.get(shard, key)) is not None])
 
 
-def _growth(table: Table[bytes], records: _Records) -> int:
-    """Return an upper bound on the bytes that storing records adds to a table."""
-    growth = fresh = 0
-    for key, record in records:
-        held = table.entries.get(key)
-        growth += object_bytes(len(record)) - (0 if held is None else object_bytes(len(held)))
-        if held is None:
-            growth += object_bytes(len(key)) + _OVERHEAD_BYTES
-            fresh += 1
-    if fresh > table.room:
-        growth += max(0, grown_dictionary_bytes(len(table.entries) + fresh) - table.size_bytes)
-    return growth
+def _growth(table: Table, shard: int, records: _Records) -> int:
+    """Return the bytes that storing records adds to a table."""
+    return sum([stored_bytes(key, record) for key, record in records]) - _freed(table, shard, records)

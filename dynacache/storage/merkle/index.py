@@ -5,7 +5,7 @@ before any comparison. So the leaf of an overwritten record may keep its old has
 reading the trees.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
 import attrs
@@ -31,8 +31,6 @@ from dynacache.storage.records import HEAD
 from dynacache.storage.tables import Table
 from dynacache.versioning.packed import MANY, version_prefix
 
-__all__ = ["PENDING_BYTES", "PENDING_LIMIT_COUNT", "MerkleIndex"]
-
 PENDING_LIMIT_COUNT = 16_384
 """Most updates that are ever deferred."""
 
@@ -44,10 +42,10 @@ _SHARD_BYTES = 4
 
 @attrs.define(eq=False)
 class MerkleIndex:
-    """Keeps ``trees`` in step with the records. ``tables`` has the live records and is only read."""
+    """Keeps ``trees`` in step with the records. ``live`` has the live records and is only read."""
 
     trees: Trees
-    tables: list[Table[bytes]]
+    live: Table
     budget: Budget
     pending_limit: int
     hash_seed: int = 0
@@ -69,10 +67,12 @@ class MerkleIndex:
         """Return what a record adds to its leaf."""
         return 0 if record is None else contribution(record, key_hash(key) ^ self.hash_seed)
 
-    def contributions(self, records: list[tuple[bytes, bytes]], ghosts: list[Ghost]) -> Iterator[tuple[int, int]]:
-        """Yield (tree position, contribution) of some records and ghosts."""
+    def contributions(self, records: Iterable[tuple[bytes, bytes]], ghosts: list[Ghost]) -> Iterator[tuple[int, int]]:
+        """Yield (tree position, contribution) of some records and ghosts, and apply their deferred updates."""
         prefix, seed = self.trees.prefix, self.hash_seed
         for key, record in records:
+            if key in self.pending:
+                self.settle_key(key, record)
             hashed = key_hash(key)
             yield prefix(hashed), contribution(record, hashed ^ seed)
         for number, _, added, _ in ghosts:
@@ -116,17 +116,15 @@ class MerkleIndex:
             self.settle_key(key)
         return not self.pending
 
-    def settle_shard(self, shard: int) -> None:
-        """Apply the deferred updates of one shard."""
-        for key in [key for key in self.tables[shard].entries if key in self.pending]:
-            self.settle_key(key)
-
     def settle_key(self, key: bytes, record: bytes | None = None) -> None:
-        """Apply the deferred update of a key in ``pending``. Pass the ``record`` if it has left its table."""
+        """Apply the deferred update of a key in ``pending``. Passing its ``record`` saves a lookup."""
         counted, trees, hashed = self.pending.pop(key), self.trees, key_hash(key)
         self.budget.used_bytes -= PENDING_BYTES
         shard, seed = int.from_bytes(counted[-_SHARD_BYTES:]), hashed ^ self.hash_seed
         difference = digest(counted[:-_SHARD_BYTES], seed) & CONTRIBUTION_MASK
-        difference ^= contribution(record or self.tables[shard].entries[key], seed)
+        if record is None:
+            record = self.live.get(shard, key)
+            assert record is not None
+        difference ^= contribution(record, seed)
         if difference:
             trees.toggle(shard, trees.prefix(hashed), difference)

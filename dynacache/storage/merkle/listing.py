@@ -3,22 +3,18 @@
 Entries that expire or leave the tree within ``NEAR_MS`` are left out, because the other replica may already have
 removed them. There are two exceptions. A value that leaves a tombstone has the same hash as that tombstone. An overdue
 tombstone exists only on a stale replica, where it will not go by itself.
-
-Listing scans the partition: an index of keys by leaf would cost more than the tree, and few leaves differ.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from typing import Any
 
 import attrs
-from pyroaring import BitMap
 
 from dynacache.storage.eviction.ghost_shard import Ghost
 from dynacache.storage.merkle.contributions import (
     DELETED,
     LEAVES_TOMBSTONE,
     PREFIX_BITS,
-    PREFIX_MASK,
     contribution,
     fingerprint,
     key_hash,
@@ -42,25 +38,20 @@ ListedGhost = tuple[int, int, int, int, bool]
 
 @attrs.define(eq=False)
 class Listing:
-    """One scan. ``level`` is that of ``leaves``."""
+    """One listing of leaves at ``level``."""
 
     trees: Trees
     hash_seed: int
     grace_s: int
     level: int
-    leaves: BitMap
     now_ms: int
     _listed: list[Listed] = attrs.field(init=False, factory=list)
 
-    def records(self, entries: Mapping[bytes, bytes]) -> None:
-        """Add those of a table."""
-        shift = self.trees.prefix_shift
-        drop, wanted = PREFIX_BITS - self.level, set(self.leaves)
-        for key, record in entries.items():
+    def records(self, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Add some (key, record) pairs."""
+        for key, record in records:
             hashed = key_hash(key)
-            prefix = hashed >> shift & PREFIX_MASK
-            if prefix >> drop in wanted:
-                self._add(key, record, hashed, prefix)
+            self._add(key, record, hashed, self.trees.prefix(hashed))
 
     def _add(self, key: bytes, record: bytes, hashed: int, prefix: int) -> None:
         version_hash = contribution(record, hashed ^ self.hash_seed)
@@ -78,11 +69,9 @@ class Listing:
         self._listed.append((leaf, fingerprint(key, prefix), version_hash, kind, time >> 16, ends_ms, key))
 
     def ghosts(self, ghosts: Iterable[Ghost]) -> None:
-        """Add those of a shard's ghosts."""
-        drop, wanted, near_ms = 64 - self.level, set(self.leaves), self.now_ms + NEAR_MS
+        """Add some ghosts."""
+        drop, near_ms = 64 - self.level, self.now_ms + NEAR_MS
         for number, time, added, second in ghosts:
-            if number >> drop not in wanted:
-                continue
             if 0 < second * 1000 <= near_ms and (added & DELETED or not added & LEAVES_TOMBSTONE):
                 continue
             kind = REAPED if added & DELETED else GHOST

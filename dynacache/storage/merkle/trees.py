@@ -9,13 +9,13 @@ demand.
 ``changed`` names each position altered by a write, a merge or a discarded ghost. Removals that every replica makes in
 the same second are not included.
 
-A tree grows without stopping writes. They go to an empty array of the new size while the existing entries are added up
-separately in slices, and the XOR of the two arrays is the new tree.
+A tree grows without stopping writes. They go to an empty array of the new size, while the leaves are rebuilt from the
+store in slices, each less the writes that it has had so far. The XOR of the two arrays is the new tree.
 """
 
 import sys
 from array import array
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import reduce
 from operator import xor
 
@@ -23,18 +23,6 @@ import attrs
 from pyroaring import BitMap
 
 from dynacache.storage.merkle.contributions import PREFIX_BITS, PREFIX_MASK
-
-__all__ = [
-    "GROWTH_COST",
-    "KEYS_A_LEAF",
-    "LEAST_LEVEL",
-    "MOST_LEVEL",
-    "SHARD_TREE_BYTES",
-    "Trees",
-    "fold",
-    "leaves_bytes",
-    "wanted_level",
-]
 
 LEAST_LEVEL = 3
 MOST_LEVEL = PREFIX_BITS
@@ -47,6 +35,7 @@ SHARD_TREE_BYTES = 24
 GROWTH_COST = 3
 """An entry that is added to a growing tree counts as so many looked at, as its record has to be digested."""
 
+_GROWTH_LEAVES = 4
 _SUMMED_LEVEL = 6
 """Up to this level, XORing the leaves one by one is faster than folding them."""
 
@@ -101,8 +90,8 @@ class _Growth:
     base: "array[int]"
     built: "array[int]"
     drop: int
-    left: Iterator[tuple[int, int]]
-    """(prefix, contribution) of the entries of the start that have not been added up yet."""
+    done: int = 0
+    """The number of leaves that have been rebuilt."""
 
 
 @attrs.define(eq=False)
@@ -312,28 +301,35 @@ class Trees:
         """Tell whether ``grow`` has work left."""
         return self._growth is not None
 
-    def start_growth(self, shard: int, level: int, entries: Iterable[tuple[int, int]]) -> int:
-        """Begin to raise a tree's level; return the growth in bytes. ``entries`` gives (prefix, contribution) of all
-        that the tree is made of at this instant, and is read in slices."""
+    def start_growth(self, shard: int, level: int) -> int:
+        """Begin to raise a tree's level; return the growth in bytes."""
         assert self._growth is None, "one change of level at a time"
         fresh, built = _zeros(level), _zeros(level)
-        self._growth = _Growth(shard, self.leaves[shard], built, self.drops[shard], iter(entries))
+        self._growth = _Growth(shard, self.leaves[shard], built, self.drops[shard])
         self.leaves[shard], self.drops[shard] = fresh, PREFIX_BITS - level
         growth = 2 * leaves_bytes(level)
         self.size_bytes += growth
         return growth
 
-    def grow(self, budget: int) -> tuple[int, int]:
-        """Add entries of the tree that grows, at ``GROWTH_COST`` each; return (growth in bytes, what was spent)."""
+    def grow(self, budget: int, contributions: Callable[[int, int, int], Iterable[tuple[int, int]]]) -> tuple[int, int]:
+        """Rebuild some leaves of the growing tree; return (growth in bytes, work done).
+
+        ``contributions(shard, first, end)`` gives (prefix, contribution) of all that is in a range of prefixes.
+        """
         growth = self._growth
         if growth is None:
             return 0, 0
         built, drop, done = growth.built, self.drops[growth.shard], 0
-        for prefix, contribution in growth.left:
-            built[prefix >> drop] ^= contribution
-            done += GROWTH_COST
+        while growth.done < len(built):
             if done >= budget:
                 return 0, done
+            first, growth.done = growth.done, min(len(built), growth.done + _GROWTH_LEAVES)
+            for prefix, contribution in contributions(growth.shard, first << drop, growth.done << drop):
+                built[prefix >> drop] ^= contribution
+                done += GROWTH_COST
+            for leaf in range(first, growth.done):
+                built[leaf] ^= self.leaves[growth.shard][leaf]
+            done += 1
         self._growth = None
         before = self.size_bytes
         self.leaves[growth.shard] = _xor(built, self.leaves[growth.shard])[:]

@@ -1,0 +1,115 @@
+"""The policies ``lru``, ``ttl`` and ``random``, which evict the best of some entries drawn at random.
+
+``lru`` and ``ttl`` keep their best candidates in a pool from one victim to the next, as Redis does.
+
+Under ``lru``, a cell holds the 8-bit *tick* of the last use. The tick advances each time a sixty-fourth of the entry
+count has been inserted. It wraps after four times the cache's size, when an unused entry has long been evicted if
+memory was short.
+"""
+
+from bisect import insort
+from operator import itemgetter
+from random import Random
+
+from dynacache.storage.eviction.policy import EvictionPolicy
+from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.records import read_expiry
+from dynacache.storage.segments import Entry, Queue
+from dynacache.storage.tables import Table
+
+DRAW_COUNT = 5
+"""Entries drawn for one victim; more while the pool is nearly empty."""
+
+POOL_COUNT = 16
+
+_TRIES_COUNT = 4
+_TICK_MASK = 255
+_TICKS_IN_TURNOVER_LOG = 6
+_STEPS = [bytes([tick]) * 256 for tick in range(256)]
+_SPAN_LOG = 4
+"""The first read in each span of ``2**_SPAN_LOG`` ticks, a quarter of a turnover, is reported to other replicas."""
+
+_NEWS = [bytes([tick >> _SPAN_LOG != span for tick in range(256)]) for span in range(256 >> _SPAN_LOG)]
+_rank_of = itemgetter(0)
+
+
+class Drawn(EvictionPolicy):
+    """The policy ``random``."""
+
+    evicts = True
+
+    def __init__(self, table: Table, random: Random, limit_bytes: int = 0) -> None:
+        super().__init__(table, limit_bytes, sampled=True)
+        self._random = random
+
+    def victim(self, spared: bytes | None) -> "Entry | None":
+        """Return any entry."""
+        if not self.main.count:
+            return None
+        entry = self._draw()
+        for _ in range(2):
+            if entry[3] != spared:
+                return entry
+            self.table.move(entry, self.main)
+            entry = self.main.segments[0].first()
+        return None
+
+    def _draw(self) -> Entry:
+        segments, random = self.main.segments, self._random.random
+        for _ in range(_TRIES_COUNT):
+            segment = segments[int(random() * len(segments))]
+            if entry := segment.entry(segment.offsets[int(random() * len(segment.offsets))]):
+                return entry
+        return segment.first()
+
+
+class SoonestExpiry(Drawn):
+    """The policy ``ttl``."""
+
+    def __init__(self, table: Table, random: Random, limit_bytes: int = 0) -> None:
+        super().__init__(table, random, limit_bytes)
+        self._pool: list[tuple[int, int, bytes]] = []
+        """(rank, shard, key), lowest rank first."""
+
+    def victim(self, spared: bytes | None) -> "Entry | None":
+        """Return the candidate of the lowest rank."""
+        pool = self._pool
+        for _ in range(max(DRAW_COUNT, POOL_COUNT - len(pool)) if self.main.count else 0):
+            entry = self._draw()
+            rank = self._rank(entry)
+            if (len(pool) < POOL_COUNT or rank < pool[-1][0]) and (rank, entry[2], entry[3]) not in pool:
+                insort(pool, (rank, entry[2], entry[3]), key=_rank_of)
+                del pool[POOL_COUNT:]
+        while pool:
+            rank, shard, key = pool.pop(0)
+            found = None if key == spared else self.table.find(shard, key)
+            if found and found[0].queue is self.main and self._rank(found) <= rank:
+                return found
+        return super().victim(spared)
+
+    def _rank(self, entry: Entry) -> int:
+        expire_ms: int = read_expiry(self.table.versions(entry))[0]
+        return expire_ms or 1 << 64
+
+
+class LeastRecentlyUsed(SoonestExpiry):
+    """The policy ``lru``: the same pool, ranked by the tick of the last use."""
+
+    def __init__(self, table: Table, random: Random, limit_bytes: int) -> None:
+        super().__init__(table, random, limit_bytes)
+        self.steps, self.news, self.newcomer_share = _STEPS[0], _NEWS[0], 1.0
+        self._ticks, self._until_tick = 0, 1
+
+    def admit(self, hashed: int, size: int, returned: bool) -> Queue:
+        """Count a use of a new entry."""
+        self._until_tick -= 1
+        if self._until_tick <= 0:
+            self._ticks += 1
+            tick = self._ticks & _TICK_MASK
+            self.steps, self.news = _STEPS[tick], _NEWS[tick >> _SPAN_LOG]
+            self._until_tick = max(1, self.main.count >> _TICKS_IN_TURNOVER_LOG)
+        self.cells[hashed & self.mask] = self.steps[0]
+        return self.main
+
+    def _rank(self, entry: Entry) -> int:
+        return self._ticks - (self._ticks - self.cells[key_hash(entry[3]) & self.mask] & _TICK_MASK)

@@ -1,0 +1,189 @@
+"""A log of segments in anonymous ``mmap`` memory, after RAMCloud and Segcache.
+
+An entry is a header, a key and a record. Entries are appended to the newest segment of a *queue*, so a queue holds its
+entries in insertion order. A removed entry is marked dead, and a segment is freed when all of its entries are. The
+cleaner frees the others by moving their live entries forward (``Table.clean``).
+
+Pages that were never written take no memory, so a segment can be sealed early at no cost. A large entry gets a segment
+of its own, and is never copied.
+"""
+
+import mmap
+import struct
+from array import array
+from collections.abc import Iterator
+from typing import Any, TypeAlias
+
+import attrs
+
+HEADER = struct.Struct("<BHHI")
+"""Whether the entry is live, its shard, and the lengths of its key and record."""
+
+HEADER_BYTES = HEADER.size
+
+OFFSET_BITS = 20
+"""An entry starts within the first ``2**OFFSET_BITS`` bytes of its segment."""
+
+_SPARE_COUNT = 2
+"""Freed segments that are kept for reuse, which saves a page fault for every page."""
+
+_read_header = HEADER.unpack_from
+
+Entry: TypeAlias = "tuple[Segment, int, int, bytes, int]"
+"""(segment, offset, shard, key, length of the record). Valid until the entry is moved or removed."""
+
+
+def segment_bytes_for(limit_bytes: int) -> int:
+    """Return the segment size for a memory limit: about 1/256 of it, from one page to 1 MiB."""
+    return max(mmap.PAGESIZE, 1 << min(OFFSET_BITS, max(0, limit_bytes.bit_length() - 9)))
+
+
+@attrs.define(eq=False)
+class Segment:
+    """One mapping. Its entries end at ``data.tell()``."""
+
+    number: int
+    data: mmap.mmap
+    queue: "Queue"
+    room: int
+    """Bytes that may still be appended."""
+
+    front: int = 0
+    """All entries before this offset are dead."""
+
+    timers: "array[int]" = attrs.field(factory=lambda: array("Q"))
+    """See ``expiry.wheel``."""
+
+    offsets: "array[int]" = attrs.field(factory=lambda: array("I"))
+    """Where each entry starts, if the queue is ``sampled``."""
+
+    def entry(self, offset: int) -> "Entry | None":
+        """Return the entry at an offset, or None if it is dead."""
+        data = self.data
+        is_live, shard, key_size, size = _read_header(data, offset)
+        if not is_live:
+            return None
+        start = offset + HEADER_BYTES
+        return self, offset, shard, data[start : start + key_size], size
+
+    def first(self) -> Entry:
+        """Return the oldest live entry. Every segment has one."""
+        data, offset = self.data, self.front
+        while True:
+            is_live, shard, key_size, size = _read_header(data, offset)
+            start = offset + HEADER_BYTES
+            if is_live:
+                self.front = offset
+                return self, offset, shard, data[start : start + key_size], size
+            offset = start + key_size + size
+
+
+@attrs.define(eq=False)
+class Queue:
+    """Segments in the order in which they were written."""
+
+    table: Any
+    """The ``Table`` that indexes these entries."""
+
+    sampled: bool = False
+    """Whether entries can be drawn at random, at four bytes each."""
+
+    segments: list[Segment] = attrs.field(factory=list)
+    head: Segment | None = None
+    """The segment that takes new entries."""
+
+    count: int = 0
+    size_bytes: int = 0
+    """The ``stored_bytes`` of the live entries."""
+
+    def __iter__(self) -> Iterator[Entry]:
+        """Yield the live entries, oldest first. Nothing may change meanwhile."""
+        for segment in self.segments:
+            offset, end = segment.first()[1], segment.data.tell()
+            while offset < end:
+                if entry := segment.entry(offset):
+                    yield entry
+                offset += HEADER_BYTES + sum(_read_header(segment.data, offset)[2:])
+
+
+@attrs.define(eq=False)
+class Log:
+    """Allocates and frees segments, and counts their dead bytes."""
+
+    segment_bytes: int
+    segments: list[Any] = attrs.field(factory=list)
+    """By number, a ``Segment`` or None."""
+
+    dead: list[int] = attrs.field(factory=list)
+    """By number, the bytes of dead entries."""
+
+    dead_bytes: int = 0
+    large_bytes: int = attrs.field(init=False)
+    """An entry above this size has a segment of its own."""
+
+    _free_numbers: list[int] = attrs.field(factory=list)
+    _spare: list[mmap.mmap] = attrs.field(factory=list)
+
+    def __attrs_post_init__(self) -> None:
+        self.large_bytes = self.segment_bytes >> 1
+
+    def open(self, queue: Queue, size: int) -> Segment:
+        """Add a segment with room for an entry to the end of a queue."""
+        if size > self.large_bytes:
+            data = mmap.mmap(-1, size, mmap.MAP_PRIVATE)
+        else:
+            data = self._spare.pop() if self._spare else mmap.mmap(-1, self.segment_bytes, mmap.MAP_PRIVATE)
+        if not self._free_numbers:
+            self._free_numbers.append(len(self.segments))
+            self.segments.append(None)
+            self.dead.append(0)
+        segment = Segment(self._free_numbers.pop(), data, queue, size if size > self.large_bytes else len(data))
+        self.segments[segment.number] = segment
+        self._append(queue, segment)
+        return segment
+
+    def requeue(self, segment: Segment, queue: Queue) -> None:
+        """Move the segment of a large entry to the end of a queue."""
+        self._unlink(segment)
+        segment.queue, segment.offsets = queue, array("I", [0])
+        self._append(queue, segment)
+
+    def kill(self, segment: Segment, offset: int, size: int) -> None:
+        """Mark an entry of ``size`` bytes as dead, and free its segment if it was the last."""
+        data, number = segment.data, segment.number
+        data[offset] = 0
+        self.dead[number] = dead = self.dead[number] + size
+        self.dead_bytes += size
+        if dead < data.tell():
+            return
+        self._unlink(segment)
+        self.dead_bytes -= dead
+        self.segments[number], self.dead[number] = None, 0
+        self._free_numbers.append(number)
+        if len(data) == self.segment_bytes and len(self._spare) < _SPARE_COUNT:
+            data.seek(0)
+            self._spare.append(data)
+        else:
+            data.close()
+
+    def emptiest(self) -> Segment:
+        """Return the segment with the most dead bytes. There must be some."""
+        segment: Segment = self.segments[self.dead.index(max(self.dead))]
+        return segment
+
+    def seal(self, queue: Queue) -> None:
+        """Append no more to a queue's newest segment, and release the pages that an earlier use left behind its end."""
+        head, queue.head = queue.head, None
+        if head is not None and (end := head.data.tell() + mmap.PAGESIZE - 1 & -mmap.PAGESIZE) < len(head.data):
+            head.data.madvise(mmap.MADV_DONTNEED, end)
+
+    def _append(self, queue: Queue, segment: Segment) -> None:
+        self.seal(queue)
+        queue.segments.append(segment)
+        queue.head = segment
+
+    def _unlink(self, segment: Segment) -> None:
+        queue = segment.queue
+        queue.segments.remove(segment)
+        if queue.head is segment:
+            queue.head = None
