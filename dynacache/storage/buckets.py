@@ -19,9 +19,9 @@ SPLIT_COUNT = 20
 """Mean entries per bucket above which one splits. Below a quarter of that, two merge."""
 
 
-@attrs.define(eq=False, weakref_slot=False)
+@attrs.define(eq=False, repr=False, weakref_slot=False)
 class Buckets:
-    """A bucket covers ``2**shift`` positions, except that the first ``split`` such ranges have two buckets each."""
+    """The first ``split`` buckets cover ``2**shift`` positions each, and the others twice as many."""
 
     mask: int
     """Gives the position of a hash."""
@@ -34,13 +34,13 @@ class Buckets:
     def number(self, position: int) -> int:
         """Return the number of the bucket that covers a position."""
         number = position >> self.shift
-        return position >> self.shift - 1 if number < self.split else number + self.split
+        return number if number < self.split else number + self.split >> 1
 
     def locate(self, slot: bytes, hashed: int) -> tuple[int, int]:
         """Return the number of the bucket that holds a slot, and the slot's offset in it."""
-        position = hashed & self.mask
-        number = position >> self.shift
-        number = position >> self.shift - 1 if number < self.split else number + self.split
+        number = (hashed & self.mask) >> self.shift
+        if number >= self.split:
+            number = number + self.split >> 1
         bucket = self.slots[number]
         at = bucket.index(slot)
         while at % SLOT_BYTES:
@@ -57,21 +57,20 @@ class Buckets:
 
     def grow(self) -> None:
         """Split the next bucket."""
-        if not self.shift:
+        if not self.shift and self.split + 1 == len(self.slots):
             return
-        number, (byte, bit) = 2 * self.split, divmod(self.shift - 1, 8)
+        number, (byte, bit) = self.split, divmod(self.shift, 8)
         bucket, bit = self.slots[number], 1 << bit
         slots = [bucket[at : at + SLOT_BYTES] for at in range(0, len(bucket), SLOT_BYTES)]
         low, high = [slot for slot in slots if not slot[byte] & bit], [slot for slot in slots if slot[byte] & bit]
         self.slots[number : number + 1] = b"".join(low), b"".join(high)
-        self.split += 1
-        if 2 * self.split == len(self.slots):
+        self.split += 2
+        if self.split == len(self.slots):
             self.shift, self.split = self.shift - 1, 0
 
     def shrink(self) -> None:
         """Merge the two buckets that were split last."""
         if not self.split:
-            self.shift, self.split = self.shift + 1, len(self.slots) >> 1
-        self.split -= 1
-        number = 2 * self.split
+            self.shift, self.split = self.shift + 1, len(self.slots)
+        self.split = number = self.split - 2
         self.slots[number : number + 2] = [self.slots[number] + self.slots[number + 1]]

@@ -21,9 +21,9 @@ from dynacache.storage.changes import Cause
 from dynacache.storage.epochs import Epochs
 from dynacache.storage.merkle.contributions import CONTRIBUTION_MASK, PLAIN_HEADS
 from dynacache.storage.records import HEAD, due_of, is_tombstone, read_times
-from dynacache.storage.segments import Entry
+from dynacache.storage.segments import WORK_BYTES_LOG, Entry
 from dynacache.storage.store import Store
-from dynacache.storage.tables import PREFIX_END, WORK_BYTES_LOG
+from dynacache.storage.tables import PREFIX_END
 from dynacache.types import MissReason
 from dynacache.versioning import packed
 from dynacache.wire.epoch_names import parse_epoch_name

@@ -24,6 +24,9 @@ HEADER_BYTES = HEADER.size
 OFFSET_BITS = 20
 """An entry starts within the first ``2**OFFSET_BITS`` bytes of its segment."""
 
+WORK_BYTES_LOG = 12
+"""Copying ``2**WORK_BYTES_LOG`` bytes counts as much as examining one entry."""
+
 _SPARE_COUNT = 2
 """Freed segments that are kept for reuse, which saves a page fault for every page."""
 
@@ -38,7 +41,7 @@ def segment_bytes_for(limit_bytes: int) -> int:
     return max(mmap.PAGESIZE, 1 << min(OFFSET_BITS, max(0, limit_bytes.bit_length() - 9)))
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class Segment:
     """One mapping. Its entries end at ``data.tell()``."""
 
@@ -78,7 +81,7 @@ class Segment:
             offset = start + key_size + size
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class Queue:
     """Segments in the order in which they were written."""
 
@@ -106,7 +109,7 @@ class Queue:
                 offset += HEADER_BYTES + sum(_read_header(segment.data, offset)[2:])
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class Log:
     """Allocates and frees segments, and counts their dead bytes."""
 

@@ -6,6 +6,7 @@ usually follows a read of its key. A record of the same length is overwritten in
 A collection of several pages stays on the heap, so that a write copies one page. Its entry has an empty record.
 """
 
+import struct
 from collections.abc import Iterator
 from typing import Any
 
@@ -16,23 +17,20 @@ from dynacache.storage.expiry.wheel import ExpiryWheel
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import PREFIX_BITS, key_hash
 from dynacache.storage.records import EXPIRY, NEVER
-from dynacache.storage.segments import HEADER, HEADER_BYTES, Entry, Log, Queue, Segment
+from dynacache.storage.segments import HEADER, HEADER_BYTES, WORK_BYTES_LOG, Entry, Log, Queue, Segment
 from dynacache.versioning.layout import VALUE
 
 PREFIX_END = 1 << PREFIX_BITS
 """The end of a walk through a shard, which goes by tree position."""
 
-WORK_BYTES_LOG = 12
-"""Copying ``2**WORK_BYTES_LOG`` bytes counts as much as examining one entry."""
-
 _VERSIONS_BYTES = 4_200
 """More than the header and clock of any single value."""
 
-_pack_header, _read_header = HEADER.pack, HEADER.unpack_from
-_pack_slot, _read_slot = SLOT.pack, SLOT.unpack_from
+_pack_header, _read_sizes = HEADER.pack, struct.Struct("<3xHI").unpack_from
+_pack_slot, _read_place = SLOT.pack, struct.Struct("<4xII").unpack_from
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class Table:
     """The records of all shards. With a ``wheel``, each record that expires has a timer there."""
 
@@ -52,7 +50,7 @@ class Table:
 
     _shard: int = 0
     _record: Any = None
-    _place: tuple[int, int] = (0, 0)
+    _place: tuple[int, ...] = ()
 
     def __attrs_post_init__(self) -> None:
         self._segments, self._bits = self.log.segments, 32 - (self.partition_count - 1).bit_length()
@@ -60,8 +58,8 @@ class Table:
     def extend(self, shards: int, first: int = 0) -> None:
         """Add empty shards, numbered from ``first``. Numbers that are skipped share one that stays empty."""
         mask = (1 << self._bits) - 1
-        self.shards += [Buckets(mask, self._bits)] * (first + shards - len(self.shards))
-        self.shards[first : first + shards] = [Buckets(mask, self._bits) for _ in range(shards)]
+        self.shards += [Buckets(mask, self._bits - 1)] * (first + shards - len(self.shards))
+        self.shards[first : first + shards] = [Buckets(mask, self._bits - 1) for _ in range(shards)]
 
     # By key.
 
@@ -70,18 +68,18 @@ class Table:
         if key is self._key and shard == self._shard:
             return self._record  # type: ignore[no-any-return]
         index, hashed = self.shards[shard], key_hash(key)
-        position = hashed & index.mask
-        number = position >> index.shift
-        bucket = index.slots[position >> index.shift - 1 if number < index.split else number + index.split]
+        number = (hashed & index.mask) >> index.shift
+        bucket = index.slots[number if number < index.split else number + index.split >> 1]
         at = bucket.find(tag := hashed.to_bytes(4, "little"))
         while at >= 0:
             if not at % SLOT_BYTES:
-                _, number, offset = _read_slot(bucket, at)
+                self._place = number, offset = _read_place(bucket, at)
                 data = self._segments[number].data
-                _, _, key_size, size = _read_header(data, offset)
-                start = offset + HEADER_BYTES + key_size
-                if data[offset + HEADER_BYTES : start] == key:
-                    self._key, self._shard, self._place = key, shard, (number, offset)
+                key_size, size = _read_sizes(data, offset)
+                offset += HEADER_BYTES
+                if data[offset : (start := offset + key_size)] == key:
+                    self._key = key
+                    self._shard = shard
                     self._record = record = data[start : start + size] or self._heap[shard, key]
                     return record
             at = bucket.find(tag, at + 1)
@@ -99,9 +97,9 @@ class Table:
     def insert(self, shard: int, key: bytes, record: bytes, queue: Queue) -> None:
         """Add a key that is not held to the end of a queue."""
         index, hashed = self.shards[shard], key_hash(key)
-        position = hashed & index.mask
-        number = position >> index.shift
-        number = position >> index.shift - 1 if number < index.split else number + index.split
+        number = (hashed & index.mask) >> index.shift
+        if number >= index.split:
+            number = number + index.split >> 1
         index.slots[number] += self._append(shard, key, hashed, record, queue)
         size, self._key = len(key) + len(record) + ENTRY_BYTES, None
         queue.count += 1
@@ -117,9 +115,9 @@ class Table:
         old: Any = self._record if key is self._key and shard == self._shard else self.get(shard, key)
         number, offset = self._place
         segment = self._segments[number]
-        if len(record) == len(old) and type(record) is type(old) is bytes:
+        if (size := len(record)) == len(old) and type(record) is type(old) is bytes:
             start = offset + HEADER_BYTES + len(key)
-            segment.data[start : start + len(record)] = self._record = record
+            segment.data[start : start + size] = self._record = record
             if old[EXPIRY] != record[EXPIRY] and self.wheel is not None:
                 self.wheel.change(segment, offset, old, record)
             return

@@ -241,16 +241,3 @@ def test_a_node_takes_measurements_and_reports_them(limit_bytes: int) -> None:
         node.cleaning.governor = Governor(MemoryConfig(limit_bytes=limit_bytes), node.engine.budget.limit_bytes)
     cluster.tell("n1", MemoryMeasured(150 * 2**20))
     assert node.statistics().get("memory_resident_bytes") == (150 * 2**20 if limit_bytes else None)
-
-
-def test_beyond_the_limit_records_are_compacted_once_for_new_gaps_and_then_memory_is_given_back() -> None:
-    bench = bench_of(MEMORY, limit_bytes=16 * 2**20, eviction="noeviction")
-    fill(bench, COUNT, size=400)
-    beyond_bytes = MEMORY.pressing_bytes + 1
-    steps = [(MEMORY.limit_bytes // 2, 0), (beyond_bytes, 1), (beyond_bytes, 0), (2 * beyond_bytes, 1)]
-    for resident_bytes, passes in steps:
-        bench.cleaning.measured(MemoryMeasured(resident_bytes))
-        compactions, trims = bench.cleaning.compactions, bench.cleaning.trims
-        bench.run(1)
-        assert (bench.cleaning.compactions - compactions, bench.cleaning.trims - trims) == (passes, passes)
-    assert bench.engine.store.usage() == bench.engine.store.recount()

@@ -6,10 +6,11 @@ from typing import Any
 from dynacache.config.storage import StorageSettings
 from dynacache.storage.changes import Cause
 from dynacache.storage.engine import Engine
+from dynacache.storage.expiry.wheel import ExpiryWheel
+from dynacache.storage.segments import OFFSET_BITS, Log, Queue
+from dynacache.storage.tables import Table
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-
-__all__ = ["START_MS", "Mirror", "engine_of", "key_of", "tombstone", "value"]
 
 START_MS = 1_700_000_000_000
 _DEFAULT_ISSUER = ActorIssuer(1)
@@ -42,6 +43,26 @@ def engine_of(partition_count: int = 4, seed: int = 1, **settings: Any) -> Engin
     """Return an engine with room for ghosts even under the tiny limits of tests."""
     settings = {"ghost_share": 0.3, **settings}
     return Engine(StorageSettings(**settings), partition_count, random.Random(seed))
+
+
+def table_of(shards=4, segment_bytes=4_096):
+    """Return a table with a wheel, and a queue for it."""
+    log = Log(segment_bytes)
+    table = Table(log, 1, ExpiryWheel(log))
+    table.extend(shards)
+    return table, Queue(table)
+
+
+def timers_of(table):
+    """Return the due second of each (shard, key) that has a timer."""
+    found = [
+        (entry[2:4], timer >> OFFSET_BITS)
+        for segment in filter(None, table.log.segments)
+        for timer in segment.timers
+        if (entry := segment.entry(timer % (1 << OFFSET_BITS)))
+    ]
+    assert len(found) == len(dict(found)) == table.wheel.count
+    return dict(found)
 
 
 class Mirror:

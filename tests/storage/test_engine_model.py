@@ -12,7 +12,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.records import deleted_ms, due_of, is_tombstone
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
-from tests.storage.builders import START_MS, Mirror, engine_of, key_of, tombstone, value
+from tests.storage.builders import START_MS, Mirror, engine_of, key_of, timers_of, tombstone, value
 
 GRACE_MS = 100_000
 
@@ -248,7 +248,7 @@ class AgainstModel(RuleBasedStateMachine):
             for key, record in self.model.items()
             if due_of(record) and not is_tombstone(record)
         }
-        assert self.engine.store.wheel.contents() == expected
+        assert timers_of(self.engine.store.live) == expected
 
     @invariant()
     def evicted_keys_are_told_from_absent_ones(self) -> None:

@@ -149,9 +149,9 @@ def test_a_delete_is_refused_only_where_it_needs_room_that_neither_share_nor_sto
         except OutOfMemory:
             assert engine.store.usage() == before
             if kind == "delete":
-                growth = engine.store.tombstones.tables[number % 4].next_growth_bytes() + stored_bytes(key, record)
+                growth = stored_bytes(key, record)
                 assert before.tombstones_bytes + growth > engine.statistics().tombstone_limit_bytes
                 assert held is None or is_tombstone(held) or stored_bytes(key, held) < stored_bytes(key, record)
-        assert engine.budget.used_bytes <= 100_000 + GROWTH_OF_A_DICTIONARY
+        assert engine.budget.used_bytes <= 100_000
     assert engine.store.usage() == engine.store.recount()
     assert engine.evicted == 0

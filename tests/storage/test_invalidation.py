@@ -17,7 +17,7 @@ from dynacache.versioning.attachments import pack_tags, tags_of
 from dynacache.versioning.kernel import EMPTY, State
 from dynacache.versioning.layout import decode
 from dynacache.wire.epoch_names import FLUSH, PATTERN, TAG
-from tests.storage.builders import START_MS, engine_of, key_of
+from tests.storage.builders import START_MS, engine_of, key_of, timers_of
 
 SKEW_MS = 100
 MARGIN = 2 * SKEW_MS << 16
@@ -364,6 +364,6 @@ def test_plain_values_with_and_without_an_end_are_swept_together_with_all_others
     assert [group.policy.count for group in swept.store.groups.groups()] == [
         group.policy.count for group in single.store.groups.groups()
     ]
-    assert swept.store.wheel.contents() == single.store.wheel.contents()
+    assert timers_of(swept.store.live) == timers_of(single.store.live)
     assert swept.absence.why_gone(1, key_of(1)) == MissReason.INVALIDATED
     sound(swept)

@@ -1,14 +1,28 @@
 """Orders of keys: what a sort would give, whatever arrives meanwhile, in bounded steps and bounded number."""
 
+from functools import cache
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.storage import key_orders
 from dynacache.storage.key_orders import IDLE_MS, ORDERS_LIMIT_COUNT, RUN_COUNT, KeyOrders
+from tests.storage.builders import table_of
 
+RECORD = bytes(21)
 KEYS = st.lists(st.sampled_from([0, 1, 2, 255]), min_size=2, max_size=4).map(bytes)
 MANY = [b"%06d" % number for number in range(3 * RUN_COUNT)]
+
+
+@cache
+def many():
+    """Return a table whose shards all hold the same keys."""
+    table, queue = table_of(1)
+    for key in MANY:
+        table.insert(0, key, RECORD, queue)
+    table.shards *= 5 * ORDERS_LIMIT_COUNT
+    return table
 
 
 def ordered(orders: KeyOrders, prefix: bytes = b"", after: bytes = b"", partition: int = 0) -> list[bytes]:
@@ -20,12 +34,17 @@ def ordered(orders: KeyOrders, prefix: bytes = b"", after: bytes = b"", partitio
 
 @given(st.sets(KEYS), st.lists(st.tuples(KEYS, st.integers(0, 2), KEYS | st.just(b""))))
 def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, int, bytes]]) -> None:
-    orders = KeyOrders(lambda _: keys)
+    table, queue = table_of()
+    for key in keys:
+        table.insert(0, key, RECORD, queue)
+    orders = KeyOrders(table)
     with pytest.MonkeyPatch.context() as scaled:
         scaled.setattr(key_orders, "SMALL_COUNT", 2)
         scaled.setattr(key_orders, "RUN_COUNT", 3)
         for changed, length, after in steps * 3:
             keys ^= {changed}
+            if not table.remove(0, changed):
+                table.insert(0, changed, RECORD, queue)
             if changed in keys and orders.kept:
                 orders.arrived(0, changed)
             prefix = changed[:length]
@@ -35,12 +54,12 @@ def test_an_order_follows_its_table(keys: set[bytes], steps: list[tuple[bytes, i
 
 
 def test_a_call_sorts_one_run_and_later_ones_none() -> None:
-    orders = KeyOrders(lambda _: MANY)
-    assert [orders.behind(0, b"", b"", 0) is None for _ in range(6)] == [True] * 4 + [False] * 2
+    orders = KeyOrders(many())
+    assert [orders.behind(0, b"", b"", 0) is None for _ in range(6)] == [True] * 5 + [False]
 
 
 def test_more_scans_than_orders_all_get_their_turn() -> None:
-    orders, waiting = KeyOrders(lambda _: MANY), list(range(5 * ORDERS_LIMIT_COUNT))
+    orders, waiting = KeyOrders(many()), list(range(5 * ORDERS_LIMIT_COUNT))
     for _ in range(100):
         waiting = [each for each in waiting if orders.behind(each, b"", b"", 0) is None]
         assert len(orders.kept) <= ORDERS_LIMIT_COUNT
@@ -48,17 +67,16 @@ def test_more_scans_than_orders_all_get_their_turn() -> None:
 
 
 def test_an_order_goes_when_nobody_asks() -> None:
-    orders = KeyOrders(lambda _: MANY)
+    orders = KeyOrders(many())
     ordered(orders)
     orders.tend(IDLE_MS - 1)
     assert list(orders.kept) == [0]
     orders.tend(IDLE_MS)
-    orders.tend(IDLE_MS)
-    assert (orders.kept, orders._dropped) == ({}, [])
+    assert not orders.kept
 
 
 def test_an_order_goes_before_it_is_more_than_twice_as_large_as_it_began() -> None:
-    orders = KeyOrders(lambda _: MANY)
+    orders = KeyOrders(many())
     ordered(orders)
     for key in MANY:
         orders.arrived(0, key)

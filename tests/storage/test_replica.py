@@ -366,7 +366,7 @@ def test_a_cleared_partition_leaves_no_trace() -> None:
         store.put(1, key_of(number), tombstone() if number % 5 == 0 else value(ttl_ms=60_000 * (number % 2)))
     evict(store, 1, key_of(1))
     store.put(2, b"other", value())
-    store.store.trees.start_growth(1, 8, store.store.contributions(1))
+    store.store.trees.start_growth(1, 8)
     store.store.budget.used_bytes = store.store.usage().total_bytes
     store.replica.take_changed()
     store.replica.clear(1)

@@ -155,10 +155,9 @@ class Replicas(RuleBasedStateMachine):
     def change_level(self, partition: int, level: int, budget: int) -> None:
         trees = self.small.store.trees
         if trees.is_growing:
-            self.small.store.budget.used_bytes += trees.grow(budget)[0]
+            self.small.store.budget.used_bytes += trees.grow(budget, self.small.store.contributions)[0]
         elif trees.leaves[partition] and level > trees.level(partition):
-            contributions = self.small.store.contributions(partition)
-            self.small.store.budget.used_bytes += trees.start_growth(partition, level, contributions)
+            self.small.store.budget.used_bytes += trees.start_growth(partition, level)
         elif level < trees.level(partition):
             self.small.store.budget.used_bytes += trees.shrink(partition, level)
 

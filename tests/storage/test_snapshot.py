@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dynacache.storage.eviction.ghost_shard import Ghost
-from dynacache.storage.snapshot import PACKED_GHOST_BYTES, Snapshot, pack_ghosts, unpack_ghosts
+from dynacache.storage.snapshot import PACKED_GHOST_BYTES, PAGE_LOOKS_COUNT, Snapshot, pack_ghosts, unpack_ghosts
 from dynacache.versioning import packed
 from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
 
@@ -17,7 +17,8 @@ def read(snapshot: Snapshot, limit_bytes: int) -> tuple[list[bytes], bytes, int]
     records, ghosts, cursor, pages = [], b"", 0, 0
     while True:
         some, others, following = snapshot.page(cursor, limit_bytes)
-        assert snapshot.page(cursor, limit_bytes) == (some, others, following), "a cursor may be asked for again"
+        assert snapshot.page(cursor, limit_bytes)[:2] == (some, others), "a cursor may be asked for again"
+        assert len(some) <= 2 or sum(map(len, some)) + len(others) <= limit_bytes
         pages += 1
         records += some
         ghosts += others
@@ -36,44 +37,28 @@ def test_everything_is_in_exactly_one_page_whatever_its_size(
         engine.put(0, key_of(number), value(number * 40))
     for number in range(deleted):
         engine.put(0, key_of(100 + number), tombstone())
+    for ghost in GHOSTS[:ghosts]:
+        engine.store.add_ghost(0, ghost)
     snapshot = engine.replica.snapshot(0)
-    snapshot.kept_ghosts.extend(GHOSTS[:ghosts])
     records, remembered, pages = read(snapshot, limit_bytes)
     expected = [(key, packed.strip_local(record)) for key, record in engine.store.items(0)]
-    assert list(zip(records[::2], records[1::2], strict=True)) == expected
+    assert sorted(zip(records[::2], records[1::2], strict=True)) == sorted(expected)
     assert unpack_ghosts(remembered) == GHOSTS[:ghosts]
     assert pages <= max(1, live + deleted + ghosts)
 
 
-def test_a_page_keeps_to_its_limit_but_for_a_single_record() -> None:
-    engine = engine_of()
-    for number, length in enumerate((10, 10, 5_000, 10)):
-        engine.put(0, key_of(number), value(length))
-    snapshot = engine.replica.snapshot(0)
-    sizes = []
-    cursor: int | None = 0
+def test_a_key_that_stays_is_in_one_page_while_the_partition_grows_and_a_page_examines_few():
+    engine = engine_of(1)
+    for number in range(5_000):
+        engine.put(0, key_of(number), value(1))
+    snapshot, cursor, keys, pages = engine.replica.snapshot(0), 0, [], 0
     while cursor is not None:
-        records, _, cursor = snapshot.page(cursor, 300)
-        sizes.append((len(records) // 2, sum(map(len, records))))
-    assert sizes[1][0] == 1
-    assert sizes[1][1] > 5_000
-    assert [size for size in sizes if size[0] != 1] == [sizes[0]]
-    assert sizes[0][1] <= 300
-
-
-def test_what_went_is_skipped_what_changed_is_as_it_is_and_what_came_later_is_left_out() -> None:
-    engine = engine_of()
-    for number in range(4):
-        engine.put(0, key_of(number), value())
-    snapshot = engine.replica.snapshot(0)
-    engine.store.remove(0, key_of(1))
-    newer, deleted = value(7), tombstone(old=engine.peek(0, key_of(3)))
-    engine.put(0, key_of(2), newer)
-    engine.put(0, key_of(3), deleted)
-    engine.put(0, key_of(9), value())
-    records, _, _ = read(snapshot, 1_000_000)
-    assert records[::2] == [key_of(0), key_of(2), key_of(3)]
-    assert records[3::2] == [packed.strip_local(newer), packed.strip_local(deleted)]
+        records, _, cursor = snapshot.page(cursor, 1 << 30)
+        assert len(records) <= 2 * PAGE_LOOKS_COUNT
+        keys, pages = keys + records[::2], pages + 1
+        for number in range(1_000):
+            engine.put(0, b"new:%d:%d" % (pages, number), value(1))
+    assert sorted(key for key in keys if key.startswith(b"key")) == sorted(map(key_of, range(5_000)))
 
 
 def test_an_empty_partition_has_one_empty_page() -> None:

@@ -34,19 +34,6 @@ def test_tombstones_of_expired_values_keep_to_the_share() -> None:
     assert statistics.usage.total_bytes == engine.store.recount().total_bytes <= 100_000
 
 
-def test_the_dictionary_and_the_wheel_share_one_key_object() -> None:
-    engine = engine_of()
-    record = value(ttl_ms=5_000)
-    engine.put(0, key_of(1), record)
-    engine.put(0, key_of(1), value(old=record, ttl_ms=50_000))
-    engine.put(0, key_of(2), value())
-    engine.put(0, key_of(2), value(ttl_ms=9_000))
-    in_tables = {id(key) for key, _ in engine.store.items(0)}
-    in_wheel = {id(key) for _, key in engine.store.wheel.contents()}
-    assert in_tables == in_wheel
-    assert len(in_wheel) == 2
-
-
 def test_the_leaf_of_a_waiting_key_is_right_when_the_record_goes() -> None:
     for step in range(4):
         engine = engine_of(4)

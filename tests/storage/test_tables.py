@@ -1,117 +1,122 @@
-"""A table always knows its size, stays dense, and keeps the order of arrival."""
+"""A table equals a dictionary through cleaning, index growth and hash collisions, and gives its memory back."""
 
-import sys
+import random
 
-from hypothesis import given
+import pytest
+from hypothesis import settings
 from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from dynacache.storage.memory.accounting import capacity, dictionary_bytes, object_bytes
-from dynacache.storage.tables import HOLES_FREE, TABLE_BYTES, Table, TableSet
+from dynacache.storage import buckets, tables
+from dynacache.storage.memory.accounting import stored_bytes
+from dynacache.storage.merkle.contributions import key_hash
+from dynacache.storage.records import due_of
+from dynacache.storage.segments import HEADER_BYTES, Queue
+from tests.storage.builders import START_MS, engine_of, key_of, table_of, timers_of, value
 
-OPERATIONS = st.lists(st.tuples(st.sampled_from(["insert", "remove", "rotate"]), st.integers(0, 120)), max_size=400)
-
-
-@given(OPERATIONS)
-def test_size_and_order_against_a_plain_list(operations: list[tuple[str, int]]) -> None:
-    table: Table[int] = Table()
-    order: list[bytes] = []
-    size = table.size_bytes
-    for name, number in operations:
-        key = b"%d" % number
-        if name == "insert" and key not in order:
-            order.append(key)
-            foreseen = table.next_growth_bytes()
-            growth = table.insert(key, number)
-            assert growth == foreseen
-        elif name != "insert" and key in order:
-            order.remove(key)
-            if name == "rotate":
-                order.append(key)
-            growth = table.rotate(key) if name == "rotate" else table.remove(key)
-            assert name == "rotate" or growth <= 0
-        else:
-            continue
-        size += growth
-        assert size == table.size_bytes == dictionary_bytes(table.entries)
-        assert list(table.entries) == order
-        assert table.holes <= HOLES_FREE + len(order) // 8
-        assert table.room + table.holes + len(order) == capacity(size), "every slot is free, dead or taken"
+NUMBERS = st.integers(0, 59)
+LENGTHS = st.sampled_from([0, 1, 1, 50, 900, 1_990, 3_000, 9_000])
 
 
-def test_churn_does_not_let_a_dictionary_grow() -> None:
-    table: Table[int] = Table()
-    for number in range(600):
-        table.insert(b"%d" % number, number)
-    size = table.size_bytes
-    for number in range(600, 6_000):
-        table.remove(b"%d" % (number - 600))
-        table.insert(b"%d" % number, number)
-    assert table.size_bytes <= size * 2
-    for number in range(5_400, 6_000):
-        table.remove(b"%d" % number)
-    assert table.size_bytes == sys.getsizeof({})
+class Paged(bytes):
+    """Stands for a large collection, which stays on the heap."""
+
+    def __len__(self):
+        return bytes.__len__(self) + 5_000
 
 
-def test_rotation_takes_the_key_object_that_it_is_given() -> None:
-    table: Table[int] = Table()
-    table.insert(b"key:1", 1)
-    given_key = b"key:%d" % 1
-    table.rotate(given_key)
-    assert next(iter(table.entries)) is given_key
+class Tables(RuleBasedStateMachine):
+    def __init__(self):
+        super().__init__()
+        self.table, queue = table_of(2)
+        self.queues, self.model, self.now_ms = [queue, Queue(self.table, sampled=True)], {}, START_MS
+        self.patch = pytest.MonkeyPatch()
 
+    @initialize(kept_bits=st.sampled_from([0, 1, 0xC000_0000, 0xFF00_0001, 0xFFFF_FFFF]))
+    def collide(self, kept_bits):
+        """Few bits give equal hashes, and tags that also match across the fields of slots."""
+        self.patch.setattr(tables, "key_hash", lambda key: key_hash(key) & kept_bits)
+        self.patch.setattr(tables, "SPLIT_COUNT", 2)
 
-def test_a_table_costs_what_the_constant_says() -> None:
-    table: Table[int] = Table()
-    real = sys.getsizeof(table) + 2 * sys.getsizeof(10**6) + 2 * 8
-    assert real <= TABLE_BYTES <= 1.3 * real
+    def teardown(self):
+        self.patch.undo()
 
-
-@given(st.lists(st.tuples(st.booleans(), st.integers(0, 7), st.integers(0, 5)), max_size=200))
-def test_occupied_lists_exactly_the_shards_that_hold_something(steps: list[tuple[bool, int, int]]) -> None:
-    tables = TableSet()
-    tables.extend(8)
-    held: set[tuple[int, bytes]] = set()
-    for is_insert, shard, number in steps:
-        key = b"%d" % number
-        if is_insert and (shard, key) not in held:
-            held.add((shard, key))
-            tables.insert(shard, key, b"record")
-        elif not is_insert and (shard, key) in held:
-            held.remove((shard, key))
-            if number & 1:
-                tables.remove(shard, key)
+    @rule(first=NUMBERS, count=st.integers(1, 30), length=LENGTHS, ttl_s=st.integers(0, 3), paged=st.booleans())
+    def put(self, first, count, length, ttl_s, paged):
+        for number in range(first, first + count):
+            place, record = (number % 2, key_of(number // 2)), value(length, now_ms=self.now_ms, ttl_ms=1_000 * ttl_s)
+            record = Paged(record) if paged and number % 3 == 0 else record
+            if place in self.model:
+                self.table.replace(*place, record)
             else:
-                del tables.tables[shard].entries[key]
-                tables.tables[shard].holes += 1
-                tables.count -= 1
-                if not tables.tables[shard].entries:
-                    tables.rebuild(shard)
-        assert sorted(tables.occupied) == sorted({shard for shard, _ in held})
-        assert all(table.entries or not table.room for table in tables.tables)
-        assert tables.count == len(held)
-        objects = sum(object_bytes(len(key)) + object_bytes(6) for _, key in held)
-        assert tables.contents_bytes() == tables.size_bytes + objects
+                self.table.insert(*place, record, self.queues[number % 5 == 0])
+            self.model[place] = record
+            assert self.table.get(*place) == record
+
+    @rule(first=NUMBERS, count=st.integers(1, 60), step=st.integers(1, 3))
+    def remove(self, first, count, step):
+        for number in range(first, first + count, step):
+            place = number % 2, key_of(number // 2)
+            assert self.table.remove(*place) == self.model.pop(place, None)
+            assert self.table.get(*place) is None
+
+    @rule(number=NUMBERS, queue=st.booleans())
+    def move(self, number, queue):
+        if entry := self.table.find(number % 2, key_of(number // 2)):
+            self.table.move(entry, self.queues[queue])
+            assert list(self.queues[queue])[-1][2:4] == entry[2:4]
+
+    @rule(budget=st.integers(1, 50))
+    def clean(self, budget):
+        if self.table.log.dead_bytes:
+            assert self.table.clean(self.table.log.emptiest(), budget)
+
+    @rule(step_ms=st.sampled_from([-1_000, 500, 2_000]), budget=st.integers(1, 99))
+    def expire(self, step_ms, budget):
+        self.now_ms += step_ms
+        entries, done = self.table.wheel.take(self.now_ms, budget)
+        for entry in entries:
+            assert 0 < due_of(self.model.pop(entry[2:4])) * 1_000 <= self.now_ms
+            self.table.drop(entry, self.table.record(entry))
+        assert done >= budget or not any(0 < due_of(each) * 1_000 <= self.now_ms for each in self.model.values())
+
+    @invariant()
+    def equals_the_model(self):
+        table, model = self.table, self.model
+        assert {(shard, key): record for shard in range(2) for key, record in table.items(shard)} == model
+        assert all(type(table.get(*place)) is type(record) for place, record in model.items())
+        assert sorted((shard, key) for shard in range(2) for key in table.walk(shard)) == sorted(model)
+        assert timers_of(table) == {place: due_of(record) for place, record in model.items() if due_of(record)}
+        size_bytes = sum(stored_bytes(key, record) for (_, key), record in model.items())
+        assert table.size_bytes == size_bytes == sum(queue.size_bytes for queue in self.queues)
+        entries = [entry for queue in self.queues for entry in queue]
+        assert table.count == len(model) == len(entries) == sum(queue.count for queue in self.queues)
+        written_bytes = sum(segment.data.tell() for segment in filter(None, table.log.segments))
+        assert written_bytes - table.log.dead_bytes == sum(HEADER_BYTES + len(entry[3]) + entry[4] for entry in entries)
 
 
-@given(st.lists(st.tuples(st.integers(0, 7), st.integers(0, 400)), unique=True, max_size=900), st.data())
-def test_many_that_go_at_once_leave_what_they_leave_one_by_one(
-    entries: list[tuple[int, int]], data: st.DataObject
-) -> None:
-    tables, single = TableSet(), TableSet()
-    for each in (tables, single):
-        each.extend(8)
-        for shard, number in entries:
-            each.insert(shard, b"%d" % number, b"record")
-    going = data.draw(st.lists(st.sampled_from(entries), unique=True)) if entries else []
-    before = tables.size_bytes
-    growth = tables.remove_many([shard for shard, _ in going], [b"%d" % number for _, number in going])
-    for shard, number in going:
-        single.remove(shard, b"%d" % number)
-    assert growth == tables.size_bytes - before <= 0
-    assert tables.count == single.count
-    assert sorted(tables.occupied) == sorted(single.occupied)
-    assert [list(table.entries) for table in tables.tables] == [list(table.entries) for table in single.tables]
-    for table in tables.tables:
-        assert table.size_bytes == dictionary_bytes(table.entries)
-        assert table.room + table.holes + len(table.entries) == capacity(table.size_bytes)
-        assert table.holes <= HOLES_FREE + len(table.entries)
+TestTables = Tables.TestCase
+TestTables.settings = settings(max_examples=60, stateful_step_count=30)
+
+
+def test_buckets_stay_short_and_go_with_their_entries():
+    table, queue = table_of(1)
+    for number in range(5_000):
+        table.insert(0, key_of(number), value(1), queue)
+    assert max(map(len, table.shards[0].slots)) < 4 * buckets.SPLIT_COUNT * buckets.SLOT_BYTES
+    for number in range(5_000):
+        table.remove(0, key_of(number))
+    assert table.shards[0].slots == [b""]
+    assert not any(table.log.segments)
+
+
+@pytest.mark.parametrize("eviction", ["s3fifo", "lru", "noeviction"])
+def test_writes_alone_keep_dead_bytes_small_and_nothing_is_evicted_for_them(eviction):
+    engine, draws = engine_of(limit_bytes=1 << 20, eviction=eviction, tombstone_share=0.01), random.Random(1)
+    store = engine.store
+    for _ in range(12_000):
+        number = draws.randrange(3_000)
+        engine.put(number % 4, key_of(number), value(draws.randrange(440)))
+        assert store.budget.used_bytes + store.log.dead_bytes <= 1.08 * store.budget.limit_bytes
+    assert store.budget.used_bytes > 0.9 * store.budget.limit_bytes
+    assert engine.evicted == 0

@@ -21,8 +21,8 @@ from dynacache.storage.eviction.queues import LFU, S3FIFO, TwoQueues
 from dynacache.storage.eviction.sampling import Drawn, LeastRecentlyUsed, SoonestExpiry
 from dynacache.storage.memory.accounting import ENTRY_BYTES
 from dynacache.storage.merkle.contributions import key_hash
-from dynacache.storage.segments import Entry
-from dynacache.storage.tables import WORK_BYTES_LOG, Table
+from dynacache.storage.segments import WORK_BYTES_LOG, Entry
+from dynacache.storage.tables import Table
 
 _LEAST_REST = 0.05
 _GROUP_CELLS_PART = 16

@@ -12,14 +12,13 @@ from bisect import bisect_left, insort
 import attrs
 
 from dynacache.storage.records import due_of
-from dynacache.storage.segments import OFFSET_BITS, Entry, Log, Segment
+from dynacache.storage.segments import OFFSET_BITS, WORK_BYTES_LOG, Entry, Log, Segment
 
 _OFFSET_MASK = (1 << OFFSET_BITS) - 1
 _NEVER_S = (1 << 64 - OFFSET_BITS) - 1
-_WORK_BYTES_LOG = 12
 
 
-@attrs.define(eq=False)
+@attrs.define(eq=False, repr=False)
 class ExpiryWheel:
     """Finds the entries that are due. ``count`` is the number of live entries with a TTL."""
 
@@ -76,7 +75,7 @@ class ExpiryWheel:
             while at < due_count and done < budget:
                 if entry := segment.entry(timers[at] & _OFFSET_MASK):
                     taken.append(entry)
-                    done += entry[4] >> _WORK_BYTES_LOG
+                    done += entry[4] >> WORK_BYTES_LOG
                 at, done = at + 1, done + 1
             del timers[:at]
             self._backlog -= at

@@ -1,89 +1,54 @@
-"""A table set with a policy beside it: the least that uses a policy, for the tests of policies."""
+"""A table with a policy beside it, for the tests of policies."""
 
 import random
-import sys
 
 from dynacache.storage.eviction.groups import make_policy
-from dynacache.storage.eviction.policy import PATIENCE_COUNT, EvictionPolicy, Owner
-from dynacache.storage.eviction.queues import TwoQueues
-from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.eviction.policy import PATIENCE_COUNT
+from dynacache.storage.memory.accounting import stored_bytes
 from dynacache.storage.merkle.contributions import key_hash
-from dynacache.storage.tables import TableSet
-
-__all__ = ["POLICIES", "Store"]
+from tests.storage.builders import table_of
 
 POLICIES = ("s3fifo", "lru", "lfu", "ttl", "random")
-_HEAD = bytes(13)
 
 
 class Store:
-    """Entries of given sizes in shards, and a policy that is told of everything."""
+    def __init__(self, name, shards=4, seed=1, limit_bytes=1 << 20):
+        self.live, self.shards = table_of(shards)[0], shards
+        self.policy = make_policy(name, self.live, random.Random(seed), limit_bytes)
 
-    def __init__(
-        self, name: str, shards: int = 4, whole: bool = True, seed: int = 1, limit_bytes: int = 1 << 20
-    ) -> None:
-        self.live = TableSet()
-        self.live.extend(shards)
-        self.shards = shards
-        self.owns: Owner | None = None
-        self.policy: EvictionPolicy = make_policy(name, self.live, random.Random(seed), limit_bytes, whole)
-        self.grown = self.policy.size_bytes
-
-    def shard_of(self, key: bytes) -> int:
+    def shard_of(self, key):
         return key_hash(key) % self.shards
 
-    def has(self, key: bytes) -> bool:
-        return key in self.live.tables[self.shard_of(key)].entries
+    def has(self, key):
+        return self.live.get(self.shard_of(key), key) is not None
 
-    def insert(self, key: bytes, length: int = 64, expire_ms: int = 0, returned: bool = False) -> None:
-        shard, record = self.shard_of(key), _HEAD + expire_ms.to_bytes(8, "big") + bytes(length)
-        self.live.insert(shard, key, record)
-        before = self.live.size_bytes
-        growth = self.policy.inserted(shard, key, key_hash(key), self.size(key), returned)
-        self.grown += growth - (self.live.size_bytes - before)
+    def insert(self, key, length=64, expire_ms=0, returned=False):
+        record = bytes(13) + expire_ms.to_bytes(8) + bytes(length)
+        queue = self.policy.admit(key_hash(key), stored_bytes(key, record), returned)
+        self.live.insert(self.shard_of(key), key, record, queue)
+        self.policy.grow()
 
-    def size(self, key: bytes) -> int:
-        record = self.live.tables[self.shard_of(key)].entries[key]
-        return object_bytes(len(key)) + object_bytes(len(record))
+    def size(self, key):
+        return stored_bytes(key, self.live.get(self.shard_of(key), key))
 
-    def read(self, key: bytes) -> None:
-        policy = self.policy
-        slot = key_hash(key) & policy.mask
-        policy.cells[slot] = policy.steps[policy.cells[slot]]
+    def read(self, key):
+        self.policy.touch([key_hash(key)])
 
-    def remove(self, key: bytes) -> None:
-        size = self.size(key)
-        self.live.remove(self.shard_of(key), key)
-        self.grown += self.policy.removed(self.shard_of(key), key, key_hash(key), size)
+    def remove(self, key):
+        assert self.live.remove(self.shard_of(key), key)
 
-    def evict(self, spared: bytes | None = None) -> bytes | None:
-        """Let one entry go, in the way in which the store asks this policy."""
-        if isinstance(self.policy, TwoQueues) and self.policy.whole and self.owns is None:
-            return next(iter(self.take(spared)), None)
-        before = self.policy.size_bytes
+    def evict(self, spared=None):
         self.policy.patience = PATIENCE_COUNT
-        victim = self.policy.victim(spared, self.owns)
-        self.grown += self.policy.size_bytes - before
+        victim = self.policy.victim(spared)
         if victim is None:
             return None
-        assert victim[0] == self.shard_of(victim[1])
-        self.remove(victim[1])
-        return victim[1]
+        self.remove(victim[3])
+        return victim[3]
 
-    def take(self, spared: bytes | None = None, most_count: int = 1) -> list[bytes]:
-        """Let some entries go together."""
-        assert isinstance(self.policy, TwoQueues)
-        before = self.policy.size_bytes
-        self.policy.patience = PATIENCE_COUNT
-        victims = self.policy.take(spared, most_count, sys.maxsize)
-        self.grown += self.policy.size_bytes - before
-        assert all(shard == self.shard_of(key) and not self.has(key) for shard, key, *_ in victims)
-        return [key for _, key, *_ in victims]
+    def all_keys(self):
+        return [key for shard in range(self.shards) for key in self.live.keys(shard)]
 
-    def all_keys(self) -> list[bytes]:
-        return [key for table in self.live.tables for key in table.entries]
-
-    def request(self, key: bytes, capacity: int) -> bool:
+    def request(self, key, capacity):
         """Read a key and fill it on a miss; return whether it was a hit."""
         if self.has(key):
             self.read(key)

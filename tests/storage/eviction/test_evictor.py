@@ -11,7 +11,7 @@ from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.evictor import EVICT_COUNT, RESERVE_COUNT
 from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.merkle.contributions import key_hash
-from tests.storage.builders import START_MS, engine_of, key_of, tombstone, value
+from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 
 CALLS_LIMIT = 15
 """Function calls for an insertion in a full store, and the eviction that makes room for it."""
@@ -21,7 +21,7 @@ def snapshot(engine: Engine) -> object:
     return (
         [engine.store.items(partition) for partition in range(4)],
         engine.store.usage(),
-        engine.store.wheel.contents(),
+        timers_of(engine.store.live),
     )
 
 

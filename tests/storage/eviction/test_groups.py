@@ -8,13 +8,12 @@ from hypothesis import strategies as st
 
 from dynacache.errors import InvalidOption
 from dynacache.namespaces.settings import GROUPS_LIMIT
-from dynacache.storage.eviction.groups import WORN_FACTOR, Group, Groups, GroupSettings, make_policy
+from dynacache.storage.eviction.groups import Group, Groups, GroupSettings, make_policy
 from dynacache.storage.eviction.policy import EvictionPolicy
 from dynacache.storage.eviction.queues import TwoQueues
-from dynacache.storage.eviction.recency import BucketLru
-from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.eviction.sampling import LeastRecentlyUsed
 from dynacache.storage.merkle.contributions import key_hash
-from dynacache.storage.tables import TableSet
+from tests.storage.builders import table_of
 
 RECORD = bytes(100)
 
@@ -27,44 +26,34 @@ class GroupedStore:
     """A table set whose keys belong to groups."""
 
     def __init__(self, policy: str = "lru") -> None:
-        self.live = TableSet()
-        self.live.extend(8)
+        self.live = table_of(8)[0]
         self.groups = Groups(self.live, random.Random(1), 1 << 20, policy)
 
     def insert(self, name: str, number: int) -> bytes:
         key = (prefix_of(name) if name else b"") + b"%d" % number
-        shard, size = key_hash(key) % 8, object_bytes(len(key)) + object_bytes(len(RECORD))
-        if key not in self.live.tables[shard].entries:
-            self.live.insert(shard, key, RECORD)
-            self.groups.policy_of(shard, key).inserted(shard, key, key_hash(key), size, False)
+        if self.live.get(key_hash(key) % 8, key) is None:
+            self.live.insert(
+                key_hash(key) % 8, key, RECORD, self.groups.policy_of(key).admit(key_hash(key), 140, False)
+            )
         return key
-
-    def remove(self, key: bytes) -> None:
-        shard, size = key_hash(key) % 8, object_bytes(len(key)) + object_bytes(len(RECORD))
-        self.live.remove(shard, key)
-        self.groups.policy_of(shard, key).removed(shard, key, key_hash(key), size)
 
     def evict(self, writer: EvictionPolicy | None = None) -> bytes | None:
         victim = self.groups.victim(None, writer)
         if victim is None:
             return None
-        self.remove(victim[1])
-        return victim[1]
+        self.live.remove(*victim[2:4])
+        return victim[3]
 
     def settle(self) -> None:
         while self.groups.is_moving:
             self.groups.tend(3)
 
     def check(self) -> None:
-        """Every key is counted by exactly the policy that is responsible for it."""
-        counts: dict[EvictionPolicy, int] = {}
-        for shard, table in enumerate(self.live.tables):
-            for key in table.entries:
-                policy = self.groups.policy_of(shard, key)
-                counts[policy] = counts.get(policy, 0) + 1
-        held = {group.policy: group.policy.count for group in self.groups.groups()}
-        assert {policy: count for policy, count in held.items() if count} == counts
-        assert self.groups.size_bytes == self.groups.recount_bytes()
+        """Every key is counted once, and by its own policy unless it has yet to move."""
+        assert sum(group.policy.count for group in self.groups.groups()) == self.live.count
+        for entry in [entry for shard in range(8) for entry in self.live.entries(shard)]:
+            policy = self.groups.policy_of(entry[3])
+            assert self.groups.is_moving or entry[0].queue in (policy.small, policy.main)
 
     def group(self, name: str) -> Group:
         return next(
@@ -116,9 +105,9 @@ def test_keys_without_settings_belong_to_everybody() -> None:
     store = GroupedStore("s3fifo")
     store.groups.change("s3fifo", [GroupSettings(prefix_of("a"), "lru")])
     store.settle()
-    assert isinstance(store.groups.policy_of(0, prefix_of("a") + b"key"), BucketLru)
+    assert isinstance(store.groups.policy_of(prefix_of("a") + b"key"), LeastRecentlyUsed)
     for key in (b"key", b"\0\0key", prefix_of("ab") + b"key", prefix_of("b"), b"\0", b""):
-        assert store.groups.policy_of(0, key) is store.groups.default
+        assert store.groups.policy_of(key) is store.groups.default
     store.groups.change("s3fifo", [])
     store.settle()
     assert not store.groups.routed
@@ -156,10 +145,10 @@ def test_a_share_names_the_group_that_is_beyond_it() -> None:
     store.groups.change("lru", [GroupSettings(prefix_of("a"), "", 0.25)])
     for number in range(10):
         key = store.insert("a", number)
-    shard, held = key_hash(key) % 8, store.group("a").policy.entry_bytes
-    assert store.groups.over_share(shard, key, 100, 4 * (held + 100)) is None
-    assert store.groups.over_share(shard, key, 101, 4 * (held + 100)) is store.group("a").policy
-    assert store.groups.over_share(0, b"key", 1 << 30, 1) is None
+    held = store.group("a").policy.entry_bytes
+    assert store.groups.over_share(key, 100, 4 * (held + 100)) is None
+    assert store.groups.over_share(key, 101, 4 * (held + 100)) is store.group("a").policy
+    assert store.groups.over_share(b"key", 1 << 30, 1) is None
 
 
 def test_a_group_that_has_more_than_its_share_is_named_while_it_may_evict() -> None:
@@ -186,16 +175,16 @@ def test_a_group_without_room_is_named() -> None:
     assert store.groups.without_room(4 * held) == [prefix_of("a")]
 
 
-def test_a_second_change_waits_for_the_first() -> None:
+def test_a_second_change_overtakes_the_first() -> None:
     store = GroupedStore()
     for number in range(50):
         store.insert("a", number)
     store.groups.change("lru", [GroupSettings(prefix_of("a"), "ttl")])
     store.groups.change("lfu", [GroupSettings(prefix_of("a"), "lru")])
-    assert isinstance(store.groups.default, TwoQueues) is False
+    store.check()
     store.settle()
     assert isinstance(store.groups.default, TwoQueues)
-    assert isinstance(store.group("a").policy, BucketLru)
+    assert isinstance(store.group("a").policy, LeastRecentlyUsed)
     store.check()
 
 
@@ -211,27 +200,12 @@ def test_settings_that_do_not_change_keep_their_policy() -> None:
     assert store.group("a").settings.memory_share == 0.1
 
 
-def test_places_of_entries_that_are_gone_do_not_pile_up() -> None:
-    store = GroupedStore()
-    store.groups.change("lru", [GroupSettings(prefix_of("a"), "lru")])
-    store.settle()
-    for number in range(30_000):
-        store.remove(store.insert("a", number % 10))
-        if number % 100 == 0:
-            store.groups.tend(10)
-    policy = store.group("a").policy
-    assert isinstance(policy, BucketLru)
-    assert policy.places <= WORN_FACTOR * policy.count + 4_500
-    store.settle()
-    store.check()
-
-
 def test_wrong_policies_change_nothing() -> None:
     store = GroupedStore()
     with pytest.raises(InvalidOption, match="'fifo'"):
         store.groups.change("lru", [GroupSettings(prefix_of("a"), "fifo")])
     with pytest.raises(InvalidOption, match="'clock'"):
-        make_policy("clock", store.live, random.Random(1), 1 << 20, True)
+        make_policy("clock", store.live, random.Random(1), 1 << 20)
     assert not store.groups.routed
 
 
@@ -241,5 +215,5 @@ def test_there_is_a_limit_to_groups() -> None:
     store.groups.change("lru", [GroupSettings(prefix_of(name), "lfu") for name in reversed(names)])
     store.settle()
     assert len(store.groups.groups()) == 1 + GROUPS_LIMIT
-    assert store.groups.policy_of(0, prefix_of(names[-1]) + b"key") is store.groups.default
-    assert store.groups.policy_of(0, prefix_of(names[0]) + b"key") is not store.groups.default
+    assert store.groups.policy_of(prefix_of(names[-1]) + b"key") is store.groups.default
+    assert store.groups.policy_of(prefix_of(names[0]) + b"key") is not store.groups.default

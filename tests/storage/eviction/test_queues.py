@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dynacache.storage.eviction.queues import LFU, LOOKS_COUNT, S3FIFO, SMALL, Tuning, TwoQueues
+from dynacache.storage.eviction.queues import LFU, LOOKS_COUNT, S3FIFO, TwoQueues
 from dynacache.storage.merkle.contributions import key_hash
 from tests.storage.builders import key_of
 from tests.storage.eviction.stores import Store
@@ -15,7 +15,7 @@ from tests.storage.eviction.stores import Store
 class Naive:
     """S3-FIFO as one would write it down, with exact counts of uses."""
 
-    def __init__(self, tuning: Tuning) -> None:
+    def __init__(self, tuning: tuple[float, int]) -> None:
         self.tuning = tuning
         self.small: deque[bytes] = deque()
         self.main: deque[bytes] = deque()
@@ -24,7 +24,7 @@ class Naive:
         self.pressed = False
 
     def wanted(self) -> float:
-        return sum(self.sizes.values()) * self.tuning.small_share
+        return sum(self.sizes.values()) * self.tuning[0]
 
     def small_bytes(self) -> int:
         return sum(self.sizes[key] for key in self.small)
@@ -40,7 +40,7 @@ class Naive:
             self.main.append(self.small.popleft())
 
     def read(self, key: bytes) -> None:
-        self.uses[key] = min(self.uses[key] + 1, self.tuning.uses_cap)
+        self.uses[key] = min(self.uses[key] + 1, self.tuning[1])
 
     def evict(self) -> bytes:
         self.pressed = True
@@ -84,11 +84,10 @@ def distinct_slots(count: int) -> list[bytes]:
 KEYS = distinct_slots(41)
 
 
-@pytest.mark.parametrize("whole", [True, False])
 @pytest.mark.parametrize("name", ["s3fifo", "lfu"])
 @given(steps=STEPS)
-def test_victims_are_those_of_a_naive_s3_fifo(name: str, whole: bool, steps: list[tuple[str, int]]) -> None:
-    naive, store = Naive(S3FIFO if name == "s3fifo" else LFU), Store(name, whole=whole)
+def test_victims_are_those_of_a_naive_s3_fifo(name: str, steps: list[tuple[str, int]]) -> None:
+    naive, store = Naive(S3FIFO if name == "s3fifo" else LFU), Store(name)
     for step, number in steps:
         key = KEYS[number]
         if step == "insert" and not store.has(key):
@@ -101,23 +100,6 @@ def test_victims_are_those_of_a_naive_s3_fifo(name: str, whole: bool, steps: lis
             assert store.evict() == naive.evict()
 
 
-@given(steps=STEPS, count=st.integers(1, 9))
-def test_victims_taken_together_are_those_taken_one_by_one(steps: list[tuple[str, int]], count: int) -> None:
-    together, single = Store("s3fifo"), Store("s3fifo")
-    for step, number in steps:
-        key = KEYS[number]
-        for store in (together, single):
-            if step == "insert" and not store.has(key):
-                store.insert(key, number * 40, returned=number % 7 == 0)
-            elif step == "read":
-                store.read(key)
-        if step == "evict":
-            victims = together.take(KEYS[0], count)
-            assert victims == [victim for _ in range(count) if (victim := single.evict(KEYS[0])) is not None]
-            assert together.policy.entry_bytes == single.policy.entry_bytes == sum(map(single.size, single.all_keys()))
-            assert together.policy.recount_bytes() == together.policy.size_bytes
-
-
 def test_newcomers_take_no_more_than_their_part_of_the_bytes() -> None:
     for name, share in (("s3fifo", 0.1), ("lfu", 0.01)):
         store = Store(name, 16)
@@ -126,8 +108,8 @@ def test_newcomers_take_no_more_than_their_part_of_the_bytes() -> None:
         for number in range(6_000):
             store.request(key_of(number), 2_000)
             if number > 2_000:
-                assert policy._small.held_bytes <= share * policy.entry_bytes + 200
-        assert policy._small.held_bytes > share * policy.entry_bytes / 2
+                assert policy.small.size_bytes <= share * policy.entry_bytes + 200
+        assert policy.small.size_bytes > share * policy.entry_bytes / 2
 
 
 def test_a_scan_does_not_touch_what_was_used() -> None:
@@ -166,21 +148,3 @@ def test_a_key_that_returns_needs_no_proof() -> None:
         store.evict()
         store.insert(key_of(number))
     assert (store.has(b"new"), store.has(b"back")) == (False, True)
-
-
-def test_a_victim_that_stayed_goes_with_many_though_a_newcomer_has_its_cell() -> None:
-    store = Store("s3fifo", shards=1)
-    policy = store.policy
-    for number in range(50):
-        store.insert(key_of(number))
-    found = policy.victim(None, None)
-    assert found is not None
-    shard, key = found
-    policy.cells[key_hash(key) & policy.mask] = SMALL  # what the insertion of another key of this slot does
-    size = store.size(key)
-    growth = store.live.remove_many([shard], [key])
-    growth += policy.removed_many([shard], [key], [key_hash(key)], size)
-    assert growth <= 0
-    assert policy.count == 49
-    assert policy.size_bytes == policy.recount_bytes()
-    assert sorted(store.evict() or b"" for _ in range(49)) == sorted({key_of(number) for number in range(50)} - {key})

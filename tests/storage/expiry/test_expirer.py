@@ -10,8 +10,7 @@ from hypothesis import strategies as st
 from dynacache.storage.changes import departures
 from dynacache.storage.engine import Engine
 from dynacache.storage.eviction.groups import GroupSettings
-from dynacache.storage.expiry.expirer import Expirer
-from dynacache.storage.tables import HOLES_FREE
+from dynacache.storage.store import Store
 from dynacache.types import KeyChange, MissReason
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
@@ -26,12 +25,14 @@ def one_by_one(**settings: Any) -> Engine:
     """Return an engine that expires plain values singly instead of in batches."""
     engine = engine_of(SHARDS, **settings)
 
-    class Single(Expirer):
-        def _expire_plain(self, keys: Any, shards: Any, records: Any) -> None:
-            for key, shard, record in zip(keys, shards, records, strict=True):
-                self.expire(shard, key, record, engine.store.now_ms, scheduled=False)
+    class Single(Store):
+        __slots__ = ()
 
-    engine.expirer = engine.cleanup._expirer = engine.evictor._expirer = Single(engine.store, engine.tombstones)
+        def remove_plain(self, entries, records, cause):
+            for entry in entries:
+                self.reduce(entry[2], entry[3], None, cause, marked=False)
+
+    engine.store.__class__ = Single
     return engine
 
 
@@ -162,7 +163,7 @@ def test_a_full_store_keeps_its_limit_while_far_entries_come_near() -> None:
 
 @pytest.mark.parametrize("policy", POLICIES)
 def test_memory_follows_and_what_stays_can_be_evicted(policy: str) -> None:
-    """Masses go, a few stay: the dictionaries shrink, and the policy still finds every one of those that stayed."""
+    """Masses go, a few stay: their segments are freed, and the policy still finds every one of those that stayed."""
     engine = engine_of(SHARDS, eviction=policy)
     for number in range(4_000):
         put(engine, number, 0, 500 if number % 40 else 0)
@@ -171,7 +172,7 @@ def test_memory_follows_and_what_stays_can_be_evicted(policy: str) -> None:
     left = engine.store.usage()
     assert left.entries_bytes < full.entries_bytes / 8
     assert left.expiry_bytes == 0
-    assert all(table.holes <= HOLES_FREE + len(table.entries) for table in engine.store.tables)
+    assert not engine.store.needs_cleaning
     sound(engine)
     for stayed in range(100, 0, -1):
         assert engine.statistics().entries == stayed

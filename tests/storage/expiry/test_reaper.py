@@ -4,21 +4,20 @@ held."""
 from pyroaring import BitMap
 
 from dynacache.storage.expiry.reaper import HELD_RETRY_MS, SWEEP_INTERVAL_MS, Reaper
-from dynacache.storage.tables import TableSet
-from tests.storage.builders import START_MS, tombstone
+from dynacache.storage.tables import Table
+from tests.storage.builders import START_MS, table_of, tombstone
 
 GRACE_MS = 1_000_000
 EARLY_MS = 400_000
 NOTHING_HELD = (BitMap(), BitMap())
 
 
-def filled(count: int, spread_ms: int = 0, early_ms: int = GRACE_MS) -> tuple[Reaper, TableSet]:
-    reaper, tables = Reaper(early_ms, GRACE_MS), TableSet()
-    tables.extend(4)
+def filled(count: int, spread_ms: int = 0, early_ms: int = GRACE_MS) -> tuple[Reaper, Table]:
+    reaper, (tables, queue) = Reaper(early_ms, GRACE_MS), table_of()
     reaper.extend(4)
     for number in range(count):
         record = tombstone(now_ms=START_MS + number * spread_ms)
-        tables.insert(number % 4, b"%d" % number, record)
+        tables.insert(number % 4, b"%d" % number, record, queue)
         reaper.note(number % 4, record)
     return reaper, tables
 

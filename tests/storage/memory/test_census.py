@@ -7,7 +7,7 @@ import pytest
 from dynacache.errors import OutOfMemory
 from dynacache.storage.engine import Engine
 from dynacache.storage.memory import census as module
-from dynacache.storage.memory.accounting import object_bytes
+from dynacache.storage.memory.accounting import stored_bytes
 from dynacache.versioning import packed
 from dynacache.versioning.actors import ActorIssuer
 from tests.storage.builders import START_MS, engine_of, tombstone, value
@@ -22,7 +22,7 @@ def recount(engine: Engine) -> dict[bytes, tuple[int, int]]:
             if key[0] == 0 and not (record[1] != packed.VALUE and packed_is_tombstone(record)):
                 start = key[: 2 + key[1]]
                 entries, size = found.get(start, (0, 0))
-                found[start] = (entries + 1, size + object_bytes(len(key)) + object_bytes(len(record)))
+                found[start] = (entries + 1, size + stored_bytes(key, record))
     return found
 
 

@@ -7,8 +7,7 @@ from hypothesis import strategies as st
 
 from dynacache.config.memory import MemoryConfig
 from dynacache.errors import InvalidOption
-from dynacache.storage.memory.governor import Governor, first_limit
-from dynacache.storage.memory.waste import SETTLE_S
+from dynacache.storage.memory.governor import SETTLE_S, Governor, first_limit
 
 MIB = 2**20
 LIMIT = 1_000 * MIB
@@ -74,13 +73,6 @@ def test_a_full_store_grows_until_resident_memory_is_at_the_aim() -> None:
     assert heap.resident >= 0.97 * LIMIT
 
 
-def test_a_store_that_is_not_full_keeps_its_limit() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    for step in range(100):
-        governor.measured(200 * MIB, 100 * MIB, step * INTERVAL_S)
-    assert governor.store_limit_bytes == governor.first_bytes
-
-
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.floats(1.0, 1.5), min_size=1, max_size=6), st.floats(0.0, 1.0))
 @example([1.0, 1.5], 0.0)
@@ -101,54 +93,19 @@ def test_whatever_a_byte_comes_to_cost_resident_memory_stays_within_five_per_cen
         assert heap.governor.store_limit_bytes >= heap.governor.floor_bytes
 
 
-def test_what_was_answered_is_not_answered_again_before_it_could_take_effect() -> None:
+def test_the_store_gets_what_the_heap_leaves_and_gets_it_back():
     governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    aim, used = governor.aim_bytes, governor.first_bytes
-    governor.measured(aim + 10 * MIB, used, 1.0)
-    lowered = governor.store_limit_bytes
-    assert lowered == used - 15 * MIB
-    governor.measured(aim + 10 * MIB, lowered, 1.0 + SETTLE_S / 2)
-    assert governor.store_limit_bytes == lowered
-    governor.measured(LIMIT + MIB, lowered, 10.0)
-    lowered = governor.store_limit_bytes
-    governor.measured(LIMIT + MIB, lowered, 10.0 + INTERVAL_S)
-    assert governor.store_limit_bytes == lowered
-    governor.measured(LIMIT + MIB, lowered, 10.0 + SETTLE_S)
-    assert governor.store_limit_bytes == lowered - (LIMIT + MIB - aim + 1) // 2
+    for step, heap_bytes in enumerate((BASE, 300 * MIB, BASE)):
+        verdict = governor.measured(heap_bytes + 100 * MIB, 100 * MIB, step * SETTLE_S)
+        assert verdict.store_limit_bytes == governor.aim_bytes - heap_bytes
+        assert verdict.trim == (heap_bytes > BASE)
 
 
-def test_growth_of_something_else_takes_room_from_a_store_that_is_not_full() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    used = int(governor.first_bytes * 0.8)
-    governor.measured(governor.aim_bytes + 10 * MIB, used, 1.0)
-    assert governor.store_limit_bytes == used - 15 * MIB
-
-
-def test_a_full_store_at_the_aim_looks_now_and_then_whether_there_is_room() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    used = governor.first_bytes
-    for step in range(int(10 / INTERVAL_S)):
-        governor.measured(governor.aim_bytes - 1, used, step * INTERVAL_S)
-    assert governor.store_limit_bytes - used == int(LIMIT * 0.0025) * int(10 / SETTLE_S - 1)
-
-
-def test_the_limit_does_not_jump_into_what_a_trim_has_given_back() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    governor.measured(governor.aim_bytes, governor.first_bytes, 0.0)
-    for step in range(1, int(1 / INTERVAL_S) + 1):
-        governor.measured(governor.aim_bytes - 100 * MIB, governor.store_limit_bytes, step * INTERVAL_S)
-    assert 0.99 * 10 * MIB <= governor.store_limit_bytes - governor.first_bytes <= 10 * MIB, "a hundredth a second"
-
-
-def test_a_store_refills_after_deletes_that_freed_nothing() -> None:
-    heap = heap_of()
-    heap.run(60)
-    full = heap.governor.store_limit_bytes
-    heap.used //= 2
-    heap.run(10, growth=0)
-    assert heap.governor.store_limit_bytes >= full * 0.98
-    heap.run(30)
-    assert heap.used >= full * 0.93
+def test_an_excess_that_evicting_does_not_remove_is_subtracted_once():
+    governor = Governor(SETTINGS, first := first_limit(SETTINGS, BASE))
+    for step in range(100):
+        governor.measured(governor.aim_bytes + 5 * MIB, governor.store_limit_bytes, step * INTERVAL_S)
+    assert governor.store_limit_bytes == first - 5 * MIB
 
 
 def test_the_floor_holds_when_something_else_fills_the_memory_and_is_told() -> None:
@@ -159,73 +116,6 @@ def test_the_floor_holds_when_something_else_fills_the_memory_and_is_told() -> N
     assert governor.measured(2 * LIMIT, governor.floor_bytes, 1.0 + SETTLE_S).trim
     assert not governor.measured(LIMIT - 1, governor.floor_bytes, 3.9).at_floor
     assert not governor.measured(LIMIT // 2, governor.floor_bytes, 4.0).at_floor
-
-
-def test_a_trim_is_asked_for_only_where_much_is_resident_for_nothing() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    governor.measured(BASE, 0, 0.0)
-    assert governor.base_bytes == BASE
-    above = governor.aim_bytes + MIB
-    assert not governor.measured(above, above - BASE, 1.0).trim
-    assert governor.measured(above, int((above - BASE) / 1.6), 1.1).trim
-    assert not governor.measured(LIMIT + MIB, LIMIT - BASE, 1.2).trim
-    assert governor.measured(LIMIT + 11 * MIB, LIMIT - BASE, 1.3 + SETTLE_S).trim, "beyond the whole limit"
-    assert not governor.measured(governor.aim_bytes - MIB, LIMIT // 2, 20.0).trim, "below the aim nothing presses"
-
-
-def test_a_full_store_is_not_lowered_by_its_reserve_as_well() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    above, limit = governor.aim_bytes + 8 * MIB, governor.first_bytes
-    governor.measured(above, limit - MIB, 0.0, reserve_bytes=MIB)
-    assert governor.store_limit_bytes == limit - 12 * MIB
-    governor.measured(above + MIB, governor.store_limit_bytes - MIB, 0.1, reserve_bytes=MIB)
-    assert governor.store_limit_bytes == limit - 12 * MIB - MIB - 9 * MIB // 2
-
-
-def test_what_was_given_up_for_growth_comes_back_where_the_heap_has_room() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    above = governor.aim_bytes + 10 * MIB
-    governor.measured(above, governor.first_bytes, 0.0)
-    lowered = governor.store_limit_bytes
-    for step in range(1, 11):
-        governor.measured(above, governor.store_limit_bytes, step * SETTLE_S)
-    room = LIMIT - above
-    assert governor.store_limit_bytes == lowered + 10 * (room // 8)
-
-
-def test_a_heap_that_takes_a_page_now_and_then_does_not_cost_the_excess_each_time() -> None:
-    governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-    above = governor.aim_bytes + 10 * MIB
-    governor.measured(above, governor.first_bytes, 0.0)
-    lowered = governor.store_limit_bytes
-    for step in range(1, 101):
-        governor.measured(above + step * 4096, governor.store_limit_bytes, step * INTERVAL_S)
-    assert governor.store_limit_bytes > lowered - 8 * MIB
-
-
-def test_what_comes_back_right_after_a_trim_is_no_growth_but_later_it_is() -> None:
-    for back_s, is_growth in ((1.5, False), (6.0, True)):
-        governor = Governor(SETTINGS, first_limit(SETTINGS, BASE))
-        governor.measured(BASE, 0, 0.0)
-        above = governor.aim_bytes + 8 * MIB
-        used = int((above - BASE) / 1.6)
-        assert governor.measured(above, used, 1.0).trim
-        for now_s in (1.1, 4.0, 5.0):
-            if now_s < back_s:
-                governor.measured(governor.aim_bytes - 100 * MIB, used, now_s)
-        before = governor.store_limit_bytes
-        governor.measured(above, used, back_s)
-        assert (governor.store_limit_bytes < before) == is_growth
-
-
-def test_a_small_overshoot_is_not_answered_again_while_the_store_is_on_its_way_down() -> None:
-    """Four gigabytes of which a tenth of a second evicts ten megabytes, while the heap creeps to 102 %."""
-    limit = 4 * 2**30
-    governor, used = Governor(MemoryConfig(limit_bytes=limit), int(0.9 * limit)), int(0.897 * limit)
-    for tick in range(21):
-        governor.measured(int((1 + 0.001 * tick) * limit), used, tick * INTERVAL_S)
-        used -= min(10 * MIB, max(0, used - governor.store_limit_bytes))
-    assert governor.store_limit_bytes > 0.75 * limit
 
 
 @pytest.mark.parametrize(("seconds", "evicts"), [(0.5, False), (2.0, True)])

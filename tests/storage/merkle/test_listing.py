@@ -92,7 +92,7 @@ def test_a_tombstone_that_a_stale_copy_keeps_beyond_its_time_is_listed_without_a
 
 def test_ghosts_that_end_soon_are_left_out() -> None:
     store = engine()
-    listing = Listing(store.store.trees, 0, 100, 3, BitMap(range(8)), START_MS)
+    listing = Listing(store.store.trees, 0, 100, 3, START_MS)
     second = START_MS // 1000
     listing.ghosts([(5, 1 << 16, 16, second + 2), (6, 1 << 16, 32, second + 3), (7, 1 << 16, 49, 0)])
     assert [(entry[1], entry[2], entry[3]) for entry in listing.sorted()] == [(6, 32, GHOST), (7, 48, REAPED)]

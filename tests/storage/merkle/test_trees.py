@@ -29,10 +29,14 @@ def build(added: list[Entry], level: int) -> "array[int]":
     return leaves
 
 
+def between(added):
+    return lambda _, first, end: [entry for entry in added if first <= entry[0] < end]
+
+
 def grow(trees: Trees, shard: int, level: int, added: list[Entry], slice_count: int = 1_000) -> None:
-    trees.start_growth(shard, level, list(added))
+    trees.start_growth(shard, level)
     while trees.is_growing:
-        trees.grow(slice_count)
+        trees.grow(slice_count, between(added))
 
 
 def test_the_prefix_of_a_key_is_its_leaf_in_the_largest_tree() -> None:
@@ -62,10 +66,10 @@ def test_writes_go_on_while_a_tree_grows(
         trees.toggle(1, prefix, contribution)
     if not before:
         trees.plant(1, 0, 0)
-    trees.start_growth(1, level, list(before))
+    trees.start_growth(1, level)
     written = list(before)
     for prefix, contribution in during:
-        trees.grow(slice_count)
+        trees.grow(slice_count, between(written))
         trees.toggle(1, prefix, contribution)
         written.append((prefix, contribution))
         compared = trees.level(1)
@@ -74,7 +78,7 @@ def test_writes_go_on_while_a_tree_grows(
         assert trees.root(1) == build(written, 0)[0]
         assert trees.recount_bytes() == trees.size_bytes
     while trees.is_growing:
-        trees.grow(slice_count)
+        trees.grow(slice_count, between(written))
     assert trees.folded(1, level) == build(written, level)
     assert trees.size_bytes == trees.recount_bytes() == leaves_bytes(level)
     trees.shrink(1, LEAST_LEVEL)
@@ -113,7 +117,7 @@ def test_clearing_a_shard_marks_all_of_it_and_ends_its_growth() -> None:
     trees = trees_of()
     trees.toggle(1, 5, 77)
     trees.toggle(2, 5, 77)
-    trees.start_growth(1, 9, [(5, 77)])
+    trees.start_growth(1, 9)
     trees.take_changed()
     growth = trees.clear(1)
     assert growth == -(2 * leaves_bytes(9) + leaves_bytes(LEAST_LEVEL))
@@ -140,7 +144,7 @@ def test_a_tree_grows_at_twice_its_entries_and_shrinks_at_a_quarter() -> None:
     least = KEYS_A_LEAF << LEAST_LEVEL
     assert trees.misfit(0, 2 * least) == LEAST_LEVEL
     assert trees.misfit(0, 2 * least + 1) == LEAST_LEVEL + 1
-    grow(trees, 0, 9, [(5, 77)])
+    grow(trees, 0, 9)
     assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4) == 9
     assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4 - 1) == 6, "seven would be nearly as crowded as allowed"
     assert trees.misfit(0, 10**9) == MOST_LEVEL
