@@ -19,8 +19,8 @@ def test_what_was_put_is_returned_by_get_peek_and_items() -> None:
     engine = engine_of()
     record = value()
     engine.put(3, b"key", record)
-    assert engine.get(3, b"key", START_MS) is record
-    assert engine.peek(3, b"key") is record
+    assert engine.get(3, b"key", START_MS) == record
+    assert engine.peek(3, b"key") == record
     assert engine.store.items(3) == [(b"key", record)]
     assert engine.get(2, b"key", START_MS) is None
     assert engine.store.items(2) == []
@@ -51,7 +51,7 @@ def test_an_expiry_that_an_older_version_could_outlive_leaves_a_tombstone() -> N
     assert left is not None
     assert is_tombstone(left)
     assert engine.peek(0, b"key") == left
-    assert engine.merge(0, b"key", packed.strip_local(forever), START_MS + 70) is left, "it does not come back"
+    assert engine.merge(0, b"key", packed.strip_local(forever), START_MS + 70) == left, "it does not come back"
     engine.cleanup.collect(START_MS + 1_000 + GRACE_MS - 1)
     assert engine.peek(0, b"key") == left
     engine.cleanup.collect(START_MS + 1_000 + GRACE_MS)
@@ -75,7 +75,7 @@ def test_merge_drops_what_has_already_expired() -> None:
     assert engine.store.items(0) == []
     held = value(now_ms=START_MS + 20)
     engine.put(0, b"key", held)
-    assert engine.merge(0, b"key", value(ttl_ms=10), START_MS + 20) is held
+    assert engine.merge(0, b"key", value(ttl_ms=10), START_MS + 20) == held
 
 
 def test_an_expired_arrival_ends_a_touched_life_that_it_superseded_and_leaves_nothing() -> None:
@@ -130,13 +130,13 @@ def test_the_ghost_of_siblings_outlives_the_first_of_them() -> None:
     assert engine.absence.missing(0, b"key") is not None
 
 
-def test_merge_returns_the_very_record_when_nothing_is_new() -> None:
+def test_merge_returns_the_held_record_when_nothing_is_new() -> None:
     engine = engine_of()
     old = value()
     new = value(old=old, now_ms=START_MS + 1)
     engine.put(0, b"key", new)
-    assert engine.merge(0, b"key", packed.strip_local(old), START_MS + 1) is new
-    assert engine.peek(0, b"key") is new
+    assert engine.merge(0, b"key", packed.strip_local(old), START_MS + 1) == new
+    assert engine.peek(0, b"key") == new
 
 
 def test_an_evicted_key_is_told_from_one_never_seen() -> None:
@@ -250,7 +250,7 @@ def test_what_repair_brings_to_a_group_without_room_is_witnessed() -> None:
     assert engine.admission.room() is False
 
 
-@pytest.mark.parametrize(("space", "count"), [(b"", 500), (prefix("web"), 250)])
+@pytest.mark.parametrize(("space", "count"), [(b"", 650), (prefix("web"), 250)])
 def test_nothing_goes_for_a_large_value_that_repair_brings(space: bytes, count: int) -> None:
     engine = engine_of(limit_bytes=400_000)
     engine.store.set_groups([GroupSettings(prefix("web"), "", 0.5)])

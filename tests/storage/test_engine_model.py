@@ -117,7 +117,7 @@ class AgainstModel(RuleBasedStateMachine):
             self.store(key, record)
             self.evicted_keys.pop(key, None)
             self.follow(key)
-            assert self.engine.peek(self.partition(key), key) is record
+            assert self.engine.peek(self.partition(key), key) == record
 
     @rule(key=keys)
     def delete(self, key: bytes) -> None:

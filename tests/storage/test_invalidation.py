@@ -130,7 +130,7 @@ def test_what_comes_in_late_is_not_stored() -> None:
 
 
 def test_an_evicted_value_that_has_ended_leaves_no_ghost() -> None:
-    engine = engine_of(limit_bytes=60_000)
+    engine = engine_of(limit_bytes=40_000)
     for number in range(150):
         engine.put(number % 4, key_of(number), tagged(b"t"))
     assert engine.statistics().ghosts == 0

@@ -308,7 +308,7 @@ def test_a_version_from_elsewhere_leaves_a_stored_key_alone_unless_it_is_deleted
     assert store.replica.witness_many(1, [(number, 16, deleted_at, 0, True) for number in numbers]) == 1
     assert store.peek(1, b"old") is None
     assert store.absence.superseded_before(1, b"old") == deleted_at
-    assert store.peek(1, b"new") is new
+    assert store.peek(1, b"new") == new
     left = store.peek(1, b"both")
     assert left is not None
     assert left[1] == packed.VALUE, "the older sibling went"

@@ -109,8 +109,8 @@ class Replicas(RuleBasedStateMachine):
     @rule(key=keys, length=lengths, ttl_ms=lives, full=st.booleans())
     def repair(self, key: bytes, length: int, ttl_ms: int, full: bool) -> None:
         """A version that one replica has missed comes by repair while that one has no room for it."""
-        partition, time = self.partition(key), (self.now_ms << 16) + self.count
         self.count += 1
+        partition, time = self.partition(key), (self.now_ms << 16) + self.count
         expire_ms = self.now_ms + ttl_ms if ttl_ms else 0
         record = packed.write(
             self.latest.get(key), self.issuer, time, expire_ms, packed.RAW, b"v" * length, self.now_ms

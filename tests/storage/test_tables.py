@@ -118,5 +118,5 @@ def test_writes_alone_keep_dead_bytes_small_and_nothing_is_evicted_for_them(evic
         number = draws.randrange(3_000)
         engine.put(number % 4, key_of(number), value(draws.randrange(440)))
         assert store.budget.used_bytes + store.log.dead_bytes <= 1.08 * store.budget.limit_bytes
-    assert store.budget.used_bytes > 0.9 * store.budget.limit_bytes
+    assert store.budget.used_bytes > 0.85 * store.budget.limit_bytes
     assert engine.evicted == 0

@@ -16,7 +16,7 @@ from dynacache.wire.messages import COMPARE, COMPARED, ENTRIES, RECORDS
 from tests.repair.anti_entropy.world import Owner, World, replace_method
 
 ROOMY = StorageSettings(limit_bytes=8 << 20)
-TIGHT = StorageSettings(limit_bytes=300_000, eviction="lru")
+TIGHT = StorageSettings(limit_bytes=200_000, eviction="lru")
 
 
 def _exchange(world: World, name: str) -> Exchange:
@@ -229,7 +229,7 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
 
 def test_eviction_of_different_entries_transfers_nothing() -> None:
     world = World(storage=TIGHT)
-    world.owners["b"].engine.store.set_limit(200_000)
+    world.owners["b"].engine.store.set_limit(130_000)
     for index in range(900):
         world.write(b"key%d" % index, bytes(40), "a")
     evicted = [owner.engine.statistics().evicted for owner in world.owners.values()]

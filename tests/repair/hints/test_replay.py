@@ -1,10 +1,12 @@
 """Hints are delivered once and within the rate limit, and are offered to all owners before they expire."""
 
 import attrs
+import pytest
 
 from dynacache.cluster.placement.table import MemberState
 from dynacache.config import Config, CoordinationConfig, HintConfig, StorageSettings
 from dynacache.datatypes.operations import OPERATIONS
+from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
 from dynacache.types import Level
 from dynacache.versioning import packed
 from dynacache.wire.messages import CALL, DONE, INVALIDATE, RESULT, SET, WRITE
@@ -33,6 +35,31 @@ def test_hints_wait_until_the_target_has_settled() -> None:
     cluster.run(2.0)
     assert cluster.nodes["n1"].hints.counts() == {}
     assert all(cluster.record("n3", b"key %d" % index) for index in range(count))
+
+
+def test_an_owners_hint_holds_only_the_key_and_delivers_the_current_record():
+    cluster, _ = _with_hints(count=1)
+    node = cluster.nodes["n1"]
+    assert cluster.ask("n1", [SET, b"key 0", RAW, bytes(10_000), Level.QUORUM, 100], 0.15)[0] == DONE
+    assert node.hints.total_bytes == len(b"key 0") + HINT_OVERHEAD_BYTES
+    cluster.heal()
+    cluster.run(6.0)
+    assert _ends(cluster, "n1") == {"delivered": 1}
+    assert cluster.record("n3", b"key 0").endswith(bytes(10_000))
+
+
+@pytest.mark.parametrize(("counted", "end"), [(False, "expired"), (True, "delivered")])
+def test_only_a_counted_hint_outlasts_the_eviction_of_its_record(counted, end):
+    cluster, _ = _with_hints(count=1)
+    node = cluster.nodes["n1"]
+    ((target, key, hint),) = node.hints.items()
+    if counted:
+        node.hints.add(target, hint.partition, key, hint.record, node.turn.now_ms, counted=True)
+    assert node.engine.evictor.evict_one()
+    assert node.hints.total_bytes == node.hints.recount_bytes()
+    cluster.heal()
+    cluster.run(6.0)
+    assert _ends(cluster, "n1") == {end: 1}
 
 
 def test_replay_keeps_to_its_rate() -> None:
@@ -142,6 +169,7 @@ def test_an_overwritten_hint_is_counted_as_superseded() -> None:
     node = cluster.nodes["n1"]
     key, partition = b"key 0", cluster.partition(b"key 0")
     ((_, _, hint),) = list(node.hints.items())
+    node.hints.add("n3", partition, key, hint.record, node.turn.now_ms, counted=True)
     time = packed.HEADER.unpack_from(hint.record)[5] + 1
     node.engine.store.remove(partition, key)
     fingerprint = node.engine.store.fingerprint(key)
@@ -190,9 +218,10 @@ def test_nothing_is_sent_after_the_lifetime() -> None:
     """A holder that was suspended wakes with hints whose tombstones may have been reaped meanwhile."""
     hints = HintConfig(lifetime_ms=4_000)
     cluster, count = _with_hints(attrs.evolve(Config(), hints=hints))
-    for _, _, hint in cluster.nodes["n1"].hints.items():
-        hint.stored_ms -= 10_000
-        hint.counted = True
+    store = cluster.nodes["n1"].hints
+    for target, key, hint in list(store.items()):
+        store.remove(target, key)
+        store.add(target, hint.partition, key, hint.record, hint.stored_ms, counted=True, age_ms=10_000)
     cluster.heal()
     cluster.seen.clear()
     cluster.run(8.0)

@@ -86,7 +86,7 @@ def test_hints_near_expiry_are_listed_and_kept_until_removed() -> None:
     assert store.ending(74, 25, 10) == []
     ((target, key, hint),) = store.ending(75, 25, 10)
     assert (target, key) == ("a", b"old")
-    hint.queued = True
+    store.set_queued(target, key, hint, True)
     assert [key for _, key, _ in store.ending(125, 25, 10)] == [b"new"], "what is queued is not named again"
     assert store.counts() == {"a": 2}
 
@@ -105,7 +105,7 @@ def test_hints_are_found_by_key_and_summed_up_by_target() -> None:
     store.add("b", 1, b"key", _record(b"v"), 2_000, counted=False)
     store.add("b", 1, b"other", _record(b"v"), 3_000, counted=False)
     assert [target for target, _ in store.of_key(b"key")] == ["a", "b"]
-    assert store.keys("b") == [b"key", b"other"]
+    assert sorted(store.keys("b")) == [b"key", b"other"]
     rows = store.summary(4_000)
     assert [(row["target"], row["hints"], row["oldest_age_ms"]) for row in rows] == [("a", 1, 3_000), ("b", 2, 2_000)]
     assert sum(row["bytes"] for row in rows) == store.total_bytes

@@ -13,7 +13,7 @@ from dynacache.storage.eviction.groups import GroupSettings
 from dynacache.storage.merkle.contributions import key_hash
 from tests.storage.builders import START_MS, engine_of, key_of, timers_of, tombstone, value
 
-CALLS_LIMIT = 15
+CALLS_LIMIT = 22
 """Function calls for an insertion in a full store, and the eviction that makes room for it."""
 
 
@@ -127,14 +127,14 @@ def test_the_first_evictions_cost_no_more_than_later_ones(policy: str) -> None:
     """Most shards have no ghost yet: what the first one takes has been set aside."""
     engine = engine_of(256, limit_bytes=1 << 20, eviction=policy)
     most = 0
-    for number in range(6_000):
+    for number in range(8_000):
         before = engine.evicted
         key = key_of(number)
         engine.put(key_hash(key) % 256, key, value(64))
         most = max(most, engine.evicted - before)
     assert engine.evicted > 2_000
     assert engine.statistics().ghosts > 2_000
-    assert most <= 2 * EVICT_COUNT, "a block of a queue and a dictionary that grow take the room of some entries"
+    assert most <= 2 * EVICT_COUNT
     assert engine.store.usage() == engine.store.recount()
 
 

@@ -108,7 +108,7 @@ def test_newcomers_take_no_more_than_their_part_of_the_bytes() -> None:
         for number in range(6_000):
             store.request(key_of(number), 2_000)
             if number > 2_000:
-                assert policy.small.size_bytes <= share * policy.entry_bytes + 200
+                assert policy.small.size_bytes <= share * policy.entry_bytes + 2 * store.size(key_of(number))
         assert policy.small.size_bytes > share * policy.entry_bytes / 2
 
 

@@ -37,7 +37,7 @@ def test_what_does_not_fit_together_is_refused_before_anything_is_stored() -> No
 
 def test_others_are_evicted_for_them() -> None:
     engine = engine_of(limit_bytes=1_000_000)
-    for number in range(2_000):
+    for number in range(2_500):
         engine.put(1, b"other %d" % number, value(300))
     wanted = records(50, 2_000)
     evicted = engine.evicted
