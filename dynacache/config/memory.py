@@ -1,7 +1,6 @@
 """The ``memory`` section.
 
-The limit is enforced by measuring resident memory, because the store's own accounting cannot see allocator
-fragmentation.
+The limit is enforced by measuring resident memory, because the store's own accounting cannot see Python's heap.
 """
 
 from typing import Any

@@ -144,7 +144,7 @@ def test_a_tree_grows_at_twice_its_entries_and_shrinks_at_a_quarter() -> None:
     least = KEYS_A_LEAF << LEAST_LEVEL
     assert trees.misfit(0, 2 * least) == LEAST_LEVEL
     assert trees.misfit(0, 2 * least + 1) == LEAST_LEVEL + 1
-    grow(trees, 0, 9)
+    grow(trees, 0, 9, [(5, 77)])
     assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4) == 9
     assert trees.misfit(0, (KEYS_A_LEAF << 9) // 4 - 1) == 6, "seven would be nearly as crowded as allowed"
     assert trees.misfit(0, 10**9) == MOST_LEVEL
