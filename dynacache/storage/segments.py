@@ -58,7 +58,7 @@ class Segment:
     """See ``expiry.wheel``."""
 
     offsets: "array[int]" = attrs.field(factory=lambda: array("I"))
-    """Where each entry starts, if the queue is ``sampled``."""
+    """Where the live entries and some dead ones start, if the queue is ``sampled``."""
 
     def entry(self, offset: int) -> "Entry | None":
         """Return the entry at an offset, or None if it is dead."""

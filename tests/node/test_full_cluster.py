@@ -35,7 +35,7 @@ def fill(cluster: FakeCluster) -> None:
     assert all(node.engine.evicted for node in cluster.nodes.values())
 
 
-def delete_absent_keys(cluster: FakeCluster, count: int = 4_000) -> None:
+def delete_absent_keys(cluster: FakeCluster, count: int = 6_000) -> None:
     replies = ask_all(cluster, ([DELETE, b"session:%d" % number] for number in range(count)))
     assert {reply[0] for reply in replies} == {DONE}
 
@@ -97,7 +97,7 @@ def test_a_full_noeviction_namespace_loses_nothing_and_accepts_deletes_of_held_k
     cluster.run(3.0)
     options = {"name": "kept", "options": {"eviction": "noeviction"}}
     assert cluster.ask("n1", [COMMAND, "namespace_set", options])[0] == REPORTED
-    keys = [b"\0\4kept%d" % number for number in range(8_000 if size == 1 else 1_500)]
+    keys = [b"\0\4kept%d" % number for number in range(16_000 if size == 1 else 1_500)]
     replies = ask_all(cluster, ([SET, key, RAW, bytes(size), Level.ALL] for key in keys))
     assert {reply[2] for reply in replies if reply[0] != DONE} - {ReplicasFull.code} == {OutOfMemory.code}
     held = [key for key, reply in zip(keys, replies, strict=True) if reply[0] == DONE]

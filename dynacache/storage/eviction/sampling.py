@@ -17,12 +17,12 @@ from dynacache.storage.records import read_expiry
 from dynacache.storage.segments import Entry, Queue
 from dynacache.storage.tables import Table
 
-DRAW_COUNT = 5
+DRAW_COUNT = 7
 """Entries drawn for one victim; more while the pool is nearly empty."""
 
 POOL_COUNT = 16
 
-_TRIES_COUNT = 4
+_TRIES_COUNT = 32
 _TICK_MASK = 255
 _TICKS_IN_TURNOVER_LOG = 6
 _STEPS = [bytes([tick]) * 256 for tick in range(256)]
@@ -58,8 +58,12 @@ class Drawn(EvictionPolicy):
         segments, random = self.main.segments, self._random.random
         for _ in range(_TRIES_COUNT):
             segment = segments[int(random() * len(segments))]
-            if entry := segment.entry(segment.offsets[int(random() * len(segment.offsets))]):
+            offsets = segment.offsets
+            at = int(random() * len(offsets))
+            if entry := segment.entry(offsets[at]):
                 return entry
+            offsets[at] = offsets[-1]  # A dead entry is drawn only once.
+            offsets.pop()
         return segment.first()
 
 

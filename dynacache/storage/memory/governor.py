@@ -101,7 +101,8 @@ class Governor:
         elif resident_bytes > self._answered_bytes or (is_over and now_s >= self._lowered_s + SETTLE_S):
             self.store_limit_bytes = min(self.store_limit_bytes, left_bytes)
             self._answered_bytes, self._lowered_s = resident_bytes, now_s
-        trim = heap_bytes - self.base_bytes > limit_bytes * _TRIM_SHARE and now_s >= self._trimmed_s + SETTLE_S
+        has_grown = heap_bytes - self.base_bytes > limit_bytes * _TRIM_SHARE
+        trim = (is_over or has_grown) and now_s >= self._trimmed_s + SETTLE_S
         if trim:
             self._trimmed_s = now_s
         return Verdict(self.store_limit_bytes, trim, is_over and self.store_limit_bytes == self.floor_bytes)

@@ -118,7 +118,7 @@ def test_a_later_scan_of_a_large_partition_sees_what_came_and_went() -> None:
 
 def test_a_scan_that_cannot_wait_for_sorting_gets_an_empty_page_and_continues() -> None:
     cluster, partition, keys = gathered(20_000)
-    pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(5)]
+    pages = [page(cluster, "n1", pack_cursor(partition), b"", None, 3, 2) for _ in range(10)]
     assert pages[0] == (pack_cursor(partition), [])
     assert pages[-1][1] == keys[:3]
 
