@@ -14,7 +14,7 @@ into one that invalidates everything below the watermark on all nodes.
 """
 
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from itertools import islice, takewhile
 from typing import Final, TypeVar
@@ -55,7 +55,7 @@ class _Round:
 
     epochs: list[tuple[bytes, int]]
     """Name and sweep generation, newest first."""
-    hints: list[tuple[NodeId, bytes]]
+    hints: Iterator[tuple[NodeId, bytes]]
     not_before_s: float
 
 
@@ -129,11 +129,12 @@ class Retirement:
         current = self._round = self._round or self._begin_round()
         if current is None:
             return
-        for target, key in _take(current.hints):
+        hints = list(islice(current.hints, _SLICE_COUNT))
+        for target, key in hints:
             self.hints.revalidate(target, key)
         if not self.engine.invalidation.has_swept(current.epochs[0][1]):
             self.engine.invalidation.hurry()
-        elif not current.hints and self.turn.now_s >= current.not_before_s:
+        elif len(hints) < _SLICE_COUNT and self.turn.now_s >= current.not_before_s:
             self._retire([name for name, number in _take(current.epochs) if self._generation(name) == number], drop)
             if not current.epochs:
                 self._round = None
@@ -193,7 +194,7 @@ class Retirement:
         if not chosen:
             return None
         self.poll_peers()
-        hints = [(target, key) for target in self.hints.targets() for key in self.hints.keys(target)]
+        hints = ((target, key) for target in self.hints.targets() for key in self.hints.keys(target))
         return _Round(sorted(chosen, key=lambda epoch: -epoch[1]), hints, self._next_round_s)
 
     def _oldest(self, group: _Group) -> list[tuple[bytes, int]]:

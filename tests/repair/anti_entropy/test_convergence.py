@@ -229,7 +229,7 @@ def test_many_entries_that_expire_in_one_second_are_no_difference() -> None:
 
 def test_eviction_of_different_entries_transfers_nothing() -> None:
     world = World(storage=TIGHT)
-    world.owners["b"].engine.store.set_limit(130_000)
+    world.owners["b"].engine.store.set_limit(100_000)
     for index in range(900):
         world.write(b"key%d" % index, bytes(40), "a")
     evicted = [owner.engine.statistics().evicted for owner in world.owners.values()]
