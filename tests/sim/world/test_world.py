@@ -52,17 +52,18 @@ def test_an_unfinished_operation_has_an_unknown_outcome() -> None:
     assert (record.outcome, record.return_sequence) == (Outcome.UNKNOWN, None)
 
 
-def test_hints_are_seen_until_they_are_gone() -> None:
+def test_a_world_is_not_drained_while_an_owner_has_a_hint() -> None:
     world = _born()
     world.machines["n3"].pause()
     world.begin_safety([Operation(1, 0.0, 0, OperationKind.SET, b"k", {"value": b"1:x", "level": 2})], [])
     world.advance(10.0)
     assert not world.is_drained()
     assert not world.is_linked()
+    assert any(world.machines[name].node.hints.counts() for name in ("n1", "n2"))
     world.machines["n3"].resume()
     assert world.advance_until(world.is_drained, 60.0)
     places = {event.place for event in world.recorder.store_events}
-    assert {"", "hint:n3"} <= places
+    assert places == {""}, "a hint without a copy holds no version"
 
 
 def test_gauges_are_taken_all_along() -> None:
