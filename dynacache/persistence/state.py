@@ -178,7 +178,7 @@ class StateChanges:
         if hint is None or not hint.record:
             self._add(_HINTS, name, None, len(name))
         elif namespace_of(key) not in self.records.skipped:
-            row = [hint.partition, packed.wire(hint.record), hint.stored_ms, hint.counted]
+            row = [hint.partition, packed.wire(hint.record), hint.stored_ms, None if hint.by_key else hint.counted]
             self._add(_HINTS, name, row, len(name) + len(hint.record))
 
     def _add(self, table: str, key: bytes, value: object, size_bytes: int = 0) -> None:
@@ -249,15 +249,20 @@ class StateLoader:
         rows = sorted(self.stored.tables.get(_HINTS, {}).items(), key=lambda row: row[1][2])
         for name, (partition, record, stored_ms, counted) in rows:
             target, _, key = name.partition(b"\0")
+            by_key = counted is None
+            if by_key and not self.stored.damaged:  # as before the restart, it stands for what the store has
+                if (held := hints.stored(partition, key)) is None:
+                    continue
+                record = packed.wire(held)
             self.left_out += namespace_of(key) in unsaved or not hints.add(
                 target.decode(),
                 partition,
                 key,
                 record,
                 now_ms,
-                counted=counted,
+                counted=bool(counted),
                 age_ms=now_ms - stored_ms,
-                by_key=not counted,
+                by_key=by_key,
             )
 
     def _load_partitions(self) -> None:
