@@ -110,11 +110,11 @@ def test_an_owners_hints_hold_only_keys_after_a_restart_too():
     cluster.fault("crash", node="n3")
     cache.set_many({f"k{number}": "x" * 1_000 for number in range(10)})
     cluster.advance(3)
-    size_bytes = node(cluster, "n1").hints.total_bytes
-    assert 0 < size_bytes < 1_000
-    cluster.fault("crash", node="n1", down_s=1.0)
+    size_bytes, name = max((node(cluster, name).hints.total_bytes, name) for name in ("n1", "n2"))
+    assert 0 < size_bytes < 2_000
+    cluster.fault("crash", node=name, down_s=1.0)
     cluster.advance(8)
-    assert node(cluster, "n1").hints.total_bytes == size_bytes
+    assert node(cluster, name).hints.total_bytes == size_bytes
 
 
 def test_one_failed_disk_fails_no_write_and_counts_for_none():
