@@ -49,7 +49,8 @@ def test_a_node_joins_leaves_and_a_dead_one_is_removed(nodes: Nodes, run: Comman
     ports = free_ports(4)
     founders = nodes.found(ports[:3], *_QUICK)
     first = founders[0]
-    with dynacache.Client(name_of(first), timeout=60) as cache:
+    patient = dynacache.RetryPolicy(attempts_limit=1_000, attempt_timeout_s=30)  # a starved node is soon suspected
+    with dynacache.Client(name_of(first), timeout=60, retries=patient) as cache:
         cache.set_many({f"key {number}": b"v" * 500 for number in range(2_000)}, level="all")
 
     fourth = nodes.start(ports[3], "--seed", name_of(first), *_QUICK)
