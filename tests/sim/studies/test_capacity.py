@@ -4,6 +4,7 @@ import attrs
 import pytest
 
 from dynacache.config.hints import HintConfig
+from dynacache.repair.hints.store import HINT_OVERHEAD_BYTES
 from sim.studies.capacity import Machine, Workload, nodes_for, plan
 from sim.studies.operation_costs import Cost, OperationCosts
 
@@ -49,7 +50,7 @@ def test_hints_fill_by_bytes_or_by_number() -> None:
     assert found.loss.hints_full_after_s == pytest.approx(15 * 1_000 / 3_750)
     tight = attrs.evolve(roomy, target_limit_bytes=1_000_000)
     found = plan(16, WORKLOAD, MACHINE, COSTS, COSTS, 200.0, hints=tight)
-    assert found.loss.hints_full_after_s == pytest.approx(15_000_000 / (3_750 * 1_400))
+    assert found.loss.hints_full_after_s == pytest.approx(15_000_000 / (3_750 * (1_200 + HINT_OVERHEAD_BYTES)))
 
 
 def test_hints_do_not_outlive_their_ttl() -> None:
