@@ -25,6 +25,7 @@ def test_help_shows_no_internal_types(kind):
 @pytest.mark.parametrize("kind", [dynacache.Client, dynacache.AsyncClient, dynacache.Pipeline])
 def test_help_shows_the_parameters_result_and_docstring(kind):
     text = " ".join(pydoc.render_doc(kind.exists, renderer=pydoc.plaintext).split())
+    text = text.replace("( ", "(")  # Python 3.13 puts each parameter on its own line
     assert "exists(self, key: str | bytes, *, level:" in text
     assert f"-> {'int' if kind is dynacache.Pipeline else 'bool'} Return whether a key exists." in text
     assert inspect.iscoroutinefunction(kind.exists) == (kind is dynacache.AsyncClient)
